@@ -1,7 +1,7 @@
 """`miniet lab`: list and run the experiments."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from textwrap import fill
 
@@ -163,9 +163,7 @@ def list_scenarios() -> None:
     is_flag=True,
     help="Do not ask before compacting or defragmenting a running server.",
 )
-@click.option(
-    "--verbose", "-v", is_flag=True, help="Also print the tables of measurements."
-)
+@click.option("--verbose", "-v", is_flag=True, help="Also print every stage.")
 def run_one(
     name: str,
     target: str,
@@ -178,10 +176,10 @@ def run_one(
     yes: bool,
     verbose: bool,
 ) -> None:
-    """Run the experiment NAME and print its conclusions.
+    """Run the experiment NAME and print its answer.
 
-    The output directory receives the full report (report.html), its plots and all
-    measurements (run.json).
+    The output directory receives the full report (report.html), all measurements
+    (run.json) and, with matplotlib, PNG plots.
     """
     scenario = SCENARIOS[name]
     directory = out or Path(f"miniet-lab-{name}")
@@ -227,10 +225,8 @@ def _directory(path: Path) -> Iterator[None]:
 def _write_report(run: Run, directory: Path) -> None:
     """Write the files of the report, and print where they are."""
     data.save(run, directory / "run.json")
-    try:
+    with suppress(plot.PlotsMissingError):  # the HTML report has the same charts
         plot.save(run, directory)
-    except plot.PlotsMissingError as error:
-        click.echo(f"\nPlots were skipped: {error}.", err=True, nl=False)
     save_report(lab_page(run), directory / "report.html")
 
 

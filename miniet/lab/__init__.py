@@ -33,8 +33,8 @@ To write a scenario, add a module to `scenarios/` with
             subject.stage("compacted")
 
     def explain(variants: Sequence[Variant]) -> Findings: ...
-        the verdict, charts, tables and omissions. It may state only what this run's
-        measurements show. Its tests use synthetic variants.
+        the answer, tables, charts and omissions. Each figure must say whether it is
+        measured, derived or predicted. Its tests use synthetic variants.
 
 and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that
 the target does not support, such as flags for a running server, so `explain` must work

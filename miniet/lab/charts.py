@@ -19,11 +19,12 @@ def bar_charts(
 
 
 def cost_charts(title: str, rows: Sequence[tuple[str, Cost]]) -> list[Chart]:
-    """Return a chart with each named cost, in etcd and in miniet."""
+    """Return a chart with each named cost, measured and predicted."""
+    if not rows:
+        return []
     costs = [cost for _, cost in rows]
     series = (
+        Series(f"{costs[0].server}, measured", tuple(cost.measured for cost in costs)),
         Series(PREDICTED, tuple(cost.predicted for cost in costs), is_predicted=True),
-        Series("etcd, measured", tuple(cost.measured for cost in costs)),
-        Series("miniet, traced", tuple(cost.traced for cost in costs)),
     )
     return bar_charts(title, (name for name, _ in rows), series)

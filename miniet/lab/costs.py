@@ -1,12 +1,13 @@
 """`Cost`: how many bytes a component has grown between two stages."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from miniet.lab.figures import etcd_of, stage_of
+from miniet.lab.figures import stage_of
+from miniet.lab.tables import TOO_SMALL, Cell
 from miniet.memory.components import COUNTERPARTS, Component
-from miniet.report.run import Stage, Table, Variant
-from miniet.units import number
+from miniet.report.run import Stage, Variant
+from miniet.units import rough_size, size
 
 MEASURED_BYTES_MIN = 1_000_000
 """Smallest structure to measure by a real etcd's live heap. The live heap varies by 100
@@ -19,89 +20,60 @@ class Cost:
 
     predicted: int | None
     """Growth of Go's live heap, as predicted."""
-    traced: int | None = None
-    """Growth of the traced bytes in Python; None unless both stages were traced."""
     measured: int | None = None
-    """Growth of a real etcd's live heap, less the predicted growth of all other
-    components. The heap profile is too coarse below 20 MiB: it samples one block in
-    512 KiB."""
-    etcd: str = "etcd"
-    """The etcd of `predicted` and `measured`, with its release."""
+    """In miniet, growth of the traced bytes. In etcd, growth of the live heap minus the
+    predicted growth of all other components: its heap profile samples only one block
+    in 512 KiB, which is too coarse below 20 MiB."""
+    server: str = "miniet"
+    """What `measured` is of: `miniet` or `etcd`."""
+    is_too_small: bool = False
+    """Whether `measured` was dropped because noise would dominate it."""
 
-    def measured_within(self, whole: "Cost") -> "Cost":
-        """Return the cost without `measured` if `whole` is too small to measure."""
-        if (whole.predicted or 0) >= MEASURED_BYTES_MIN:
+    def without_noise(self) -> "Cost":
+        """Return the cost without `measured` if the growth is too small to measure."""
+        if self.measured is None or (self.predicted or 0) >= MEASURED_BYTES_MIN:
             return self
-        return replace(self, measured=None)
+        return replace(self, measured=None, is_too_small=True)
 
     def per(self, count: int) -> "Cost":
         """Return the cost per item of `count` items."""
         count = max(count, 1)
-        predicted, traced, measured = (
-            None if size is None else round(size / count)
-            for size in (self.predicted, self.traced, self.measured)
+        predicted, measured = (
+            None if total is None else round(total / count)
+            for total in (self.predicted, self.measured)
         )
-        return Cost(predicted, traced, measured, self.etcd)
+        return replace(self, predicted=predicted, measured=measured)
 
     def __str__(self) -> str:
-        """Return the known sizes: `about 164 B in etcd 3.4.23 (345 B in miniet)`."""
-        if self.traced is None:
-            return self.in_go
-        traced = f"{number(self.traced)} B in miniet"
-        return f"{self.in_go} ({traced})" if self.in_go else traced
-
-    @property
-    def in_go(self) -> str:
-        """The sizes for etcd: `about 164 B in etcd 3.4.23 (measured: 165 B)`."""
+        """Return the measurement, or else the prediction, and say which it is."""
+        if self.measured is not None:
+            return f"{size(self.measured)} (measured on {self.server})"
         if self.predicted is None:
-            return ""
-        measured = self.measured
-        seen = "" if measured is None else f" (measured: {number(measured)} B)"
-        about = "about " if self.predicted else ""
-        return f"{about}{number(self.predicted)} B in {self.etcd}{seen}"
+            return "an unknown amount"
+        return f"about {rough_size(self.predicted)} (predicted for etcd)"
 
 
-def cost_table(
-    title: str, heads: tuple[str, str], rows: Sequence[tuple[str, str, Cost]]
-) -> Table:
-    """Make a table of costs. A kind of figure has a column if all costs have it.
-
-    Args:
-        heads: headings of the two names before each cost.
-    """
-    columns = {
-        "etcd, predicted": [cost.predicted for _, _, cost in rows],
-        "etcd, measured": [cost.measured for _, _, cost in rows],
-        "miniet, traced": [cost.traced for _, _, cost in rows],
+def cost_columns(costs: Sequence[Cost]) -> dict[str, list[Cell | None]]:
+    """Return the measured and the predicted column of a table."""
+    server = costs[0].server
+    return {
+        f"{server}, measured": [
+            TOO_SMALL if c.is_too_small else c.measured for c in costs
+        ],
+        "etcd, predicted": [cost.predicted for cost in costs],
     }
-    known = {
-        name: [size for size in sizes if size is not None]
-        for name, sizes in columns.items()
-        if None not in sizes
-    }
-    note = (
-        "The measured value is etcd's live heap minus the prediction for all other "
-        "components."
-    )
-    names = [(first, second) for first, second, _ in rows]
-    return Table(
-        title=title,
-        columns=(*heads, *known),
-        rows=tuple(
-            (*name, *sizes) for name, *sizes in zip(names, *known.values(), strict=True)
-        ),
-        note=note if "etcd, measured" in known else "",
-    )
 
 
-def untraced(costs: Iterable[Cost]) -> tuple[str, ...]:
-    """Return a sentence if the costs have no traced bytes from Python."""
-    if any(cost.traced is not None for cost in costs):
-        return ()
-    return (
-        "Python memory was not measured, because tracemalloc is not enabled on this "
-        "server.",
-    )
+def method_of(costs: Sequence[Cost]) -> str:
+    """Say how the costs were measured, or why they were not."""
+    is_etcd = costs[0].server == "etcd"
+    if any(cost.measured is not None for cost in costs):
+        if is_etcd:
+            return "A measured size is the live heap minus its other, predicted parts."
+        return "miniet's sizes come from tracemalloc."
+    if any(cost.is_too_small for cost in costs):
+        return "Use a larger --scale to measure these sizes."
+    return f"Measuring needs {'--enable-pprof' if is_etcd else '--memory-trace'}."
 
 
 def cost_of(
@@ -120,14 +92,11 @@ def cost_of(
     ends = (before, after)
     parts = {part for component in components for part in COUNTERPARTS[component]}
     predicted = _growth(*(_predicted(stage, parts) for stage in ends))
+    if after.capture.go is None:
+        return Cost(predicted, _growth(*(_traced(stage, components) for stage in ends)))
     whole = _growth(*(stage.capture.live_heap_bytes for stage in ends))
     others = _growth(*(_others(stage, parts) for stage in ends))
-    return Cost(
-        predicted,
-        _growth(*(_traced(stage, components) for stage in ends)),
-        None if whole is None or others is None else whole - others,
-        etcd_of(variant),
-    )
+    return Cost(predicted, _growth(others, whole), "etcd").without_noise()
 
 
 def _growth(before: int | None, after: int | None) -> int | None:

@@ -1,10 +1,34 @@
 """Find the figures of a variant that verdicts need."""
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Stage, Variant
+
+
+def by_setup(variants: Sequence[Variant]) -> dict[str, list[Variant]]:
+    """Return the members of each setup's cluster, the leader first."""
+    members: dict[str, list[Variant]] = {}
+    for variant in variants:
+        setup = variant.name.removesuffix(f", {variant.member}")
+        members.setdefault(setup, []).append(variant)
+    return members
+
+
+def leaders(variants: Sequence[Variant]) -> list[Variant]:
+    """Return the member that took the load in each setup, named after the setup."""
+    return [replace(each[0], name=setup) for setup, each in by_setup(variants).items()]
+
+
+def source_of(capture: Capture, count: str) -> str:
+    """Return `measured` if the server itself reported a count, otherwise `derived`."""
+    # A real etcd does not report its raft log; the lab infers it from the WAL.
+    is_from_wal = capture.go is not None and count.startswith("raft_")
+    return "derived" if is_from_wal or count in capture.estimated else "measured"
 
 
 def has_stage(variant: Variant, name: str) -> bool:

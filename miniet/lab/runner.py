@@ -13,7 +13,7 @@ from miniet.deprecated import moved_attribute, renamed_arguments
 from miniet.directories import TemporaryDirectory
 from miniet.lab import machine
 from miniet.lab.errors import LabError
-from miniet.lab.figures import etcd_of
+from miniet.lab.figures import etcd_of, leaders
 from miniet.lab.machine import Need
 from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
@@ -21,6 +21,7 @@ from miniet.releases import ARTICLE_RELEASE
 from miniet.report.labels import field_label
 from miniet.report.run import Chart, Run, Table, Variant
 from miniet.server.errors import StartError
+from miniet.units import counted
 
 PREFIX = "miniet-lab/"
 
@@ -30,9 +31,9 @@ class Findings:
     """The conclusions that a scenario draws from its measurements."""
 
     verdict: Sequence[str]
-    """Paragraphs that answer the question, the main answer first. The HTML report
-    shows only that one unfolded, so keep it short."""
+    """The answer, in at most three sentences, then paragraphs for the full report."""
     tables: Sequence[Table] = ()
+    """The first is printed with the answer, so keep it small."""
     not_shown: Sequence[str] = ()
     charts: Sequence[Chart] = ()
     """One or two pictures of the main answer."""
@@ -187,7 +188,7 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
         variants=tuple(lab.variants),
         tables=tuple(findings.tables),
         charts=tuple(findings.charts),
-        verdict=(*findings.verdict, *_releases(lab.variants)),
+        verdict=(*findings.verdict, " ".join(_sources(lab, findings))),
         not_shown=(*findings.not_shown, *lab.left_out, *_unseen(lab.variants)),
     )
 
@@ -199,14 +200,22 @@ def _target_text(variants: Sequence[Variant]) -> str:
     return ", ".join(products) or "nothing"
 
 
-def _releases(variants: Sequence[Variant]) -> Iterator[str]:
-    """Name the release of the predictions, which tables and charts only call etcd."""
-    predicted = [v for v in variants if any(each.prediction for each in v.stages)]
+def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
+    """Say what was measured, what the predictions are for, and what did not run."""
+    yield f"Measured on {_target_text(lab.variants)}."
+    headings = (heading for table in findings.tables for heading in table.columns)
+    if any("derived" in text for text in (*findings.verdict, *headings)):
+        yield "Derived figures follow from the load, the flags and the WAL."
+    predicted = [
+        v for v in leaders(lab.variants) if any(s.prediction for s in v.stages)
+    ]
     if predicted:
         first = etcd_of(predicted[0])
         others = (v for v in predicted if etcd_of(v) != first)
         rest = "".join(f'; in variant "{v.name}", for {etcd_of(v)}' for v in others)
         yield f"Predictions are for {first}{rest}."
+    if lab.left_out:
+        yield f"Skipped {counted(len(lab.left_out), 'variant')}; the report says why."
 
 
 def _unseen(variants: Sequence[Variant]) -> Iterator[str]:

@@ -1,12 +1,17 @@
 """The short form of a run's report, for the terminal."""
 
-from miniet.lab.scenarios import case_study
+from dataclasses import replace
+
 from miniet.report.document import Document, Paragraph
 from miniet.report.run import Run
+from miniet.report.stages import table_sheet
 
 
 def summary_page(run: Run) -> Document:
-    """Return the conclusions without tables; the case study fits 80 x 24 characters."""
-    if run.scenario == case_study.NAME:
-        return case_study.summary(run.variants)
-    return Document(f"{run.scenario}: {run.question}", [*map(Paragraph, run.verdict)])
+    """Return the question, the answer and the first table, with its sources."""
+    answer, sources = run.verdict[0], run.verdict[-1]
+    sheets = [
+        table_sheet(replace(table, note=f"{table.note} {sources}".strip()))
+        for table in run.tables[:1]
+    ]
+    return Document(f"{run.scenario}: {run.question}", [Paragraph(answer), *sheets])

@@ -42,23 +42,27 @@ def stage_sheets(variant: Variant) -> list[Sheet]:
 
 
 def table_sheet(table: Table) -> Sheet:
-    """Return a table of a scenario's own, with its numbers as text: `105,000`."""
-    is_text = [
-        any(isinstance(row[position], str) for row in table.rows)
-        for position in range(len(table.columns))
-    ]
-    return Sheet(
-        title=table.title,
-        columns=[
-            Column(name=name, is_text=text)
-            for name, text in zip(table.columns, is_text, strict=True)
-        ],
-        rows=[
-            [cell if isinstance(cell, str) else number(cell) for cell in row]
-            for row in table.rows
-        ],
-        note=table.note,
-    )
+    """Format a scenario's table. A heading like `RSS, measured` takes two lines."""
+    columns = []
+    for position, heading in enumerate(table.columns):
+        figure, _, source = heading.rpartition(", ")
+        if source in ("measured", "derived", "predicted"):
+            columns.append(Column(name=source, group=figure))
+        else:
+            is_text = any(isinstance(row[position], str) for row in table.rows)
+            columns.append(Column(name=heading, is_text=is_text))
+    rows = [list(map(_table_cell, columns, row)) for row in table.rows]
+    return Sheet(title=table.title, columns=columns, rows=rows, note=table.note)
+
+
+def _table_cell(column: Column, cell: str | int | float) -> str:
+    """Format a cell; a prediction gets at most three significant digits."""
+    if isinstance(cell, str):
+        return cell
+    if column.name == "predicted":
+        rough = float(f"{cell:.3g}")
+        cell = round(rough) if isinstance(cell, int) or rough >= 100 else rough
+    return number(cell) if isinstance(cell, int) else f"{cell:,.2f}"
 
 
 def _counts_sheet(stages: Sequence[Stage]) -> Sheet:
@@ -76,7 +80,7 @@ def _counts_sheet(stages: Sequence[Stage]) -> Sheet:
     unit = scale.unit
     columns = [
         ("raft log", "entries", counted(lambda counts: counts.raft_entry_count)),
-        ("raft log", unit, sized(lambda counts: counts.raft_payload_bytes)),
+        ("raft log", f"data, {unit}", sized(lambda counts: counts.raft_payload_bytes)),
         ("keyIndex", "keys", counted(lambda counts: counts.index_key_count)),
         ("keyIndex", "revisions", counted(lambda counts: counts.index_revision_count)),
         (f"backend, {unit}", "file", sized(lambda counts: counts.backend_size_bytes)),

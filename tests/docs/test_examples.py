@@ -37,7 +37,7 @@ def session(page):
 DEMO, TOY_NODE, DOCTOR = session("README.md")
 
 
-def run(arguments, directory, exit_code=0):
+def run(arguments, directory, exit_code=0, timeout_s=240):
     program = {"python": [], "miniet": ["-m", "miniet"]}[arguments[0]]
     clean = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
     done = subprocess.run(
@@ -46,7 +46,7 @@ def run(arguments, directory, exit_code=0):
         env=clean | {"PYTHONPATH": str(ROOT), "MYPYPATH": str(ROOT)},
         capture_output=True,
         text=True,
-        timeout=240,
+        timeout=timeout_s,
     )
     assert done.returncode == exit_code, done.stdout + done.stderr
     return done.stdout
@@ -125,8 +125,9 @@ def test_demo_scales_down_on_a_small_machine(monkeypatch):
 @pytest.mark.timeout(300)
 def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
     line = "miniet lab run case-study --out report --scale=0.05"
-    answer = DEMO.output.partition("Each structure")[0]
-    assert_shows(run(line.split(), tmp_path), answer)
+    printed = run(line.split(), tmp_path)
+    assert_shows(printed, re.search(r"(?s)The raft log is.*?\n\n", DEMO.output)[0])
+    assert re.search(r"Fix: \S+ \S+", DEMO.output)[0] in " ".join(printed.split())
     assert (tmp_path / "report" / "report.html").exists()
 
 

@@ -77,9 +77,9 @@ def test_architecture_lists_every_package():
     assert named == {init.parent.name for init in ROOT.glob("miniet/*/__init__.py")}
 
 
-def test_every_experiment_is_listed():
-    named = re.findall(r"\| `miniet lab run ([\w-]+)", read("docs/etcd-memory.md"))
-    assert set(named) == set(SCENARIOS)
+def test_experiments_in_the_manual_exist():
+    named = re.findall(r"`miniet lab run ([\w-]+)", read("docs/etcd-memory.md"))
+    assert set() < set(named) <= set(SCENARIOS)
 
 
 def test_api_page_names_everything_public():

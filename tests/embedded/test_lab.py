@@ -13,15 +13,17 @@ from miniet.lab import Lab, LabError, Options, Setup, run_scenario, target_of
 from miniet.lab.machine import Need
 from miniet.lab.runner import Findings
 from miniet.lab.scenarios import (
+    SCENARIOS,
     case_study,
     expensive_range,
     raft_log,
     slow_follower,
     write_path,
 )
+from miniet.lab.tables import table
 from miniet.report.run import Run
 from tests.conformance.api.conftest import NEEDS_ETCD
-from tests.support.lab_runs import ETCD, MINIET, run
+from tests.support.lab_runs import ETCD, MINIET, assert_readable, run
 from tests.support.real_etcd import RealEtcd
 
 NEEDS_ETCD_AND_TIME = [*NEEDS_ETCD, pytest.mark.slow]
@@ -70,10 +72,10 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
             "byte limit, miniet only",
         ]
         assert not any(stage.prediction for stage in study.variants[-1].stages)
-        assert any(text.startswith("Fix") for text in study.verdict)
+        assert "set the two flags to 2" in study.tables[0].note
     else:  # etcd 3.4 has no flag for it
         assert not freed
-        assert any("No tested setting freed" in text for text in study.verdict)
+        assert "does not show the fix" in study.tables[0].note
 
 
 @pytest.mark.etcd
@@ -113,7 +115,7 @@ def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
     if target == MINIET:
         cut = by_name["1.0 KiB --snapshot-count=100"].stages[-1].capture.counts
         assert 100 <= cut.raft_entry_count <= 210
-    assert any("never truncated" in text for text in result.verdict)
+    assert "never" in [row[3] for row in result.tables[0].rows]
 
 
 @pytest.mark.slow
@@ -123,15 +125,24 @@ def test_write_path_follows_one_put_and_books_what_python_pays(target: str) -> N
     before, put = (stage.capture.counts for stage in result.variants[0].stages[:2])
     assert put.raft_entry_count == before.raft_entry_count + 1
     assert put.index_revision_count == before.index_revision_count + 1
-    assert "leaves 1 entry of 4,1" in result.verdict[0]
+    assert "leaves 1 entry" in result.verdict[0]
     assert stages_of(result)[-1] == "defragmented"
-    assert any(
-        "by 200 revisions, one tombstone per key" in text for text in result.verdict
-    )
+    many, deleted = (stage.capture.counts for stage in result.variants[0].stages[3:5])
+    assert deleted.index_revision_count == many.index_revision_count + 200
     if target == MINIET:
-        (text,) = (text for text in result.verdict if text.startswith("miniet retains"))
-        assert int(text.split()[2].replace(",", "")) > 4096
-        assert ": raft log 4," in text
+        assert result.tables[0].rows[0][:2] == (
+            "raft log",
+            pytest.approx(4250, abs=150),
+        )
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("name", sorted(SCENARIOS.keys() - {"slow-follower"}))
+def test_scenario_runs_on_three_members(name):
+    result = run_scenario(SCENARIOS[name], Options(scale=0.01, members=3))
+    assert len({variant.member for variant in result.variants}) == 3
+    assert_readable(result)
 
 
 @pytest.mark.slow
@@ -144,7 +155,7 @@ def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
     assert peaks["8 clients"] >= peaks["1 client"]  # type: ignore[operator]
     assert peaks["4 clients, count_only"] < 10  # type: ignore[operator]
     if target == MINIET:
-        read = {str(row[0]): row[2] for row in result.tables[0].rows}
+        read = {str(row[0]): round(row[3]) for row in result.tables[0].rows}
         assert read["4 clients, keys_only"] == read["4 clients"] == 20
         assert read["4 clients, limit 10"] == 2
         assert read["4 clients, count_only"] == 0
@@ -209,7 +220,9 @@ class Question:
             subject.stage("loaded")
 
     def explain(self, variants: object) -> Findings:
-        return Findings(verdict=["It does."])
+        return Findings(
+            verdict=["It does."], tables=[table("Keys", {"measured": [250]})]
+        )
 
 
 def test_server_that_does_not_start_ends_the_run_in_a_line() -> None:
@@ -248,6 +261,7 @@ def test_flag_that_is_refused_leaves_the_other_variants() -> None:
         Question(Setup("bad", ("--no-such-flag",)), Setup("plain")), MINIET, 1.0
     )
     assert [variant.name for variant in result.variants] == ["plain"]
+    assert "Skipped 1 variant" in result.verdict[-1]
     assert "no-such-flag" in result.not_shown[0]
     counts = result.variants[0].stages[0].capture.counts
     assert (counts.key_count, counts.current_revision) == (250, 4)
@@ -259,6 +273,6 @@ def test_flag_that_is_refused_leaves_the_other_variants() -> None:
 def test_member_that_comes_back_gets_what_it_has_missed(target: str) -> None:
     result = run(slow_follower, target, 0.05)
     few, many = result.tables[0].rows[:2]
-    assert (few[0], many[0]) == ("default", "default")
+    assert few[0] == many[0]
     assert (few[1], many[1]) == pytest.approx((50, 500), abs=10)
     assert many[4] == pytest.approx(500 * 10 / 1024, rel=0.2)

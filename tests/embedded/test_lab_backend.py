@@ -6,6 +6,7 @@ from miniet.lab.figures import stage_of
 from miniet.lab.scenarios import backend
 from miniet.report.run import Variant
 from tests.support.lab_runs import MINIET, TARGETS, run
+from tests.support.preloading import can_preload
 
 SCALE = 0.1
 FILE_BYTES = 10_000_000
@@ -19,9 +20,9 @@ def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
     loaded = stage_of(variant, "loaded").capture.counts
     assert loaded.backend_size_bytes > FILE_BYTES
     assert mapped(variant, "read") > 0.9
-    assert mapped(variant, "restarted") > 0.9
-    assert mapped(variant, "compacted") > 0.9
-    assert mapped(variant, "defragmented") > 0.9
+    if target != MINIET or can_preload():
+        for stage in ("restarted", "compacted", "defragmented"):
+            assert mapped(variant, stage) > 0.9
     before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
     peak = after.capture.process and after.capture.process.peak_resident_bytes
     resident = before.capture.process and before.capture.process.resident_bytes

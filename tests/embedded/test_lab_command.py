@@ -1,5 +1,6 @@
 """`miniet lab` as it is typed."""
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -51,7 +52,8 @@ def test_run_prints_the_verdict_and_leaves_a_report(
                  "--scale=0.01")  # fmt: skip
     assert result.exit_code == 0, result.output
     assert "leaves 1 entry" in result.stdout
-    assert "Bytes retained per put" not in result.stdout
+    assert "Heap bytes retained per put" in result.stdout
+    assert "Contents" not in result.stdout
     assert max(map(len, result.stdout.splitlines())) <= 80
     left = directory / "miniet-lab-write-path"
     assert (left / "report.html").read_text().startswith("<!DOCTYPE html>")
@@ -76,13 +78,16 @@ def test_somebody_s_server_is_written_to_only_after_a_yes(
     assert not list(directory.iterdir())
 
 
-def test_scenario_that_disturbs_nothing_asks_nothing(
-    directory: Path, server: miniet.Server
-) -> None:
+def test_harmless_scenario_needs_neither_consent_nor_matplotlib(
+    directory, server, monkeypatch
+):
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
     result = lab("run", "expensive-range", f"--target={server.endpoint}",
                  "--scale=0.01", "--verbose")  # fmt: skip
     assert result.exit_code == 0, result.output
     assert "Memory usage of range requests" in result.stdout
+    assert "Contents" in result.stdout
+    assert "matplotlib" not in result.stderr
     assert "deletes its keys at the end" in result.stderr
 
 

@@ -25,6 +25,9 @@ def test_leases_and_keys_come_and_go(target: str) -> None:
         assert (revoked.lease_count, revoked.attached_key_count) == (0, 0)
         assert revoked.lease_count_max == LEASES
     (table,) = result.tables
-    assert ("miniet, traced" in table.columns) == (target == MINIET)
-    costs = {row[:2]: row[2] for row in table.rows}
-    assert 250 < int(costs["1 key per lease", "per granted lease"]) < 450
+    _, _, measured, predicted = table.rows[0]
+    assert 250 < predicted < 450
+    if target == MINIET:
+        assert 200 < measured < 450
+    else:
+        assert measured == "too small to measure"

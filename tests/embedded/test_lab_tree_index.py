@@ -35,7 +35,4 @@ def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
     assert loaded == compacted
     assert grown < 0.6 * more
     assert restarted < 0.2 * grown
-    text = "\n".join(result.verdict)
-    assert "removes the keys" in text
-    assert "compaction does not shrink a live key" in text
-    assert ("B in miniet" in text) == (target != ETCD)
+    assert ("measured on miniet" in result.verdict[0]) == (target != ETCD)

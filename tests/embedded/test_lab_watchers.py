@@ -19,9 +19,10 @@ def test_costs_are_fitted_and_a_backlog_is_bounded(target: str) -> None:
     last = variants[IDLE].stages[-1].capture.counts
     assert (last.stream_count, last.watcher_count) == (10 + 2 + 10 + 5 + 1, 327)
     (table,) = result.tables
-    rows = {row[0]: row[1:4] for row in table.rows}
-    assert rows[watchers.PREDICTED] == pytest.approx((118_750, 29_000, 465), rel=0.1)
-    assert (watchers.HERE_GO in rows) == (target != MINIET)
+    _, measured, predicted, _ = zip(*table.rows, strict=True)
+    assert predicted == pytest.approx((118_750, 29_000, 465), rel=0.1)
+    assert measured[0] > 1_000
+    assert measured[2] == "too small to measure"
     backlog = variants[BACKLOG]
     lagging, caught_up = (counts_of(backlog, n) for n in ("lagging", "caught up"))
     assert lagging.slow_watcher_count == watchers.SLOW

@@ -8,19 +8,21 @@ and the new file are resident; miniet writes the new file in small batches.
 from collections.abc import Iterator, Sequence
 
 from miniet.lab.charts import bar_charts
-from miniet.lab.figures import has_stage, stage_of
+from miniet.lab.figures import (
+    leaders,
+    peak_growth,
+    stage_of,
+)
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
+from miniet.lab.tables import in_mib, table
 from miniet.lab.target import Setup
 from miniet.report.run import Chart, Series, Stage, Table, Variant
-from miniet.units import MIB, rough_size, size
+from miniet.units import size
 
 NAME = "backend"
-QUESTION = (
-    "How much of the backend is resident after loading, reading, a restart, "
-    "compaction and defragmentation?"
-)
+QUESTION = "When is the backend resident, and what shrinks it?"
 DISTURBS = "compacts all history and defragments the backend"
 MEMBERS = 1
 
@@ -28,9 +30,8 @@ KEYS = 10_000
 VALUE_BYTES = 10_240
 PAGE_KEYS = 200
 """Keys per range while all keys are read."""
-MOST_SHARE, LITTLE_SHARE = 0.8, 0.2
-"""The verdict calls a file resident from the first share on, and not resident up to the
-second."""
+MOST_SHARE = 0.8
+"""A file counts as resident if at least this share of it is."""
 
 _VALUE = bytes(range(256)) * (VALUE_BYTES // 256)
 
@@ -84,21 +85,10 @@ def _opened(subject: Subject) -> dict[str, int]:
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say which steps made the file's pages resident."""
-    (variant,) = variants
-    verdict = [*_of_loading(variant), *_of_restarts(variant), *_of_deletion(variant)]
-    verdict += _of_defragmentation(variant)
-    not_shown = []
-    if any(_mapped(stage) is None for stage in variant.stages):
-        not_shown.append(
-            "Resident memory was not measured, because the server's process was not "
-            "found. Pass --pid."
-        )
-    else:
-        verdict += _of_go(variant)
+    (variant,) = leaders(variants)
     return Findings(
-        verdict=verdict,
+        verdict=[" ".join([*_of_residence(variant), _of_shrinking(variant)])],
         tables=[_table(variant)],
-        not_shown=tuple(not_shown),
         charts=_chart(variant),
     )
 
@@ -121,107 +111,29 @@ def _chart(variant: Variant) -> list[Chart]:
     )
 
 
-def _of_loading(variant: Variant) -> Iterator[str]:
-    loaded, read = (stage_of(variant, name) for name in ("loaded", "read"))
-    after_load, after_read = _share(loaded), _share(read)
-    if after_load is None or after_read is None:
+def _of_residence(variant: Variant) -> Iterator[str]:
+    shares = {
+        stage.name: min(mapped / max(stage.capture.counts.backend_size_bytes, 1), 1)
+        for stage in variant.stages
+        if (mapped := _mapped(stage)) is not None
+    }
+    if len(shares) < len(variant.stages):
+        yield "Measuring resident pages needs the server's process on Linux; see --pid."
         return
-    if after_load <= LITTLE_SHARE and after_read >= MOST_SHARE:
-        yield (
-            "Writing keys does not make the backend resident: "
-            f"{_resident(loaded)}. Reading every key does: {_resident(read)}."
-        )
-    else:
-        yield (
-            f"After the keys were written, {_resident(loaded)}; after every key was "
-            f"read, {_resident(read)}."
-        )
-
-
-def _of_restarts(variant: Variant) -> Iterator[str]:
-    if not has_stage(variant, "restarted"):
-        return
-    first, again = (stage_of(variant, n) for n in ("restarted", "restarted again"))
-    if _share(first) is None:
-        return
-    why = "Startup preloads the whole file, in etcd with MAP_POPULATE"
-    ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
-    if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:
-        yield f"A restart makes the backend resident: {ends}. {why}."
-    else:
-        yield f"After a restart, {ends}."
-
-
-def _of_deletion(variant: Variant) -> Iterator[str]:
-    loaded, compacted = (stage_of(variant, name) for name in ("loaded", "compacted"))
-    before, after = loaded.capture.counts, compacted.capture.counts
-    freed = before.backend_in_use_bytes - after.backend_in_use_bytes
-    if freed <= 0:
-        return
-    stays = (
-        ""
-        if _share(compacted) is None
-        else f", while {_resident(compacted)}"
-        if (_share(compacted) or 0) >= MOST_SHARE
-        else f"; {_resident(compacted)}"
-    )
     yield (
-        f"Deleting half of the keys and compacting frees {size(freed)} inside the "
-        f"backend, which stays at {size(after.backend_size_bytes)}{stays}."
+        f"Writing the keys leaves {shares['loaded']:.0%} of the file resident, and "
+        f"reading them {shares['read']:.0%} (measured)."
     )
+    if shares.get("restarted", 0) >= MOST_SHARE:
+        yield "A restart makes the backend resident, in etcd with MAP_POPULATE."
 
 
-def _of_defragmentation(variant: Variant) -> Iterator[str]:
-    """Say what the defragmentation gave back, and what it needed while it ran."""
-    before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
-    old, new = (s.capture.counts.backend_size_bytes for s in (before, after))
-    yield f"Defragmentation shrinks the backend from {size(old)} to {size(new)}."
-    process, then = before.capture.process, after.capture.process
-    if process is None or then is None or then.peak_resident_bytes is None:
-        return
-    more = then.peak_resident_bytes - process.resident_bytes
-    whole = (process.mapped_bytes or 0) + more
-    if more > LITTLE_SHARE * new and after.capture.product.startswith("etcd"):
-        yield (
-            "The old and the new backend file are both resident during "
-            f"defragmentation: RSS rose by {size(more)}, from "
-            f"{size(process.resident_bytes)} to a peak of "
-            f"{size(then.peak_resident_bytes)}. Together, the two files took "
-            f"{whole / max(old, 1):.1f} times the old file's size. If the old file "
-            f"had no free pages, that factor would be {1 + more / max(new, 1):.1f}. "
-            f"Afterwards, {_resident(after)}."
-        )
-    else:
-        yield (
-            f"RSS peaked at {size(then.peak_resident_bytes)} during defragmentation, "
-            f"an increase of {size(more)}."
-        )
-
-
-def _of_go(variant: Variant) -> Iterator[str]:
-    """Name the stages at which the prediction for bbolt differs from what was seen."""
-    differing = []
-    for stage in variant.stages:
-        mapped, predicted = _mapped(stage), stage.prediction
-        if mapped is None or predicted is None:
-            continue
-        error = abs(mapped - predicted.mapped.likely)
-        file_bytes = stage.capture.counts.backend_size_bytes
-        if error > max(LITTLE_SHARE * file_bytes, MIB):
-            differing.append(
-                f"'{stage.name}' ({size(mapped)} measured, about "
-                f"{rough_size(predicted.mapped.likely)} predicted)"
-            )
-    if differing:
-        yield (
-            "The resident part of the backend differs from the prediction for "
-            f"etcd at these stages: {'; '.join(differing)}."
-        )
-    else:
-        yield (
-            "At every stage, the resident part of the backend matches the "
-            "prediction for etcd."
-        )
+def _of_shrinking(variant: Variant) -> str:
+    text = "Compaction frees pages inside the file; only defragmentation shrinks it"
+    ends = (stage_of(variant, name).capture for name in ("compacted", "defragmented"))
+    if (growth := peak_growth(*ends)) is None:
+        return f"{text}."
+    return f"{text}, which raised RSS by up to {size(growth)} (measured)."
 
 
 def _mapped(stage: Stage) -> int | None:
@@ -229,51 +141,19 @@ def _mapped(stage: Stage) -> int | None:
     return process.mapped_bytes if process else None
 
 
-def _share(stage: Stage) -> float | None:
-    """Return the resident share of the file; None if it is not known."""
-    mapped = _mapped(stage)
-    if mapped is None:
-        return None
-    return mapped / max(stage.capture.counts.backend_size_bytes, 1)
-
-
-def _resident(stage: Stage) -> str:
-    """Say how much of the file is resident: `6.8 MiB of 117.6 MiB are resident`."""
-    file = size(stage.capture.counts.backend_size_bytes)
-    return f"{size(_mapped(stage) or 0)} of {file} are resident"
-
-
 def _table(variant: Variant) -> Table:
-    columns: dict[str, list[int | None]] = {
-        "file": [s.capture.counts.backend_size_bytes for s in variant.stages],
-        "in use": [s.capture.counts.backend_in_use_bytes for s in variant.stages],
-        "mapped": [_mapped(stage) for stage in variant.stages],
-        "predicted": [
-            stage.prediction.mapped.likely if stage.prediction else None
-            for stage in variant.stages
-        ],
-        "RSS": [_of_process(s, "resident_bytes") for s in variant.stages],
-        "peak": [_of_process(s, "peak_resident_bytes") for s in variant.stages],
-    }
-    known = {
-        name: [round(found / MIB, 1) for found in sizes if found is not None]
-        for name, sizes in columns.items()
-        if None not in sizes
-    }
-    names = [stage.name for stage in variant.stages]
-    return Table(
-        title="Backend, MiB",
-        columns=("stage", *known),
-        rows=tuple(zip(names, *known.values(), strict=True)),
-        note=(
-            "mapped: resident pages of the file, which the kernel can reclaim. "
-            "predicted: the same value, predicted for etcd. peak: peak RSS since "
-            "startup, reset before defragmentation."
-        ),
+    stages = variant.stages[1:]
+    counts = [stage.capture.counts for stage in stages]
+    return table(
+        "The backend after each stage, MiB",
+        {
+            "stage": [stage.name for stage in stages],
+            "file, measured": in_mib(each.backend_size_bytes for each in counts),
+            "in use, measured": in_mib(each.backend_in_use_bytes for each in counts),
+            "resident, measured": in_mib(map(_mapped, stages)),
+            "resident, predicted": in_mib(
+                s.prediction.mapped.likely if s.prediction else None for s in stages
+            ),
+        },
+        "Resident pages count as RSS, but the kernel can reclaim them.",
     )
-
-
-def _of_process(stage: Stage, figure: str) -> int | None:
-    process = stage.capture.process
-    found: int | None = getattr(process, figure) if process else None
-    return found

@@ -9,20 +9,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from miniet.lab.charts import PREDICTED, bar_charts
-from miniet.lab.figures import counts_of, has_stage, peak_growth, stage_of
+from miniet.lab.figures import (
+    counts_of,
+    has_stage,
+    leaders,
+    peak_growth,
+    stage_of,
+)
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
+from miniet.lab.tables import in_mib, table
 from miniet.lab.target import Setup
 from miniet.report.labels import stage_label
-from miniet.report.run import Chart, Series, Stage, Table, Variant
-from miniet.units import MIB, counted, rough_size, size
+from miniet.report.run import Series, Stage, Variant
+from miniet.report.series import captures_of
+from miniet.units import MIB, size
 
 NAME = "expensive-range"
-QUESTION = (
-    "How much memory do concurrent range requests use, "
-    "and what do keys_only, limit and count_only save?"
-)
+QUESTION = "How much memory do concurrent range requests use?"
 DISTURBS = ""
 MEMBERS = 1
 
@@ -35,11 +40,6 @@ CLIENTS = 4
 GO_TIMES = 2.0
 """Growth of Go's heap at its peak, over the size of the replies: 2.00 in etcd 3.4.23
 and 3.5.1, measured with 1 to 8 clients."""
-GO_KEYS_ONLY_MIB = 212
-"""Growth of the heap of etcd 3.4.23 at its peak, measured with 4 clients at once that
-read 100 keys of 1 MiB with keys_only; 350 in 3.5.1."""
-GO_WHOLE_MIB = 803
-"""The same growth with whole replies; 805 in 3.5.1."""
 
 _LOADED = "loaded"
 _BEFORE = "restarted"
@@ -110,120 +110,55 @@ def _ask(subject: Subject, count: int, options: Mapping[str, Any]) -> None:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Compare the peaks with the size of the reply."""
-    (variant,) = variants
-    return Findings(
-        verdict=[*_growth(variant), *_cheaper(variant)],
-        tables=[_peaks(variant)],
-        charts=_chart(variant),
+    """Compare the peaks with the size of the response."""
+    (variant,) = leaders(variants)
+    base = _base(variant).capture
+    response = counts_of(variant, _LOADED).put_bytes_total
+    response -= captures_of(variant)[0].counts.put_bytes_total
+    stages = [stage_of(variant, name) for name, _, _ in _questions()]
+    names = [stage_label(stage.name) for stage in stages]
+    peaks = tuple(peak_growth(base, stage.capture) for stage in stages)
+    predicted = tuple(
+        None if options else round(GO_TIMES * count * response)
+        for _, count, options in _questions()
     )
-
-
-def _chart(variant: Variant) -> list[Chart]:
-    base = _base(variant)
-    reply = counts_of(variant, _LOADED).put_bytes_total
-    names, peaks, in_etcd = [], [], []
-    for name, count, options in _questions():
-        names.append(stage_label(name))
-        peaks.append(_above(base, stage_of(variant, name)))
-        is_predicted = not options and base.capture.go is None
-        in_etcd.append(round(GO_TIMES * count * reply) if is_predicted else None)
-    return bar_charts(
-        f"Peak RSS growth during concurrent range requests over {size(reply)}",
+    results = table(
+        f"Memory usage of range requests over {size(response)}, MiB",
+        {
+            "requests": names,
+            "peak RSS growth, measured": in_mib(peaks),
+            "peak RSS growth, predicted": in_mib(predicted),
+            "values read, measured": in_mib(_read_bytes(variant, s) for s in stages),
+        },
+        "Responses that are sent quickly do not all overlap. Up to etcd 3.6, keys_only "
+        "still reads every value.",
+    )
+    charts = bar_charts(
+        f"Peak RSS growth during concurrent range requests over {size(response)}",
         names,
         [
-            Series(f"{base.capture.product}, measured", tuple(peaks), part="ranges"),
-            Series(PREDICTED, tuple(in_etcd), is_predicted=True),
+            Series(f"{base.product}, measured", peaks, part="ranges"),
+            Series(PREDICTED, predicted, is_predicted=True),
         ],
     )
+    answer = _answer(peaks[len(AT_ONCE) - 1], response)
+    return Findings(verdict=[answer], tables=[results], charts=charts)
 
 
-def _growth(variant: Variant) -> Iterator[str]:
-    """Say how much the replies added to the peak, and how much Go would need."""
-    base = _base(variant)
-    reply = counts_of(variant, _LOADED).put_bytes_total
-    peaks = [(n, _above(base, stage_of(variant, _whole(n)))) for n in AT_ONCE]
-    seen = [(count, peak) for count, peak in peaks if peak is not None]
-    if len(seen) > 1:
-        (few, alone), (most, together) = seen[0], seen[-1]
-        each = (together - alone) / (most - few)
-        yield (
-            f"With a {size(reply)} response, the peak RSS of {base.capture.product} "
-            f"rises by {size(alone)} for {counted(few, 'client')} and by "
-            f"{size(together)} for {most} concurrent clients. Each additional client "
-            f"costs {size(each)}, {each / reply:.1f} times the response size."
+def _answer(peak: int | None, response: int) -> str:
+    """Compare the peak of the most clients with the size of their responses."""
+    clients = AT_ONCE[-1]
+    if peak is None:
+        seen = "Measuring peak RSS needs the server's process on Linux; see --pid."
+    else:
+        seen = (
+            f"With {clients} clients, RSS rose by {peak / (clients * response):.1f} "
+            "times the size of their responses (measured)."
         )
-    if base.capture.go is None:
-        most = AT_ONCE[-1]
-        yield (
-            f"etcd needs {GO_TIMES:.0f} times the response size, because it holds "
-            "both the decoded key-value pairs and the encoded response: about "
-            f"{rough_size(GO_TIMES * most * reply)} for {counted(most, 'client')}."
-        )
-
-
-def _cheaper(variant: Variant) -> Iterator[str]:
-    """Say what keys_only, limit and count_only save, by the peak and the bytes read."""
-    base = _base(variant)
-    whole = _above(base, stage_of(variant, _whole(CLIENTS)))
-    for stage in variant.stages:
-        name = stage.name.removeprefix(f"{CLIENTS} at once, ")
-        if name not in _CHEAPER:
-            continue
-        peak = _above(base, stage)
-        words = []
-        if peak is not None and whole:
-            words.append(
-                f"raises peak RSS by {size(peak)} ({peak / whole:.0%} of the increase "
-                "for full responses)"
-            )
-        read = _read_bytes(stage)
-        if read is not None:
-            words.append(f"reads {size(read / CLIENTS)} of values for each client")
-        if words:
-            yield (
-                f"With {counted(CLIENTS, 'concurrent client')}, a range request with "
-                f"{name} {' and '.join(words)}."
-            )
-    if base.capture.go is None:
-        yield from _keys_only_in_go(variant)
-
-
-def _keys_only_in_go(variant: Variant) -> Iterator[str]:
-    """Say what keys_only costs Go, if the server has read every value."""
-    whole = _read_bytes(stage_of(variant, _whole(CLIENTS)))
-    read = _read_bytes(stage_of(variant, f"{CLIENTS} at once, keys_only"))
-    if whole and read and read > 0.9 * whole:
-        yield (
-            "keys_only shrinks the response but still reads every value. miniet skips "
-            "values in place, whereas etcd copies them first: with "
-            f"{counted(CLIENTS, 'client')} and a 100 MiB range, the heap of etcd "
-            f"3.4.23 grew by {GO_KEYS_ONLY_MIB} MiB, "
-            f"{GO_KEYS_ONLY_MIB / GO_WHOLE_MIB:.0%} of its growth for full responses."
-        )
-
-
-def _peaks(variant: Variant) -> Table:
-    base = _base(variant)
-    rows: list[tuple[str | int | float, ...]] = []
-    for stage in variant.stages:
-        if stage.name in (_LOADED, _BEFORE):
-            continue
-        peak, read = _above(base, stage), _read_bytes(stage)
-        rows.append(
-            (
-                stage_label(stage.name),
-                "-" if peak is None else round(peak / MIB),
-                "-" if read is None else round(read / MIB),
-                round(stage.capture.counts.response_in_flight_bytes_max / MIB),
-            )
-        )
-    return Table(
-        title="Memory usage of range requests",
-        columns=("requests", "RSS growth, MiB", "values read, MiB", "in flight, MiB"),
-        rows=tuple(rows),
-        note="RSS growth: peak RSS minus the RSS before the requests. In flight: peak "
-        "total size of concurrent responses.",
+    return (
+        f"Each range request holds its whole response until it is sent. {seen} For "
+        f"etcd, {GO_TIMES:.0f} times is predicted: it holds both the decoded key-value "
+        "pairs and the encoded response."
     )
 
 
@@ -236,13 +171,10 @@ def _base(variant: Variant) -> Stage:
     return stage_of(variant, _BEFORE if has_stage(variant, _BEFORE) else _LOADED)
 
 
-def _above(base: Stage, stage: Stage) -> int | None:
-    """Return how far RSS rose above that of the base stage; None if not known."""
-    return peak_growth(base.capture, stage.capture)
-
-
-def _read_bytes(stage: Stage) -> int | None:
-    """Return how many bytes were read from the backend; None if not known."""
-    capture = stage.capture
-    unseen = "backend_read_bytes" in capture.unseen
-    return None if unseen else capture.counts.backend_read_bytes
+def _read_bytes(variant: Variant, stage: Stage) -> int | None:
+    """Return the bytes that a stage read from the backend; None for a real etcd."""
+    after = stage.capture
+    if "backend_read_bytes" in after.unseen:
+        return None
+    *_, before = (each for each in captures_of(variant) if each.time_s < after.time_s)
+    return after.counts.backend_read_bytes - before.counts.backend_read_bytes

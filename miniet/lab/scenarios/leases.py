@@ -4,24 +4,22 @@ Go's maps never shrink, so a lessor that once had many leases keeps the memory o
 maps until a restart.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from miniet.lab.charts import cost_charts
-from miniet.lab.costs import Cost, cost_of, cost_table, untraced
-from miniet.lab.figures import counts_of
+from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
+from miniet.lab.figures import counts_of, leaders
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
+from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
 from miniet.report.run import Chart, Table, Variant
-from miniet.units import counted, number
+from miniet.units import counted
 
 NAME = "leases"
-QUESTION = (
-    "How much memory do a lease and an attached key use, and how much does revoking "
-    "them free?"
-)
+QUESTION = "How much memory do leases use, and does revoking them free it?"
 DISTURBS = "compacts all history"
 MEMBERS = 1
 
@@ -93,32 +91,26 @@ def _known(count: int, key_count: int, key: bytes) -> dict[str, int]:
 
 
 def _revoked(known: dict[str, int]) -> dict[str, int]:
-    """Return the counts after all leases are revoked: maxima and expiry heap stay."""
-    stays = ("lease_count_max", "attached_key_count_max", "lease_heap_element_count")
+    """Return the counts after all leases are revoked: only the maxima stay."""
+    stays = ("lease_count_max", "attached_key_count_max")
     return {name: known[name] if name in stays else 0 for name in known}
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say what leases and their keys cost, and what memory stays after revoking."""
-    granted = [_of_lease(variant, "granted") for variant in variants]
-    verdict = [_answer(variants[0])] if variants else []
-    for variant in variants:
-        verdict += _of_keys(variant)
-    for variant in variants:
-        verdict += _of_revoking(variant)
-    return Findings(
-        verdict=verdict,
-        tables=[_table(variants)],
-        not_shown=untraced(granted),
-        charts=_charts(variants),
+    variants = leaders(variants)
+    answer = (
+        f"A lease takes {_of_lease(variants[0], 'granted')}, including its element in "
+        "the heap that orders leases by expiry. Attaching a key adds to the memory "
+        "that the key itself needs. "
     )
-
-
-def _answer(variant: Variant) -> str:
-    answer = f"A lease takes {_of_lease(variant, 'granted')}."
-    if _has_other_leases(variant):
-        return answer
-    return f"{answer} After it is revoked, {_of_lease(variant, 'revoked')} remain."
+    if any(map(_has_other_leases, variants)):
+        answer += "Other clients granted leases meanwhile, which distorts the sizes."
+    else:
+        answer += "Revoking leaves the tables of the lease maps, which do not shrink."
+    return Findings(
+        verdict=[answer], tables=[_table(variants)], charts=_charts(variants)
+    )
 
 
 def _charts(variants: Sequence[Variant]) -> list[Chart]:
@@ -145,37 +137,6 @@ def _has_other_leases(variant: Variant) -> bool:
     return left.lease_count > before.lease_count
 
 
-def _of_keys(variant: Variant) -> Iterator[str]:
-    keys = _key_count(variant)
-    if keys:
-        yield (
-            f"With {variant.name}, an attached key takes {_of_key(variant)}, in "
-            "addition to its keyIndex and backend record."
-        )
-
-
-def _of_revoking(variant: Variant) -> Iterator[str]:
-    left = counts_of(variant, "revoked")
-    if _has_other_leases(variant):
-        yield (
-            f"The server still had {counted(left.lease_count, 'lease')} after the "
-            "experiment revoked its own, so the freed memory was not calculated."
-        )
-        return
-    kept = _of_lease(variant, "revoked")
-    queued = counted(left.lease_heap_element_count, "revoked lease")
-    reasons = []
-    if (kept.predicted or 0) > 0:
-        reasons.append("Go's maps never shrink")
-    if left.lease_heap_element_count:
-        reasons.append(f"{queued} stay in the expiry queue until their TTL ends")
-    yield (
-        f"With {variant.name}, revoking all {number(_lease_count(variant))} leases "
-        f"leaves {kept} per "
-        f"lease{', because ' if reasons else ''}{', and '.join(reasons)}."
-    )
-
-
 def _of_lease(variant: Variant, name: str) -> Cost:
     """Return the memory per lease at a stage."""
     return _cost(variant, name, "started", _lease_count(variant))
@@ -187,9 +148,7 @@ def _of_key(variant: Variant) -> Cost:
 
 
 def _cost(variant: Variant, name: str, since: str, count: int) -> Cost:
-    whole = cost_of(variant, "attached", [Component.LEASE])
-    cost = cost_of(variant, name, [Component.LEASE], since=since)
-    return cost.measured_within(whole).per(count)
+    return cost_of(variant, name, [Component.LEASE], since=since).per(count)
 
 
 def _lease_count(variant: Variant) -> int:
@@ -210,4 +169,9 @@ def _table(variants: Sequence[Variant]) -> Table:
             (variant.name, "per attached key", _of_key(variant)),
             (variant.name, "retained per revoked lease", _of_lease(variant, "revoked")),
         ]
-    return cost_table("Lease memory, bytes", ("variant", "item"), rows)
+    names, items, costs = zip(*rows, strict=True)
+    return table(
+        f"Lease memory with {counted(_lease_count(variants[0]), 'lease')}, bytes",
+        {"variant": names, "item": items, **cost_columns(costs)},
+        method_of(costs),
+    )

@@ -6,17 +6,25 @@ keeps all entries. Later it varies between the catch-up entries and that number 
 --snapshot-count.
 """
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from operator import attrgetter
 
 from miniet.lab.charts import PREDICTED, bar_charts
-from miniet.lab.figures import catchup_entries, etcd_of, snapshot_period
+from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
+from miniet.lab.figures import (
+    catchup_entries,
+    leaders,
+    snapshot_period,
+    source_of,
+)
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.sawtooth import entries_written, put_across_snapshots
+from miniet.lab.tables import table
 from miniet.lab.target import CATCH_UP_FLAG, Setup
+from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Chart, Series, Table, Variant
@@ -24,10 +32,7 @@ from miniet.report.series import captures_of
 from miniet.units import KIB, number, size
 
 NAME = "raft-log"
-QUESTION = (
-    "How many entries does the raft log keep in memory, before and after a snapshot, "
-    "and how large is an entry?"
-)
+QUESTION = "How many entries does the raft log keep, and how large are they?"
 DISTURBS = ""
 MEMBERS = 1
 
@@ -36,7 +41,6 @@ PUTS_PER_STAGE = 3_000
 SNAPSHOT_COUNT = 5_000
 
 _KEY = "foo"
-_NAMING = "Each variant is named after its value size and its flags."
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,10 +100,10 @@ def _setup(lab: Lab, case: _Case) -> Setup:
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say when the log was cut, and what an entry costs."""
-    verdict = [text for variant in variants for text in _life(variant)]
+    variants = leaders(variants)
     return Findings(
-        verdict=[_answer(variants), *verdict, _NAMING, *_cost(variants)],
-        tables=[_costs(variants)],
+        verdict=[_answer(variants)],
+        tables=[_table(variants)],
         charts=[_sawtooth(variants), *_peaks(variants)],
     )
 
@@ -117,20 +121,15 @@ def _extremes(variant: Variant) -> tuple[Counts | None, Counts]:
 
 
 def _answer(variants: Sequence[Variant]) -> str:
-    """Describe the sawtooth of the variant whose truncated log was the largest."""
-    extremes = [(variant, *_extremes(variant)) for variant in variants]
-    truncated = [(each, least, most) for each, least, most in extremes if least]
-    if not truncated:
-        most = max((each[2] for each in extremes), key=attrgetter("raft_payload_bytes"))
-        return (
-            "The raft log keeps every entry until a snapshot truncates it. That did "
-            f"not happen in this run, so the log grew to {_log(most)}."
-        )
-    variant, least, most = max(truncated, key=lambda each: each[2].raft_payload_bytes)
+    truncated = [variant for variant in variants if _extremes(variant)[0]]
+    if truncated:
+        kept = number(catchup_entries(truncated[0].stages[-1].capture))
+        outcome = f"This run kept {kept}"
+    else:
+        outcome = "This run never truncated it"
     return (
         "The raft log grows until a snapshot truncates it to the catch-up entries. "
-        f"With a snapshot every {number(snapshot_period(variant.stages[-1].capture))} "
-        f"entries, it varies between {_log(least)} and {_log(most)}. The limit is a "
+        f"{outcome}; by default, etcd keeps {number(CATCHUP_ENTRIES)}. The limit is a "
         "number of entries, so larger values take proportionally more memory."
     )
 
@@ -154,95 +153,60 @@ def _sawtooth(variants: Sequence[Variant]) -> Chart:
 
 
 def _peaks(variants: Sequence[Variant]) -> list[Chart]:
-    peaks = [_extremes(variant)[1] for variant in variants]
-    entries = [_entry(variant) for variant in variants]
-    payload = tuple(counts.raft_payload_bytes for counts in peaks)
-    in_etcd = tuple(
-        entry[2] * counts.raft_entry_count if entry else None
-        for entry, counts in zip(entries, peaks, strict=True)
-    )
+    payload = tuple(_extremes(variant)[1].raft_payload_bytes for variant in variants)
     return bar_charts(
         "Peak size of the raft log, by value size and flags",
         (variant.name for variant in variants),
         [
             Series("entry data", payload, part="raft-log"),
-            Series(PREDICTED, in_etcd, is_predicted=True),
+            Series(PREDICTED, tuple(map(_predicted_peak, variants)), is_predicted=True),
         ],
     )
 
 
-def _life(variant: Variant) -> Iterator[str]:
-    """Say how many entries the log of a variant had, before and after its cuts."""
-    least, most = _extremes(variant)
-    capture = variant.stages[-1].capture
-    every = f"every {number(snapshot_period(capture))} entries"
-    if least is None:
-        yield (
-            f"In variant '{variant.name}', the raft log was never truncated. "
-            f"Snapshots are due {every}, and all {_log(most)} are still in memory."
-        )
-        return
-    yield (
-        f"In variant '{variant.name}', the server truncates the raft log "
-        f"{every} and keeps the last {number(catchup_entries(capture))} "
-        f"entries for slow followers. The log held up to {_log(most)}; the minimum "
-        f"after truncation was {_log(least)}."
+def _entry(variant: Variant) -> Cost:
+    """Return the heap per entry at the last stage."""
+    first, last = variant.stages[0], variant.stages[-1]
+    grown = cost_of(variant, last.name, [Component.RAFT], since=first.name)
+    at_start = first.prediction.components["raft"].likely if first.prediction else 0
+    predicted, measured = (
+        None if size is None else at_start + size
+        for size in (grown.predicted, grown.measured)
     )
+    whole = replace(grown, predicted=predicted, measured=measured)
+    return whole.per(last.capture.counts.raft_entry_count)
 
 
-def _log(counts: Counts) -> str:
-    entries = number(counts.raft_entry_count)
-    return f"{entries} entries ({size(counts.raft_payload_bytes)})"
+def _predicted_peak(variant: Variant) -> int | None:
+    each = _entry(variant).predicted
+    return each and each * _extremes(variant)[1].raft_entry_count
 
 
-def _cost(variants: Sequence[Variant]) -> Iterator[str]:
-    """Say how much memory a small and a large entry take in Go."""
-    rows = [row for row in map(_entry, variants) if row is not None]
-    if rows:
-        first = max(rows, key=lambda row: row[2] / row[1])
-        last = min(rows, key=lambda row: row[2] / row[1])
-        etcd = {variant.name: etcd_of(variant) for variant in variants}
-        other = f", and an entry with {number(last[1])} bytes takes {number(last[2])}"
-        if etcd[last[0]] != etcd[first[0]]:
-            other += f" in {etcd[last[0]]}"
-        yield (
-            f"An entry with {number(first[1])} bytes of data takes {number(first[2])} "
-            f"bytes in {etcd[first[0]]}{other if last != first else ''}. Go rounds "
-            "each allocation up to a size class, and the entry slice has spare "
-            "capacity."
+def _table(variants: Sequence[Variant]) -> Table:
+    ends = [variant.stages[-1].capture for variant in variants]
+    truncated, peaks = zip(*map(_extremes, variants), strict=True)
+    source = source_of(ends[0], "raft_entry_count")
+    costs = [*map(_entry, variants)]
+    measured, predicted = cost_columns(costs).values()
+    method = method_of(costs)
+    if ends[0].go is None:  # miniet is not traced here, but counts its entries' data
+        logs = (end.counts for end in ends)
+        measured = [log.raft_payload_bytes // log.raft_entry_count for log in logs]
+        method = (
+            "The measured bytes are an entry's data; the prediction adds its header "
+            "and rounds up to Go's size classes."
         )
-
-
-def _entry(variant: Variant) -> tuple[str, int, int] | None:
-    """Return the variant's name, and per entry the bytes of data and the bytes in Go.
-
-    The figures are from the stage with the most entries.
-    """
-    stages = [stage for stage in variant.stages if stage.prediction is not None]
-    if not stages:
-        return None
-    stage = max(stages, key=lambda stage: stage.capture.counts.raft_entry_count)
-    counts = stage.capture.counts
-    if not counts.raft_entry_count or stage.prediction is None:
-        return None
-    taken = stage.prediction.components["raft"].likely
-    return (
-        variant.name,
-        round(counts.raft_payload_bytes / counts.raft_entry_count),
-        round(taken / counts.raft_entry_count),
-    )
-
-
-def _costs(variants: Sequence[Variant]) -> Table:
-    rows = []
-    for name, data, taken in filter(None, map(_entry, variants)):
-        rows.append((name, data, taken, f"{taken / max(data, 1) - 1:.0%}"))
-    return Table(
-        title="Bytes per raft entry",
-        columns=("variant", "payload", "in etcd", "overhead"),
-        rows=tuple(rows),
-        note=(
-            "Sizes in etcd are predicted for the stage with the most entries, and "
-            "include the slice of entry headers."
-        ),
+    return table(
+        "Entries in the raft log, and their size",
+        {
+            "value": [each.name.partition(" --snapshot")[0] for each in variants],
+            "interval": map(snapshot_period, ends),
+            f"at peak, {source}": [peak.raft_entry_count for peak in peaks],
+            f"truncated, {source}": [
+                each.raft_entry_count if each else "never" for each in truncated
+            ],
+            "bytes per entry, measured": measured,
+            "bytes per entry, predicted": predicted,
+        },
+        f"The interval is the configured number of entries between snapshots. {method}",
     )

@@ -11,27 +11,32 @@ to show this. One variant then waits for the next truncation.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import groupby
 
 from miniet.lab.charts import bar_charts
 from miniet.lab.errors import LabError
-from miniet.lab.figures import has_stage, snapshot_period, stage_of
+from miniet.lab.figures import (
+    by_setup,
+    catchup_entries,
+    has_stage,
+    leaders,
+    snapshot_period,
+    source_of,
+    stage_of,
+)
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.lab.subject import Subject
+from miniet.lab.tables import in_mib, table
 from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S
 from miniet.report.run import Chart, Mark, Series, Table, Variant
 from miniet.report.series import captures_of
-from miniet.units import KIB, MIB, counted, size
+from miniet.units import KIB, number, size
 
 NAME = "slow-follower"
-QUESTION = (
-    "When can a follower that was down catch up from the leader's raft log, and how "
-    "much memory does a snapshot transfer use when it cannot?"
-)
+QUESTION = "When does a follower need a snapshot, and what does it cost?"
 DISTURBS = ""
 MEMBERS = 3
 
@@ -105,7 +110,6 @@ def _put(subject: Subject, puts: int, text: str) -> None:
 class _Return:
     """What an absence came to."""
 
-    setup: str
     leader: Capture
     """At the end of the absence."""
     leader_after: Capture
@@ -159,36 +163,26 @@ class _Hold:
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say which absences entries made good, and what the others cost."""
-    returns = [each for found in _by_setup(variants) for each in _returns(*found)]
-    holds = [hold for found in _by_setup(variants) for hold in _hold(*found)]
-    verdict = [_answer(returns, holds)]
-    for setup, found in groupby(returns, lambda each: each.setup):
-        verdict.append(f"In variant '{setup}': {' '.join(map(_story, found))}")
+    clusters = by_setup(variants).items()
+    returns = [each for _, pair in clusters for each in _returns(*pair)]
+    holds = [hold for setup, pair in clusters for hold in _hold(setup, *pair)]
+    trade_off = (
+        f"A higher {CATCH_UP_FLAG} (experimental from etcd 3.5.14) covers longer "
+        "outages, but every member then keeps that many entries in memory."
+    )
     return Findings(
-        verdict=[*verdict, *map(_hold_story, holds), _price(returns)],
+        verdict=[_answer(returns, holds), trade_off],
         tables=[_table(returns)],
         charts=[_log_chart(variants), *_hold_chart(holds)],
     )
 
 
-def _by_setup(variants: Sequence[Variant]) -> Iterator[tuple[str, Variant, Variant]]:
-    """Yield the name of each setup with its leader and its follower."""
-
-    def setup(variant: Variant) -> str:
-        return variant.name.removesuffix(f", {variant.member}")
-
-    for name, members in groupby(variants, setup):
-        leader, follower = members
-        yield name, leader, follower
-
-
-def _returns(setup: str, leader: Variant, follower: Variant) -> Iterator[_Return]:
+def _returns(leader: Variant, follower: Variant) -> Iterator[_Return]:
     last = stage_of(follower, "all run").capture.counts.raft_last_index
     for away, back in _ABSENCES:
         at_end = stage_of(leader, away).capture
         returned = stage_of(follower, back).capture
         yield _Return(
-            setup=setup,
             leader=at_end,
             leader_after=stage_of(leader, back).capture,
             follower=returned,
@@ -199,7 +193,7 @@ def _returns(setup: str, leader: Variant, follower: Variant) -> Iterator[_Return
 
 def _hold(setup: str, leader: Variant, follower: Variant) -> Iterator[_Hold]:
     """Yield the hold, if a snapshot was sent and its effect was measured."""
-    if not any(each.needs_database for each in _returns(setup, leader, follower)):
+    if not any(each.needs_database for each in _returns(leader, follower)):
         return
     kept, usual = _held_bytes(leader, _HELD), _held_bytes(follower, _HELD)
     if kept is not None and usual is not None:
@@ -214,30 +208,16 @@ def _held_bytes(member: Variant, stage: str) -> int | None:
     return capture.live_heap_bytes if capture.go else capture.counts.raft_payload_bytes
 
 
-def _hold_story(hold: _Hold) -> str:
-    story = (
-        f"In variant '{hold.setup}', after the snapshot and further writes, the "
-        f"leader's {hold.what} was {size(hold.leader_bytes)} and the follower's "
-        f"{size(hold.follower_bytes)}."
-    )
-    if hold.released_bytes is None:
-        return story
-    return (
-        f"{story} At its next raft snapshot, more than {SNAPSHOT_HOLD_S} s later, the "
-        f"leader's was {size(hold.released_bytes)}."
-    )
-
-
 def _log_chart(variants: Sequence[Variant]) -> Chart:
     """Plot each leader's log; a real etcd's only until the snapshot, see `_Hold`."""
     series, marks = [], {}
-    for setup, leader, _ in _by_setup(variants):
+    for leader in leaders(variants):
         captures = captures_of(leader)
         returned = stage_of(leader, "back again").capture
         if returned.go:
             captures = [each for each in captures if each.time_s <= returned.time_s]
         entries = tuple(capture.counts.raft_entry_count for capture in captures)
-        series.append(Series(setup, entries, entries_written(captures)))
+        series.append(Series(leader.name, entries, entries_written(captures)))
         for stage, text in (("back", "follower down"), ("back again", "follower back")):
             ends = [captures[0], stage_of(leader, stage).capture]
             marks[text] = Mark(entries_written(ends)[1], text)
@@ -272,9 +252,8 @@ def _answer(returns: Sequence[_Return], holds: Sequence[_Hold]) -> str:
             "that the follower missed."
         )
     answer = (
-        "The leader truncates its raft log even while a follower is down, retaining "
-        "only the catch-up entries. A follower that missed more entries than that "
-        "is sent the whole backend."
+        "A follower that missed more entries than the leader's raft log holds is sent "
+        "the whole backend."
     )
     hold = max(holds, key=lambda h: h.leader_bytes - h.follower_bytes, default=None)
     if hold is None or hold.leader_bytes < HELD_TIMES * hold.follower_bytes:
@@ -282,74 +261,28 @@ def _answer(returns: Sequence[_Return], holds: Sequence[_Hold]) -> str:
     return (
         f"{answer} During that transfer and for {SNAPSHOT_HOLD_S} s after it, the "
         f"leader stops truncating: its {hold.what} grew to {size(hold.leader_bytes)}, "
-        f"against {size(hold.follower_bytes)} on the follower."
+        f"against {size(hold.follower_bytes)} on the follower (measured)."
     )
 
 
-def _story(each: _Return) -> str:
-    """Say what the leader kept at the end of an absence, and what it sent then."""
-    log = each.leader.counts
-    held = (
-        f"The follower missed {counted(each.missed, 'entry', 'entries')}, and the "
-        f"leader's raft log held {counted(log.raft_entry_count, 'entry', 'entries')} "
-        f"({size(log.raft_payload_bytes)})"
-    )
-    received = size(each.follower.counts.peer_received_bytes_total)
-    if not each.needs_database:
-        return f"{held}. The follower caught up from the log and received {received}."
-    growth = each.leader_growth_bytes
-    cost = "" if growth is None else f", and the leader's memory grew by {size(growth)}"
-    return (
-        f"{held}. That was too few, so the follower needed a snapshot and received "
-        f"{received}{cost}."
-    )
-
-
-def _price(returns: Sequence[_Return]) -> str:
-    """Say what it costs to make entries suffice for longer."""
-    longest = max(returns, key=lambda each: each.leader.counts.raft_entry_count)
-    log = longest.leader.counts
-    mean = size(log.raft_payload_bytes / max(log.raft_entry_count, 1))
-    return (
-        f"A higher {CATCH_UP_FLAG} (etcd 3.5.14 and later) covers longer outages. "
-        f"Every member then keeps that many entries in memory, {mean} each in this "
-        "run."
-    )
+def _settings(capture: Capture) -> str:
+    return f"{number(snapshot_period(capture))} / {number(catchup_entries(capture))}"
 
 
 def _table(returns: Sequence[_Return]) -> Table:
-    rows = []
-    for each in returns:
-        log, follower = each.leader.counts, each.follower
-        growth, peak = each.leader_growth_bytes, _own_peak_bytes(follower)
-        rows.append(
-            (
-                each.setup,
-                each.missed,
-                log.raft_entry_count,
-                "backend" if each.needs_database else "entries",
-                round(follower.counts.peer_received_bytes_total / MIB, 1),
-                "" if growth is None else round(growth / MIB),
-                "" if peak is None else round(peak / MIB),
-            )
-        )
-    return Table(
-        title="Follower catch-up",
-        columns=(
-            "variant",
-            "missed",
-            "log",
-            "sent",
-            "MiB",
-            "leader",
-            "follower",
-        ),
-        rows=tuple(rows),
-        note=(
-            "missed: entries written during the outage. log: entries in the leader's "
-            "raft log. sent, MiB: what the leader sent to the follower, and its size. "
-            "leader: the leader's RSS growth during catch-up, in MiB. follower: the "
-            "follower's peak RSS since its restart, in MiB. Both RSS values exclude "
-            "the mapped backend."
-        ),
+    source = source_of(returns[0].leader, "raft_entry_count")
+    return table(
+        "A short and a long outage under each setting, in entries",
+        {
+            "interval / catch-up": [_settings(each.leader) for each in returns],
+            "missed, measured": [each.missed for each in returns],
+            f"in log, {source}": [r.leader.counts.raft_entry_count for r in returns],
+            "sent": ["backend" if r.needs_database else "entries" for r in returns],
+            "sent MiB, measured": in_mib(
+                each.follower.counts.peer_received_bytes_total for each in returns
+            ),
+            "RSS MiB, measured": in_mib(each.leader_growth_bytes for each in returns),
+        },
+        "The settings are the entries between snapshots, and those that a snapshot "
+        "leaves. RSS is the leader's growth in catch-up, without the mapped backend.",
     )

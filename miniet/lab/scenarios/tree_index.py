@@ -8,28 +8,33 @@ until it must grow.
 from collections.abc import Iterator, Sequence
 
 from miniet.lab.charts import cost_charts
-from miniet.lab.costs import Cost, cost_of, cost_table, untraced
-from miniet.lab.figures import counts_of, has_stage
+from miniet.lab.costs import (
+    Cost,
+    cost_columns,
+    cost_of,
+    method_of,
+)
+from miniet.lab.figures import (
+    counts_of,
+    has_stage,
+    leaders,
+)
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
+from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
 from miniet.report.labels import stage_label
 from miniet.report.run import Chart, Table, Variant
-from miniet.units import counted, number
 
 NAME = "tree-index"
-QUESTION = (
-    "How much index memory do a key and its revisions use, and how much do "
-    "compaction, deletion and a restart free?"
-)
+QUESTION = "How much memory does a keyIndex use, and what frees it?"
 DISTURBS = "compacts all history"
 MEMBERS = 1
 
 KEYS = 10_000
-_SHORT = "short keys"
-KEY_LENGTHS = {_SHORT: 16, "long keys": 256}
+KEY_LENGTHS = {"short keys": 16, "long keys": 256}
 HISTORY = "100 revisions"
 HISTORY_KEYS = 500
 HISTORY_KEY_LENGTH = 64
@@ -38,9 +43,6 @@ FREE_SLOTS = 28
 """Slots that are free after compaction. Go's array for 100 revisions has 128 slots;
 compaction cuts off 99 revisions, and one slot holds the last revision."""
 MORE, ONE_MORE = f"{FREE_SLOTS} more", f"{FREE_SLOTS + 1} more"
-SAME_SHARE = 0.05
-"""Largest difference between figures that the verdict calls the same."""
-
 
 _VALUE = b"8 bytes."
 _KEYS_MIN = 100  # as many as a txn has puts: no key may occur twice in a txn
@@ -158,36 +160,20 @@ def _put(subject: Subject, keys: Sequence[bytes], times: int) -> int:
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say what keys cost, and what deletion, compaction and a restart free."""
-    verdict = [*_answer(variants)]
-    for variant in variants:
-        if has_stage(variant, "deleted"):
-            verdict += _of_deletion(variant)
-        else:
-            verdict += _of_history(variant)
-    return Findings(
-        verdict=verdict,
-        tables=[_table(variants)],
-        not_shown=untraced(_cost(variant, "loaded") for variant in variants),
-        charts=[*_charts(variants)],
+    variants = leaders(variants)
+    answer = (
+        f"A short key takes {_cost(variants[0], 'loaded')}, and grows with its length "
+        "and with each revision, including a delete. Compaction frees deleted keys. "
+        "A live key shrinks then in miniet, but in etcd only when its array of "
+        "revisions is reallocated, or at a restart."
     )
-
-
-def _answer(variants: Sequence[Variant]) -> Iterator[str]:
-    """Compare a key with one revision and a key with many, if both were measured."""
-    by_name = {variant.name: variant for variant in variants}
-    if HISTORY not in by_name or _SHORT not in by_name:
-        return
-    history = by_name[HISTORY]
-    loaded, compacted = (_cost(history, name) for name in ("loaded", "compacted"))
-    is_kept = _is_same(loaded.predicted, compacted.predicted)
-    yield (
-        f"A short key takes {_cost(by_name[_SHORT], 'loaded')}. With {REVISIONS} "
-        f"revisions, a key takes {loaded.per(REVISIONS)} per revision."
-    ) + (
-        " In etcd, compaction frees deleted keys, but not the revision arrays of live "
-        "keys."
-        if is_kept
-        else ""
+    arrays = (
+        f"etcd compacts a live key by reslicing its revisions. The next {FREE_SLOTS} "
+        f"puts fit in the spare capacity of Go's array for {REVISIONS} revisions, and "
+        "one more replaces the array. miniet copies the remaining revisions instead."
+    )
+    return Findings(
+        verdict=[answer, arrays], tables=[_table(variants)], charts=[*_charts(variants)]
     )
 
 
@@ -195,77 +181,18 @@ def _charts(variants: Sequence[Variant]) -> Iterator[Chart]:
     deletions, history = [], []
     for variant in variants:
         for stage in variant.stages[1:]:
-            cost, label = _cost(variant, stage.name), stage_label(stage.name)
+            cost, label = _cost(variant, stage.name), _label(variant, stage.name)
             if has_stage(variant, "deleted"):
                 deletions.append((f"{variant.name}, {label}", cost))
             else:
-                history.append((HISTORY if label == "loaded" else label, cost))
+                history.append((label, cost))
     yield from cost_charts("Index memory per key with one revision", deletions)
     yield from cost_charts("Index memory per key that is overwritten", history)
 
 
-def _of_deletion(variant: Variant) -> Iterator[str]:
-    loaded, deleted = (_cost(variant, name) for name in ("loaded", "deleted"))
-    before, after = (counts_of(variant, name) for name in ("loaded", "deleted"))
-    key_bytes = before.index_key_bytes
-    key_bytes -= counts_of(variant, "started").index_key_bytes
-    length = round(key_bytes / max(_key_count(variant), 1))
-    yield f"A key of {length} B with one revision takes {loaded}."
-    if after.index_key_count < before.index_key_count:
-        return
-    kept = (
-        f"Deleting all {number(_key_count(variant))} keys frees no keyIndex memory and "
-        f"adds a tombstone to each, so a key then takes {deleted}"
-    )
-    left = counts_of(variant, "compacted").index_key_count
-    left -= counts_of(variant, "started").index_key_count
-    if left > 0:
-        yield f"{kept}. The compaction left {counted(left, 'key')} in the keyIndex."
-    else:
-        yield (
-            f"{kept}. The next compaction removes the keys, leaving "
-            f"{_cost(variant, 'compacted')} per key."
-        )
-
-
-def _of_history(variant: Variant) -> Iterator[str]:
-    loaded, compacted = (_cost(variant, name) for name in ("loaded", "compacted"))
-    cut = counts_of(variant, "loaded").index_revision_count
-    cut -= counts_of(variant, "compacted").index_revision_count
-    yield (
-        f"A key with {number(REVISIONS)} revisions takes {loaded}. Compaction removed "
-        f"{number(cut)} revisions from {number(_key_count(variant))} live keys, and a "
-        f"key then takes {compacted}."
-    )
-    if _is_same(loaded.predicted, compacted.predicted):
-        yield (
-            "In etcd, compaction does not shrink a live key's index entry: etcd "
-            "reslices the key's revision list and keeps the backing "
-            f"array{_agrees(loaded, compacted)}.{_shrinks_here(loaded, compacted)}"
-        )
-    more, grown = (_cost(variant, name) for name in (MORE, ONE_MORE))
-    if _is_same(compacted.predicted, more.predicted) and _is_less(grown, more):
-        yield (
-            "etcd frees a key's revision array only when the array must grow. The "
-            f"next {FREE_SLOTS} puts per key fit in the spare capacity, so a key "
-            f"stays at {more.in_go}; put number {FREE_SLOTS + 1} reallocates the "
-            f"array, leaving {grown.in_go}."
-        )
-    if has_stage(variant, "restarted"):
-        again, restarted = (
-            _cost(variant, name) for name in ("compacted again", "restarted")
-        )
-        if _is_less(restarted, again):
-            yield (
-                f"A restart rebuilds the keyIndex, which shrinks a key from {again} to "
-                f"{restarted}."
-            )
-
-
 def _cost(variant: Variant, name: str) -> Cost:
     """Return the memory per key in the index at a stage."""
-    cost, loaded = (cost_of(variant, n, [Component.MVCC]) for n in (name, "loaded"))
-    return cost.measured_within(loaded).per(_key_count(variant))
+    return cost_of(variant, name, [Component.MVCC]).per(_key_count(variant))
 
 
 def _key_count(variant: Variant) -> int:
@@ -273,46 +200,24 @@ def _key_count(variant: Variant) -> int:
     return loaded.index_key_count - started.index_key_count
 
 
-def _is_same(a: int | None, b: int | None) -> bool:
-    return a is not None and b is not None and abs(a - b) <= SAME_SHARE * abs(a)
-
-
-def _is_less(a: Cost, b: Cost) -> bool:
-    if a.predicted is None or b.predicted is None:
-        return False
-    return a.predicted < (1 - SAME_SHARE) * b.predicted
-
-
-def _agrees(before: Cost, after: Cost) -> str:
-    """Say whether the measurement of a real etcd agrees with the prediction."""
-    if before.measured is None or after.measured is None:
-        return ""
-    if _is_same(before.measured, after.measured):
-        return ", which the measurement confirms"
-    return (
-        ", although the measured size fell by "
-        f"{number(before.measured - after.measured)} B per key"
-    )
-
-
-def _shrinks_here(before: Cost, after: Cost) -> str:
-    """Say whether compaction frees memory in Python, whose lists shrink when cut."""
-    if before.traced is None or after.traced is None:
-        return ""
-    if after.traced < (1 - SAME_SHARE) * before.traced:
-        return (
-            f" In miniet a key shrinks from {number(before.traced)} to "
-            f"{number(after.traced)} B: the remaining revisions are copied into a new "
-            "array."
-        )
-    return " The keyIndex does not shrink in miniet either."
+def _key_length(variant: Variant) -> int:
+    loaded, started = (counts_of(variant, name) for name in ("loaded", "started"))
+    key_bytes = loaded.index_key_bytes - started.index_key_bytes
+    return round(key_bytes / max(_key_count(variant), 1))
 
 
 def _table(variants: Sequence[Variant]) -> Table:
-    rows = [
-        (variant.name, stage_label(stage.name), _cost(variant, stage.name))
-        for variant in variants
-        for stage in variant.stages[1:]
-    ]
-    title = "Index memory per key in bytes, including the key itself"
-    return cost_table(title, ("variant", "stage"), rows)
+    rows = [(each, stage.name) for each in variants for stage in each.stages[1:]]
+    costs = [_cost(each, stage) for each, stage in rows]
+    columns = {
+        "key length": [f"{_key_length(each)} B" for each, _ in rows],
+        "stage": [_label(each, stage) for each, stage in rows],
+    }
+    title = "Bytes per key, including the key itself"
+    return table(title, {**columns, **cost_columns(costs)}, method_of(costs))
+
+
+def _label(variant: Variant, stage: str) -> str:
+    if stage != "loaded":
+        return stage_label(stage)
+    return HISTORY if variant.name == HISTORY else "1 revision"

@@ -4,29 +4,28 @@ The scenario fits `c1 * connections + c2 * streams + c3 * watchers` to growing n
 of each. It also shows that a slow watcher uses most memory while it catches up.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 
 from miniet.client import WatchStream, watcher_of
-from miniet.lab.charts import bar_charts
-from miniet.lab.costs import Cost, cost_of
-from miniet.lab.figures import counts_of, etcd_of, peak_growth, stage_of
-from miniet.lab.fit import Fit, fit
+from miniet.lab.charts import bar_charts, cost_charts
+from miniet.lab.costs import Cost, cost_columns, method_of
+from miniet.lab.figures import counts_of, leaders, peak_growth, stage_of
+from miniet.lab.fit import fit
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
+from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.predict import profile_of
 from miniet.predict.process import stacks
 from miniet.releases import release_of
-from miniet.report.run import Chart, Series, Stage, Table, Variant
-from miniet.units import counted, number, rough_size, size
+from miniet.report.run import Chart, Series, Stage, Variant
+from miniet.units import counted, number, size
 
 NAME = "watchers"
-QUESTION = (
-    "How much memory do a connection, a watch stream, a watcher and a slow watcher use?"
-)
+QUESTION = "How much memory do connections, streams and slow watchers use?"
 DISTURBS = ""
 MEMBERS = 1
 
@@ -43,18 +42,8 @@ EVENT_KEYS = 100
 HISTORY_EVENTS = 1_000
 PASSES_S = 4.0
 """Wait for history: etcd sends `HISTORY_EVENTS` events of it every 100 ms."""
-PUBLISHED = ("etcd's documentation", 17_000, 18_000, 350)
-MEASURED = ("etcd 3.4.23, heap and stacks", 119_000, 28_000, 470)
-"""Costs fitted to the heap and stacks of a real etcd under 29 loads. Each watcher had
-its own key, with 1,000 watchers per stream."""
-
-CATCHING_UP_TIMES = 2
-"""Catching up costs memory if RSS rises by this many times the memory held before."""
-
-PREDICTED = "etcd, predicted, heap and stacks"
-HERE_GO = "this etcd, heap and stacks"
-RSS = "this server, RSS"
-TRACED_ROW = "this server, traced by tracemalloc"
+DOCUMENTED = {"connection": 17_000, "watch stream": 18_000, "watcher": 350}
+"""Bytes per item according to etcd's documentation."""
 
 _KINDS = (Component.WATCH, Component.SERVER)
 _PARTS = [part for kind in _KINDS for part in COUNTERPARTS[kind]]
@@ -156,24 +145,26 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Fit the three costs, and say what slow watchers cost."""
-    fits = dict(_fits(variants))
-    verdict = [*_of_fits(fits, etcd_of(variants[0]))] if variants else []
-    charts = _cost_chart(fits)
-    for variant in variants:
-        if variant.name == BACKLOG:
-            verdict += _of_backlog(variant)
-            charts += _backlog_chart(variant)
-    return Findings(verdict=verdict, tables=[_table(fits)], charts=charts)
-
-
-def _cost_chart(fits: Mapping[str, Fit]) -> list[Chart]:
-    series = [
-        Series(name, tuple(map(round, found.weights)), is_predicted=name == PREDICTED)
-        for name, found in fits.items()
-        if name != RSS  # too coarse for a watcher
-    ]
-    names = ("connection", "watch stream", "watcher")
-    return bar_charts("Memory per idle connection, stream and watcher", names, series)
+    by_name = {variant.name: variant for variant in leaders(variants)}
+    costs = _idle_costs(by_name.get(TRACED, by_name[IDLE]))
+    backlog = by_name[BACKLOG]
+    title = "Bytes per idle connection, stream and watcher"
+    columns = {
+        "item": DOCUMENTED.keys(),
+        **cost_columns(costs),
+        "etcd's documentation": DOCUMENTED.values(),
+    }
+    note = "Sizes are fitted to all stages; etcd's include goroutine stacks."
+    if all(cost.measured is None for cost in costs):
+        note += f" {method_of(costs)}"
+    return Findings(
+        verdict=[" ".join([f"An idle watcher takes {costs[-1]}.", *_of_lag(backlog)])],
+        tables=[table(title, columns, note)],
+        charts=[
+            *cost_charts(title, [*zip(DOCUMENTED, costs, strict=True)]),
+            *_backlog_chart(backlog),
+        ],
+    )
 
 
 def _backlog_chart(variant: Variant) -> list[Chart]:
@@ -194,27 +185,29 @@ def _backlog_chart(variant: Variant) -> list[Chart]:
     )
 
 
-Reading = Callable[[Stage], int | None]
-
-
-def _fits(variants: Sequence[Variant]) -> Iterator[tuple[str, Fit]]:
-    """Yield a fit for each kind of figure: predicted, measured, RSS and traced."""
-    readings: list[tuple[str, str, Reading]] = [
-        (IDLE, PREDICTED, _predicted),
-        (IDLE, HERE_GO, _measured),
-        (IDLE, RSS, _resident),
-        (TRACED, TRACED_ROW, _traced),
+def _idle_costs(idle: Variant) -> list[Cost]:
+    """Return the cost of a connection, a stream and a watcher."""
+    counts = _opened(idle.stages[0], idle.stages[-1])
+    server = "etcd" if idle.stages[0].capture.go else "miniet"
+    fitted = zip(_fit(idle, _predicted), _fit(idle, _measured), counts, strict=True)
+    # The fit mixes the three costs, so a small one is noise even under tracemalloc.
+    return [
+        Cost(predicted, measured, server).without_noise().per(count)
+        for predicted, measured, count in fitted
     ]
-    for variant in variants:
-        steps = list(pairwise(variant.stages))
-        for of, name, read in readings:
-            sizes = [(read(before), read(after)) for before, after in steps]
-            grown = [b - a for a, b in sizes if a is not None and b is not None]
-            if of != variant.name or not steps or len(grown) < len(steps):
-                continue
-            found = fit([_opened(before, after) for before, after in steps], grown)
-            if found is not None:
-                yield name, found
+
+
+def _fit(variant: Variant, read: Callable[[Stage], int | None]) -> list[int | None]:
+    """Split a figure's growth among all connections, all streams and all watchers."""
+    stages = variant.stages
+    counts = _opened(stages[0], stages[-1])
+    sizes = [size for size in map(read, stages) if size is not None]
+    opened = [_opened(before, after) for before, after in pairwise(stages)]
+    grown = [after - before for before, after in pairwise(sizes)]
+    found = fit(opened, grown) if len(sizes) == len(stages) else None
+    if found is None:
+        return [None] * len(counts)
+    return [round(w * count) for w, count in zip(found.weights, counts, strict=True)]
 
 
 def _opened(before: Stage, after: Stage) -> tuple[int, int, int]:
@@ -235,122 +228,30 @@ def _predicted(stage: Stage) -> int | None:
 
 
 def _measured(stage: Stage) -> int | None:
+    if stage.capture.traced:
+        return stage.capture.traced.total_bytes
     live, go = stage.capture.live_heap_bytes, stage.capture.go
     return None if live is None or go is None else live + go.stack_in_use_bytes
 
 
-def _resident(stage: Stage) -> int | None:
-    process = stage.capture.process
-    return process.resident_bytes if process else None
-
-
-def _traced(stage: Stage) -> int | None:
-    traced = stage.capture.traced
-    return traced.total_bytes if traced else None
-
-
-def _of_fits(fits: Mapping[str, Fit], etcd: str) -> Iterator[str]:
-    go = fits.get(HERE_GO) or fits.get(PREDICTED)
-    if go is not None:
-        how = "measured" if HERE_GO in fits else "predicted"
-        costs = [f"about {number(float(f'{cost:.3g}'))} B" for cost in go.weights]
-        times = [
-            f"{weight / known:.1f}"
-            for weight, known in zip(go.weights, PUBLISHED[1:], strict=True)
-        ]
-        yield (
-            f"In {etcd} a connection costs {costs[0]}, a watch stream {costs[1]} and a "
-            f"watcher {costs[2]}, counting heap and stacks ({how}). These costs are "
-            f"{times[0]}, {times[1]} and {times[2]} times the 17 KB, 18 KB and 350 B "
-            "in etcd's documentation."
-        )
-    resident = fits.get(RSS)
-    if resident is not None:
-        yield (
-            f"This server's RSS grew by {_bytes(resident, 0)} per connection, "
-            f"{_bytes(resident, 1)} per stream and {_bytes(resident, 2)} per watcher."
-        )
-
-
-def _bytes(found: Fit, position: int) -> str:
-    return f"{number(round(found.weights[position]))} B"
-
-
-def _of_backlog(variant: Variant) -> Iterator[str]:
-    counts = counts_of(variant, "lagging")
-    if not counts.slow_watcher_count:
-        yield (
-            f"No watcher became slow, even after {number(_events(variant))} unread "
-            "events."
-        )
+def _of_lag(variant: Variant) -> Iterator[str]:
+    lagging = stage_of(variant, "lagging").capture
+    events = number(_events(variant))
+    if not lagging.counts.slow_watcher_count:
+        yield f"No watcher became slow, even after {events} unread events."
         return
-    lag = cost_of(variant, "lagging", _KINDS, since="watching")
-    held = max(counts.held_event_bytes, lag.predicted or 0, lag.measured or 0)
+    # Every event is a put of its own, and so a response of its own.
+    queued = round(lagging.counts.pending_event_count / SLOW)
     yield (
-        f"{counted(counts.slow_watcher_count, 'watcher')} whose clients stopped "
-        f"reading fell {number(_events(variant))} events behind. While they lag, "
-        f"{number(counts.pending_event_count)} events are queued in their streams. "
-        f"The queues share {counted(counts.held_event_count, 'distinct event')}, "
-        f"which take {size(counts.held_event_bytes)}{_in_go(lag)}. Later events are "
-        "only in the backend."
+        f"When {SLOW} clients leave {events} events unread, each stream queues "
+        f"{counted(queued, 'response')} (measured), and later events wait in the "
+        "backend."
     )
-    yield from _of_catching_up(variant, held)
-    late = counts_of(variant, "from the start")
-    cost = cost_of(variant, "from the start", _KINDS, since="watching")
-    if late.pending_event_count > counts.pending_event_count:
-        yield (
-            "One watcher that starts at the oldest revision, and whose client does "
-            "not read, queues more than all the slow watchers together: "
-            f"{number(late.pending_event_count)} events, up to "
-            f"{number(HISTORY_EVENTS)} in each response. These events take "
-            f"{size(late.held_event_bytes)}{_in_go(cost)}."
-        )
-
-
-def _of_catching_up(variant: Variant, held: int) -> Iterator[str]:
-    before = stage_of(variant, "lagging").capture.process
-    after = stage_of(variant, "caught up").capture.process
-    if before is None or after is None or after.peak_resident_bytes is None:
-        return
-    more = after.peak_resident_bytes - before.resident_bytes
-    peak = (
-        f"while the watchers caught up, RSS rose by {size(more)}, from "
-        f"{size(before.resident_bytes)} to a peak of {size(after.peak_resident_bytes)}"
-    )
-    if more > CATCHING_UP_TIMES * held:
-        yield (
-            "A slow watcher uses most memory when it catches up, not while it lags: "
-            f"{peak}."
-        )
-    else:
-        yield f"{peak[0].upper()}{peak[1:]}."
+    growth = peak_growth(lagging, stage_of(variant, "caught up").capture)
+    if growth is not None:
+        yield f"Catching up then raises RSS by up to {size(growth)} (measured)."
 
 
 def _events(variant: Variant) -> int:
     lagging, watching = (counts_of(variant, n) for n in ("lagging", "watching"))
     return lagging.put_total - watching.put_total
-
-
-def _in_go(cost: Cost) -> str:
-    if cost.predicted is None:
-        return ""
-    measured = "" if cost.measured is None else f", measured: {size(cost.measured)}"
-    return f" (predicted for {cost.etcd}: about {rough_size(cost.predicted)}{measured})"
-
-
-def _table(fits: dict[str, Fit]) -> Table:
-    rows: list[tuple[str, int | str, int | str, int | str, str]] = [
-        (*known, "") for known in (PUBLISHED, MEASURED)
-    ]
-    for name, found in fits.items():
-        c1, c2, c3 = (round(weight) for weight in found.weights)
-        rows.append((name, c1, c2, c3, f"{found.worst:.0%}"))
-    return Table(
-        title="Bytes per connection, stream and watcher",
-        columns=("source", "connection", "stream", "watcher", "worst error"),
-        rows=tuple(rows),
-        note=(
-            "The costs are a least-squares fit over all stages. worst error: the "
-            "fit's largest relative error at any stage. etcd's RSS includes garbage."
-        ),
-    )

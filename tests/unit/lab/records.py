@@ -64,3 +64,9 @@ def live_heap(mib: float, raft_mib: float = 0.0) -> GoMemory:
         is_collected=True,
         bytes_by_component={"raft": round(raft_mib * MIB)},
     )
+
+
+def column(findings, heading):
+    """Return a column of the table that the lab prints."""
+    table = findings.tables[0]
+    return [row[table.columns.index(heading)] for row in table.rows]

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from miniet.lab.scenarios import backend
 from miniet.memory.process import ProcessMemory
-from miniet.report.run import Stage, Table, Variant
-from tests.unit.lab.records import MIB, capture, variant
+from miniet.report.run import Variant
+from tests.unit.lab.records import MIB, capture, column, variant
 
 # Stage, file, file when opened, in use, mapped, resident, peak, all in MiB: as of
 # etcd 3.4.23.
@@ -46,74 +46,32 @@ def without(found: Variant, *names: str) -> Variant:
     return replace(found, stages=kept)
 
 
-def with_stage(found: Variant, name: str, **process: int) -> Variant:
-    """Change a stage's process."""
-
-    def changed(stage: Stage) -> Stage:
-        if stage.name != name or stage.capture.process is None:
-            return stage
-        memory = replace(stage.capture.process, **process)
-        return replace(stage, capture=replace(stage.capture, process=memory))
-
-    return replace(found, stages=[changed(stage) for stage in found.stages])
-
-
 def verdict(found: Variant) -> str:
     return "\n".join(backend.explain([found]).verdict)
 
 
-def test_loading_is_said_to_leave_the_file_out_and_reading_to_bring_it_in() -> None:
-    text = verdict(run())
-    assert (
-        "Writing keys does not make the backend resident: 2.0 MiB of 118.0 MiB" in text
-    )
-    assert "Reading every key does: 118.0 MiB of 118.0 MiB" in text
+def test_answer_gives_the_measured_resident_shares():
+    assert "2% of the file resident, and reading them 100% (measured)" in verdict(run())
+    assert "leaves 100% of the file resident" in verdict(run(loaded=118))
 
 
-def test_loading_that_brought_the_file_in_is_said_to_have_done_so() -> None:
-    text = verdict(run(loaded=118))
-    assert "does not make" not in text
-    assert "After the keys were written, 118.0 MiB of 118.0 MiB are resident" in text
-
-
-def test_start_that_maps_all_of_it_is_explained() -> None:
+def test_preloading_is_claimed_only_if_it_was_measured():
     assert "A restart makes the backend resident" in verdict(run())
-    assert "MAP_POPULATE" in verdict(run())
-    assert "preloads the whole file" in verdict(run("miniet 1"))
+    assert "restart" not in verdict(run(restarted=3))
+    assert "restart" not in verdict(without(run(), "restarted", "restarted again"))
 
 
-def test_start_that_maps_nothing_is_not_said_to() -> None:
-    text = verdict(run(restarted=3))
-    assert "A restart makes" not in text
-    assert "After a restart, 3.0 MiB of 118.0 MiB are resident" in text
+def test_answer_gives_the_peak_of_the_defragmentation():
+    assert "raised RSS by up to 104.0 MiB (measured)" in verdict(run())
 
 
-def test_server_that_was_not_restarted_is_not_spoken_of() -> None:
-    assert "start" not in verdict(without(run(), "restarted", "restarted again"))
-
-
-def test_deletion_and_compaction_are_said_to_leave_the_file() -> None:
-    text = verdict(run())
-    assert "frees 58.0 MiB inside the backend, which stays at 118.0 MiB" in text
-
-
-def test_defragmentation_peaks_with_the_old_file_and_the_new_one() -> None:
-    text = verdict(run())
-    assert "from 118.0 MiB to 59.0 MiB" in text
-    assert "rose by 104.0 MiB, from 410.0 MiB to a peak of 514.0 MiB" in text
-    assert "1.9 times the old file's size. If the old file had no free pages" in text
-    assert "that factor would be 2.8" in text
-
-
-def test_defragmentation_without_a_peak_is_not_said_to_have_one() -> None:
-    quiet = with_stage(run(), "defragmented", peak_resident_bytes=411 * MIB)
-    assert "both resident" not in verdict(quiet)
-    assert "an increase of 1.0 MiB" in verdict(quiet)
-
-
-def test_pages_unlike_those_of_bbolt_are_named() -> None:
-    text = verdict(run("miniet 1", defragmented=1))
-    assert "'defragmented' (1.0 MiB measured, about 59 MiB predicted)" in text
+def test_table_has_the_measurement_before_the_prediction():
+    (table,) = backend.explain([run(defragmented=1)]).tables
+    assert table.columns[3:] == ("resident, measured", "resident, predicted")
+    assert table.rows[4:6] == (
+        ("compacted", 118, 59, 118, 118),
+        ("defragmented", 59, 59, 1, 59),
+    )
 
 
 def test_process_that_is_not_known_is_a_gap() -> None:
@@ -126,11 +84,6 @@ def test_process_that_is_not_known_is_a_gap() -> None:
         ],
     )
     findings = backend.explain([blind])
-    assert findings.not_shown == (
-        "Resident memory was not measured, because the server's process was not "
-        "found. Pass --pid.",
-    )
-    assert "resident" not in "\n".join(findings.verdict)
-    (table,) = findings.tables
-    assert isinstance(table, Table)
-    assert table.columns == ("stage", "file", "in use", "predicted")
+    assert "see --pid" in findings.verdict[0]
+    assert "(measured)" not in findings.verdict[0]
+    assert set(column(findings, "resident, measured")) == {"not measured"}

@@ -8,7 +8,7 @@ import pytest
 from miniet.lab.scenarios import case_study
 from miniet.report.run import Variant
 from miniet.report.text import write
-from tests.unit.lab.records import MIB, capture, live_heap, process, variant
+from tests.unit.lab.records import MIB, capture, column, live_heap, process, variant
 
 PUTS = 1000
 
@@ -32,7 +32,6 @@ def study(
     entries: int = PUTS,
     snapshot: int = 0,
     restarted: int | None = None,
-    first: int | None = None,
     **flags: str,
 ) -> Variant:
     """Make a variant that ends with so many entries in its log."""
@@ -49,8 +48,6 @@ def study(
         raft_snapshot_index=snapshot,
         **fields,
     )
-    if first is not None:
-        end["raft_first_index"] = first
     stages = {
         "started": capture(**fields),
         "loaded": capture(**loaded),
@@ -71,8 +68,6 @@ def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
     assert "The raft log is the cause" in text
     assert "the backend is 1.0 MiB" in text
     assert "1,000 entries (1000.0 MiB)" in text
-    assert "keyIndex from 1,000 revisions to 1" in text
-    assert "1100.0 MiB to 1.0 MiB" in text
 
 
 def test_log_that_is_empty_is_not_blamed() -> None:
@@ -97,20 +92,6 @@ def test_reason_names_the_flags_in_force(
     assert f"the last {catchup} entries for slow followers" in text
 
 
-def test_restart_is_said_not_to_help_only_if_the_log_came_back() -> None:
-    assert "A restart does not help" in verdict(study(restarted=PUTS))
-    assert "restart" not in verdict(study(restarted=3))
-    assert "restart" not in verdict(study())
-
-
-def test_half_of_what_go_shows_is_the_log_and_the_rest_goes_by_itself() -> None:
-    (text,) = (part for part in case_study.explain([study()]).verdict if "Go" in part)
-    share = int(text.partition("%")[0].rpartition("(")[2])
-    assert 35 < share < 65
-    assert "MADV_DONTNEED" in text
-    assert "MADV_FREE" in text
-
-
 def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
     tables = {table.title: table for table in case_study.explain([study()]).tables}
     table = tables["Predicted RSS of an idle etcd after defragmentation"]
@@ -120,135 +101,13 @@ def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
     assert float(last[2]) >= 0.95 * float(first[2])
 
 
-def test_snapshot_that_freed_nothing_is_told_with_what_stays() -> None:
-    text = verdict(study(), study("often", snapshot=501))
-    assert "'often', the snapshot at index 501 freed nothing" in text
-    assert "always keeps the last 5,000 entries" in text
-
-
-def test_snapshot_that_took_the_first_entry_alone_freed_nothing() -> None:
-    """As etcd does where there are fewer entries than stay."""
-    text = verdict(study(entries=25), study("often", 24, snapshot=22, first=2))
-    assert "'often', the snapshot at index 22 freed nothing" in text
-
-
-def test_snapshot_that_freed_is_told_with_how_much() -> None:
-    few = study(
-        "few", 100, snapshot=900, snapshot_count="500", snapshot_catchup_entries="100"
-    )
-    text = verdict(study(), few)
-    assert (
-        "'few', the raft log finally holds 100 entries (100.0 MiB), which is 900.0 "
-        "MiB less" in (text)
-    )
-    assert "Fix: --snapshot-count=500 --snapshot-catchup-entries=100." in text
-
-
-@pytest.mark.parametrize(
-    ("resident_mib", "told"),
-    [
-        (150, ""),
-        (700, "still has up to 550.0 MiB resident"),
-        (2000, "still has up to 900.0 MiB resident"),  # not more than was freed
-    ],
-)
-def test_freed_memory_that_the_process_kept_is_told(
-    resident_mib: int, told: str
-) -> None:
-    few = study("few", 100, snapshot=900)
-    (*before, end) = few.stages
-    kept = replace(
-        end,
-        capture=replace(
-            end.capture, process=process(resident_mib), baseline=process(50)
-        ),
-    )
-    text = verdict(study(), replace(few, stages=(*before, kept)))
-    assert told in text
-    assert ("still has up to" in text) == bool(told)
-
-
-def test_variant_without_a_snapshot_says_so() -> None:
-    assert "'same', no snapshot was due" in verdict(study(), study("same"))
-
-
-def test_nothing_is_recommended_that_freed_nothing() -> None:
-    text = verdict(study(), study("often", snapshot=501))
-    assert "No tested setting freed" in text
-    assert "can keep about 4.9 GiB" in text
-    assert "Fix" not in text
-    assert "No tested" not in verdict(study())
-
-
-def test_real_etcd_is_held_against_the_prediction() -> None:
-    found = study()
-    measured = capture(
-        **log(PUTS, index_revision_count=1, backend_size_bytes=MIB),
-        product="etcd 3.4.23",
-        go=live_heap(1012, raft_mib=1007.8),
-    )
-    natural = replace(
-        measured, go=replace(live_heap(1500), is_collected=False), process=process(2025)
-    )
-    collected = {
-        **{stage.name: stage.capture for stage in found.stages},
-        "defragmented": natural,
-        "garbage collected": measured,
-    }
-    text = verdict(variant("default", collected))
-    assert "'garbage collected', the measured live heap was 1012.0 MiB" in text
-    assert "1007.8 MiB of it in the raft log" in text
-    assert (
-        "'defragmented', the measured RSS was 2025.0 MiB; the prediction was 1" in text
-    )
-    assert "1500" not in text
-
-
-@pytest.mark.parametrize(
-    ("resident_mib", "lazy_mib", "gone", "lazy"),
-    [(1200, 0, True, False), (1990, 800, False, True), (1990, 10, False, False)],
-)
-def test_what_a_real_etcd_gave_back_by_itself_is_told_as_measured(
-    resident_mib: int, lazy_mib: int, gone: bool, lazy: bool
-) -> None:
-    counts = log(PUTS, index_revision_count=1, backend_size_bytes=MIB)
-    go = replace(live_heap(1500), is_collected=False)
-    seen: dict[str, Any] = {**counts, "product": "etcd 3.4.23", "go": go}
-    later = replace(process(resident_mib), lazy_free_bytes=lazy_mib * MIB)
-    stages = {
-        **{stage.name: stage.capture for stage in study().stages},
-        "defragmented": capture(**seen, process=process(2000)),
-        "left alone": capture(**seen, process=later, time_s=360.0),
-    }
-    text = verdict(variant("default", stages))
-    assert ("800.0 MiB of garbage and freed heap to the OS" in text) == gone
-    assert ("Of the 1990.0 MiB of RSS, 800.0 MiB is freed heap" in text) == lazy
-    assert ("in 6 min" in text) == gone
-
-
-@pytest.mark.parametrize(
-    ("go", "cited", "other"),
-    [
-        ("1.13.11", "MADV_FREE", "MADV_DONTNEED"),
-        ("1.19.8", "MADV_DONTNEED", "MADV_FREE"),
-    ],
-)
-def test_verdict_describes_only_the_go_of_the_binary(go, cited, other):
-    build = {"profile": "3.4.9", "go": replace(live_heap(1500), version=go)}
-    stages = {each.name: replace(each.capture, **build) for each in study().stages}
-    text = verdict(variant("default", stages))
-    assert cited in text
-    assert other not in text
-
-
 def test_summary_is_short_and_compares_the_stages():
-    few = study("few", 100, snapshot_count="500", snapshot_catchup_entries="100")
+    few = study("few", 100, snapshot_count="100", snapshot_catchup_entries="100")
     text = write(case_study.summary([study(restarted=PUTS), few]))
     assert len(text.splitlines()) <= 23
     assert max(map(len, text.splitlines())) <= 80
     bars = [line.count("#") for line in text.splitlines() if "  raft log" in line]
     assert bars == [22, 22, 22, 22, 2]
-    assert "Fix: --snapshot-count=500" in text
 
 
 def test_size_of_the_run_decides_what_it_needs() -> None:
@@ -256,21 +115,58 @@ def test_size_of_the_run_decides_what_it_needs() -> None:
     assert case_study.need(0.1).memory_bytes < case_study.need(1.0).memory_bytes / 3
 
 
-@pytest.mark.parametrize(("kept_mib", "told"), [(60, False), (70, True)])
-def test_little_that_the_process_kept_is_not_told(kept_mib: int, told: bool) -> None:
-    (*_, end) = study("few", 100, snapshot=900).stages
-    freed = 200 * MIB  # of which 40 MiB would be worth a sentence
-    left = replace(
-        end.capture, process=process(50 + 100 + kept_mib), baseline=process(50)
-    )
-    assert bool(case_study._kept_by_allocator(left, freed)) == told
-
-
-def test_members_that_hold_the_same_are_summed_up() -> None:
+def test_each_follower_has_a_row() -> None:
     members = [
         replace(study(f"default, {name}"), member=name)
         for name in ("infra2", "infra1", "infra3")
     ]
-    text = verdict(*members)
-    assert "Each of the 3 members holds the same raft log, 3000.0 MiB in total" in text
-    assert "In variant 'default, infra1" not in text
+    findings = case_study.explain(members)
+    assert column(findings, "stage")[-2:] == ["follower infra1", "follower infra3"]
+    assert set(column(findings, "raft log, measured")) == {1000}
+
+
+def changed(**fields):
+    stages = {each.name: replace(each.capture, **fields) for each in study().stages}
+    return variant("default", stages)
+
+
+def test_table_compares_stages_and_settings():
+    variants = [study(restarted=PUTS), study("often", snapshot=501), study("few", 100)]
+    (table, _) = case_study.explain(variants).tables
+    assert [row[:3] for row in table.rows] == [
+        ("loaded", 1000, 1100),
+        ("compacted", 1000, 1100),
+        ("defragmented", 1000, 1),
+        ("restarted", 1000, 0),
+        ("often", 1000, 1),
+        ("with the fix", 100, 1),
+    ]
+
+
+def test_real_etcd_has_a_measured_rss_and_a_derived_log():
+    findings = case_study.explain([changed(go=live_heap(1500), process=process(2025))])
+    assert column(findings, "RSS, measured")[-1] == 2025
+    assert column(findings, "RSS, predicted")[-1] == pytest.approx(2025, rel=0.2)
+    assert column(findings, "raft log, derived")[-1] == 1000
+    assert "(1000.0 MiB, derived)" in findings.verdict[0]
+
+
+@pytest.mark.parametrize(("go", "shrinks"), [("1.13.11", False), ("1.19.8", True)])
+def test_idle_prediction_is_for_the_go_of_the_binary(go, shrinks):
+    etcd = changed(profile="3.4.9", go=replace(live_heap(1500), version=go))
+    (_, first), *_, (_, last) = case_study.explain([etcd]).tables[1].rows
+    assert (last < 0.75 * first) == shrinks
+
+
+@pytest.mark.parametrize(("release", "most"), [("3.4", "100 GiB"), ("3.6", "5 GiB")])
+def test_largest_log_follows_the_release(release, most):
+    note = case_study.explain([changed(profile=release)]).tables[0].note
+    assert f"can keep about {most} of such values (predicted)" in note
+
+
+@pytest.mark.parametrize("used", ["2", "100", "300"])
+def test_advice_does_not_depend_on_the_scale(used):
+    few = study("few", 100, snapshot_count=used, snapshot_catchup_entries=used)
+    text = " ".join(write(case_study.summary([study(), few])).split())
+    assert "Fix: --snapshot-count=100 --snapshot-catchup-entries=100." in text
+    assert (f"this run set the two flags to {used}." in text) == (used != "100")

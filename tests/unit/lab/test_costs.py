@@ -1,8 +1,8 @@
-"""What a component took between two stages, by three witnesses."""
+"""A component's growth between two stages, measured and predicted."""
 
 import pytest
 
-from miniet.lab.costs import Cost, cost_of
+from miniet.lab.costs import Cost, cost_columns, cost_of
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
 from tests.unit.lab.records import MIB, capture, live_heap, variant
@@ -41,14 +41,7 @@ def test_prediction_is_that_of_the_component_alone() -> None:
     grown = variant("v", {"started": capture(), "loaded": capture(**index(), **log)})
     cost = cost_of(grown, "loaded", [Component.MVCC]).per(KEYS)
     assert cost.predicted == pytest.approx(169, abs=5)
-    assert (cost.traced, cost.measured) == (None, None)
-
-
-@pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_cost_names_the_release_of_its_prediction(release: str) -> None:
-    stages = {"started": capture(profile=release), "loaded": capture(**index())}
-    cost = cost_of(variant("v", stages), "loaded", [Component.MVCC]).per(KEYS)
-    assert f" B in etcd {release}." in str(cost)
+    assert cost.measured is None
 
 
 def test_traced_is_the_growth_of_the_component() -> None:
@@ -56,12 +49,12 @@ def test_traced_is_the_growth_of_the_component() -> None:
         "started": capture(traced=traced(500)),
         "loaded": capture(traced=traced(2_500)),
     }
-    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).traced == 2_000
+    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured == 2_000
 
 
 def test_traced_needs_tracing_at_both_ends() -> None:
     stages = {"started": capture(), "loaded": capture(traced=traced(2_500))}
-    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).traced is None
+    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured is None
 
 
 def test_measured_leaves_out_what_is_predicted_for_the_rest() -> None:
@@ -79,5 +72,26 @@ def test_measured_leaves_out_what_is_predicted_for_the_rest() -> None:
 
 
 def test_cost_of_each_is_a_share_and_what_is_unknown_stays_so() -> None:
-    assert Cost(1_000, None, 501).per(10) == Cost(100, None, 50)
+    assert Cost(1_000, 501).per(10) == Cost(100, 50)
     assert Cost(7).per(0) == Cost(7)
+
+
+@pytest.mark.parametrize(
+    ("cost", "text", "cell"),
+    [
+        (Cost(371, 330), "330 B (measured on miniet)", 330),
+        (Cost(371, 0, "etcd"), "0 B (measured on etcd)", 0),
+        (Cost(371), "about 370 B (predicted for etcd)", None),
+        (
+            Cost(371, 900, "etcd").without_noise(),
+            "about 370 B (predicted for etcd)",
+            "too small to measure",
+        ),
+    ],
+)
+def test_cost_says_whether_it_was_measured(cost, text, cell):
+    assert str(cost) == text
+    assert [*cost_columns([cost]).items()] == [
+        (f"{cost.server}, measured", [cell]),
+        ("etcd, predicted", [371]),
+    ]

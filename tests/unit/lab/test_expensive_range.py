@@ -1,10 +1,9 @@
 """The verdict of `expensive-range` follows its figures."""
 
-from typing import Any
+from dataclasses import replace
 
 from miniet.lab.scenarios import expensive_range
-from miniet.report.run import Variant
-from tests.unit.lab.records import MIB, capture, live_heap, process, variant
+from tests.unit.lab.records import MIB, capture, column, process, variant
 
 WHOLE = {"1 at once": 360, "2 at once": 560, "4 at once": 960, "8 at once": 1760}
 LESS = {
@@ -14,78 +13,48 @@ LESS = {
 }
 
 
-def ranges(read_mib: int | None = 100, **more: Any) -> Variant:
-    """Make a run over 100 MiB: of 110 MiB, with peaks of 50 MiB and 2 x replies."""
-    unseen = ("backend_read_bytes",) if read_mib is None else ()
-    loaded = capture(
-        process=process(200), put_bytes_total=100 * MIB, unseen=unseen, **more
-    )
-    before = capture(process=process(110), unseen=unseen, **more)
-    asked = {
+def explain(**fields):
+    """Explain ranges over 100 MiB on a server that had written and read before."""
+    stages = {"loaded": process(200), "restarted": process(110)}
+    stages |= {name: process(120, peak) for name, peak in (WHOLE | LESS).items()}
+    captures = {
         name: capture(
-            process=process(120, peak),
-            backend_read_bytes=(read_mib or 0) * MIB,
-            unseen=unseen,
-            **more,
+            time_s=step,
+            put_bytes_total=130 * MIB,
+            backend_read_bytes=step * 100 * MIB,
+            **{"process": memory} | fields,
         )
-        for name, peak in (WHOLE | LESS).items()
+        for step, (name, memory) in enumerate(stages.items(), 1)
     }
-    return variant("ranges", {"loaded": loaded, "restarted": before, **asked})
+    idle = capture(put_bytes_total=30 * MIB)
+    return expensive_range.explain([replace(variant("v", captures), timeline=[idle])])
 
 
-def verdict(found: Variant) -> str:
-    return "\n".join(expensive_range.explain([found]).verdict)
-
-
-def test_each_further_client_is_told_in_replies() -> None:
-    text = verdict(ranges())
-    assert "miniet 1 rises by 250.0 MiB for 1 client" in text
-    assert "by 1650.0 MiB for 8 concurrent" in text
-    assert "Each additional client costs 200.0 MiB, 2.0 times the response size" in text
-
-
-def test_keys_only_is_shown_to_read_all_values() -> None:
-    text = verdict(ranges())
-    assert (
-        "4 concurrent clients, a range request with keys_only raises peak RSS by "
-        "200.0 MiB (24% of" in text
-    )
-    assert "reads 25.0 MiB of values for each client" in text
-
-
-def test_keys_only_is_said_to_cost_go_where_it_was_seen_to_read_all() -> None:
-    assert "still reads every value" in verdict(ranges())
-    for found in (ranges(read_mib=None), ranges(read_mib=0), ranges(go=live_heap(1))):
-        assert "still reads every value" not in verdict(found)
-
-
-def test_what_is_read_is_not_told_where_it_is_unseen() -> None:
-    assert "of values" not in verdict(ranges(read_mib=None))
-
-
-def test_go_s_twice_is_told_beside_miniet_only() -> None:
-    assert "etcd needs 2 times the response" in verdict(ranges())
-    assert "etcd needs" not in verdict(ranges(go=live_heap(100)))
-
-
-def test_peaks_are_those_above_what_was_held() -> None:
-    (table,) = expensive_range.explain([ranges()]).tables
-    assert [row[:2] for row in table.rows][:2] == [
-        ("1 client", 250),
-        ("2 clients", 450),
+def test_peaks_are_compared_with_the_responses():
+    findings = explain()
+    assert column(findings, "peak RSS growth, measured")[:5] == [
+        250,
+        450,
+        850,
+        1650,
+        200,
     ]
-    assert len(table.rows) == len(WHOLE | LESS)
+    assert column(findings, "peak RSS growth, predicted")[:5] == [
+        200,
+        400,
+        800,
+        1600,
+        "-",
+    ]
+    assert "2.1 times the size of their responses (measured)" in findings.verdict[0]
 
 
-def test_without_the_process_only_what_was_read_is_told() -> None:
-    bare = ranges()
-    stages = {
-        stage.name: capture(put_bytes_total=100 * MIB, backend_read_bytes=100 * MIB)
-        for stage in bare.stages
-    }
-    text = verdict(variant("ranges", stages))
-    assert "peaks" not in text
-    assert (
-        "4 concurrent clients, a range request with keys_only reads 25.0 MiB of "
-        "values for each client" in text
-    )
+def test_each_stage_counts_only_its_own_reads():
+    assert set(column(explain(), "values read, measured")) == {100}
+
+
+def test_missing_measurements_are_labelled():
+    findings = explain(process=None, unseen=("backend_read_bytes",))
+    assert set(column(findings, "values read, measured")) == {"not measured"}
+    assert set(column(findings, "peak RSS growth, measured")) == {"not measured"}
+    assert "see --pid" in findings.verdict[0]

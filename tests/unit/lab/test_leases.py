@@ -7,7 +7,7 @@ from miniet.lab.scenarios import leases
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.report.run import Variant
-from tests.unit.lab.records import capture, variant
+from tests.unit.lab.records import capture, column, variant
 from tests.unit.lab.test_costs import traced
 
 LEASES = 10_000
@@ -52,37 +52,26 @@ def predicted(found: Variant, name: str, since: str = "started") -> int | None:
     return cost.per(LEASES).predicted
 
 
-def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
-    text = verdict(run())
-    lease = predicted(run(), "granted")
-    key = predicted(run(), "attached", "granted")
-    assert f"A lease takes about {lease} B in etcd 3.4.23." in text
-    attached = f"an attached key takes about {key} B in etcd 3.4.23"
-    assert f"{attached}, in addition to its keyIndex" in text
+def test_answer_leads_with_the_measurement():
+    found = run(traced_bytes=(3_180_000, 6_210_000, 890_000))
+    findings = leases.explain([found])
+    assert findings.verdict[0].startswith("A lease takes 318 B (measured on miniet)")
+    assert column(findings, "miniet, measured") == [318, 303, 89]
+    assert column(findings, "etcd, predicted") == [
+        predicted(found, "granted"),
+        predicted(found, "attached", "granted"),
+        predicted(found, "revoked"),
+    ]
 
 
-def test_python_s_bytes_stand_beside_it() -> None:
-    text = verdict(run(traced_bytes=(3_180_000, 6_210_000, 890_000)))
-    assert "B in etcd 3.4.23 (318 B in miniet)." in text
-    assert "B in etcd 3.4.23 (303 B in miniet), in addition" in text
-    assert (
-        f"leaves about {predicted(run(), 'revoked')} B in etcd 3.4.23 (89 B in miniet)"
-        in text
-    )
+def test_prediction_without_a_measurement_is_labelled():
+    assert "B (predicted for etcd)" in verdict(run())
+    assert set(column(leases.explain([run()]), "miniet, measured")) == {"not measured"}
 
 
-def test_what_stays_of_revoked_leases_is_explained() -> None:
-    text = verdict(run(queued=7))
-    assert "Go's maps never shrink, and 7 revoked leases stay in the expiry queue" in (
-        text
-    )
-    assert "queue" not in verdict(run())
-
-
-def test_leases_that_were_not_revoked_are_counted() -> None:
-    text = verdict(run(left=3))
-    assert "still had 3 leases after the experiment revoked its own" in text
-    assert "never shrink" not in text
+def test_leases_of_other_clients_are_reported():
+    assert "Other clients" in verdict(run(left=3))
+    assert "Other clients" not in verdict(run())
 
 
 def test_table_has_a_row_for_each_cost() -> None:

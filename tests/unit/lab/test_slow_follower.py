@@ -21,6 +21,7 @@ def pair(setup: str, kept: int) -> list[Variant]:
         log = {
             "raft_first_index": last - entries + 1,
             "raft_last_index": last,
+            "flags": {"snapshot-catchup-entries": str(kept)},
             "raft_entry_count": entries,
             "raft_payload_bytes": entries << 10,
         }
@@ -42,28 +43,9 @@ def verdict(*variants: Variant) -> str:
     return "\n".join(slow_follower.explain(variants).verdict)
 
 
-def test_entries_that_sufficed_are_said_to() -> None:
-    text = verdict(*pair("default", 20_000))
-    assert text.startswith("No snapshot was needed")
-    assert "missed 10,000 entries, and the leader's raft log held 11,010" in text
-    assert "needed a snapshot" not in text
-
-
-def test_database_is_told_with_its_cost_for_the_leader() -> None:
-    text = verdict(*pair("default", 5_000))
-    assert text.startswith("The leader truncates its raft log")
-    assert (
-        "'default': The follower missed 1,000 entries, and the leader's raft log held "
-        "1,010" in text
-    )
-    assert (
-        "from the log and received 1.0 MiB. The follower missed 10,000 entries" in text
-    )
-    assert (
-        "held 5,000 entries (4.9 MiB). That was too few, so the follower needed a "
-        "snapshot and received 9.8 MiB, and the leader's memory grew by 30.0 MiB."
-        in text
-    )
+def test_answer_says_whether_a_snapshot_was_needed():
+    assert verdict(*pair("default", 20_000)).startswith("No snapshot was needed")
+    assert "is sent the whole backend" in verdict(*pair("default", 5_000))
 
 
 def test_table_has_a_row_for_each_absence_of_each_setup() -> None:
@@ -73,12 +55,12 @@ def test_table_has_a_row_for_each_absence_of_each_setup() -> None:
     ]
     (table,) = slow_follower.explain(variants).tables
     assert [row[:4] for row in table.rows] == [
-        ("default", 1_000, 1_010, "entries"),
-        ("default", 10_000, 11_010, "entries"),
-        ("--emulate=3.6", 1_000, 1_010, "entries"),
-        ("--emulate=3.6", 10_000, 5_000, "backend"),
+        ("100,000 / 20,000", 1_000, 1_010, "entries"),
+        ("100,000 / 20,000", 10_000, 11_010, "entries"),
+        ("100,000 / 5,000", 1_000, 1_010, "entries"),
+        ("100,000 / 5,000", 10_000, 5_000, "backend"),
     ]
-    assert table.rows[3][4:] == (round((10_000 << 10) / MIB, 1), 30, 60)
+    assert table.rows[3][4:] == (round((10_000 << 10) / MIB, 2), 30)
 
 
 def with_hold(leader_capture, follower_capture, kept: int = 5_000) -> list[Variant]:

@@ -3,14 +3,12 @@
 from dataclasses import replace
 from typing import Any
 
-from miniet.lab.costs import cost_of
 from miniet.lab.scenarios import tree_index
 from miniet.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE, REVISIONS
 from miniet.memory.capture import Capture
-from miniet.memory.components import Component
 from miniet.memory.go_memory import GoMemory
 from miniet.report.run import Variant
-from tests.unit.lab.records import capture, live_heap, variant
+from tests.unit.lab.records import capture, column, live_heap, variant
 from tests.unit.lab.test_costs import traced
 
 KEYS = 10_000
@@ -29,7 +27,7 @@ def index(revisions: int, *, keys: int = KEYS, **fields: Any) -> Capture:
     )
 
 
-def deleted(keys_left: int = 0) -> Variant:
+def deleted() -> Variant:
     loaded = index(1)
     counts = replace(
         loaded.counts,
@@ -41,7 +39,7 @@ def deleted(keys_left: int = 0) -> Variant:
         "started": capture(),
         "loaded": loaded,
         "deleted": replace(loaded, counts=counts),
-        "compacted": index(1, keys=keys_left),
+        "compacted": index(1, keys=0),
     }
     return variant("short keys", stages)
 
@@ -69,58 +67,19 @@ def history(*, traced_bytes: tuple[int, int] | None = None, **fields: Any) -> Va
     return variant(HISTORY, stages)
 
 
-def predicted(found: Variant, name: str) -> str:
-    """Return what a key is predicted to take at a stage."""
-    size = cost_of(found, name, [Component.MVCC]).per(KEYS).predicted
-    return f"about {size:,} B in etcd 3.4.23"
+def test_deleted_keys_grow_until_the_compaction():
+    findings = tree_index.explain([deleted()])
+    assert column(findings, "stage") == ["1 revision", "deleted", "compacted"]
+    assert set(column(findings, "key length")) == {"64 B"}
+    live, tombstone, compacted = column(findings, "etcd, predicted")
+    assert tombstone > live > compacted == 0
 
 
-def verdict(*variants: Variant) -> str:
-    return "\n".join(tree_index.explain(variants).verdict)
-
-
-def test_key_is_said_to_cost_what_is_predicted() -> None:
-    found = deleted()
-    said = f"A key of 64 B with one revision takes {predicted(found, 'loaded')}."
-    assert said in verdict(found)
-
-
-def test_deleted_keys_go_with_the_compaction() -> None:
-    found = deleted()
-    text = verdict(found)
-    assert (
-        f"a tombstone to each, so a key then takes {predicted(found, 'deleted')}"
-        in text
-    )
-    assert "removes the keys, leaving 0 B in etcd 3.4.23" in text
-
-
-def test_keys_that_a_compaction_left_are_counted() -> None:
-    text = verdict(deleted(keys_left=7))
-    assert "The compaction left 7 keys in the keyIndex" in text
-    assert "removes the keys" not in text
-
-
-def test_compaction_does_not_shrink_the_slices_of_a_live_key_in_go() -> None:
-    text = verdict(history())
-    assert "990,000 revisions from 10,000 live keys" in text
-    assert "compaction does not shrink a live key" in text
-    assert "measurement confirms" not in text
-
-
-def test_array_goes_with_the_put_that_makes_it_grow() -> None:
-    found = history()
-    text = verdict(found)
-    assert f"stays at {predicted(found, MORE)}; put number 29" in text
-    assert f"reallocates the array, leaving {predicted(found, ONE_MORE)}" in text
-
-
-def test_python_list_that_is_cut_is_said_to_shrink_only_if_it_did() -> None:
-    assert "a key shrinks from 1,900 to 340 B" in verdict(
-        history(traced_bytes=(1900, 340))
-    )
-    assert "not shrink in miniet either" in verdict(history(traced_bytes=(1900, 1900)))
-    assert "Here" not in verdict(history())
+def test_live_key_shrinks_at_compaction_in_miniet_and_later_in_etcd():
+    findings = tree_index.explain([history(traced_bytes=(1900, 340))])
+    assert column(findings, "miniet, measured")[:2] == [1900, 340]
+    loaded, compacted, full, reallocated = column(findings, "etcd, predicted")
+    assert loaded == compacted == full > 1.5 * reallocated
 
 
 def measured(loaded_mib: float, compacted_mib: float) -> Variant:
@@ -137,16 +96,9 @@ def measured(loaded_mib: float, compacted_mib: float) -> Variant:
     return replace(found, stages=stages)
 
 
-def test_real_etcd_that_agrees_is_a_witness() -> None:
-    assert "the backing array, which the measurement confirms" in verdict(
-        measured(25, 25)
-    )
-
-
-def test_real_etcd_that_does_not_agree_is_said_so() -> None:
-    text = verdict(measured(25, 10))
-    assert "measurement confirms" not in text
-    assert "measured size fell by 1,573 B" in text  # 15 MiB of 10,000 keys
+def test_measurement_that_contradicts_the_prediction_is_shown():
+    sizes = column(tree_index.explain([measured(25, 10)]), "etcd, measured")
+    assert sizes[0] - sizes[1] == 1_573  # 15 MiB over 10,000 keys
 
 
 def test_small_index_is_not_measured_by_a_whole_heap() -> None:
@@ -159,17 +111,6 @@ def test_small_index_is_not_measured_by_a_whole_heap() -> None:
             found = index(count, keys=keys, go=stage.capture.go)
             stage = replace(stage, capture=found)
         stages.append((stage.name, stage.capture))
-    assert "measured" not in verdict(variant(HISTORY, dict(stages)))
-
-
-def test_table_has_a_column_for_each_witness_that_is_there() -> None:
-    (table,) = tree_index.explain([deleted()]).tables
-    assert table.columns == ("variant", "stage", "etcd, predicted")
-    assert [row[1] for row in table.rows] == ["loaded", "deleted", "compacted"]
-
-
-def test_missing_tracing_is_a_gap() -> None:
-    assert tree_index.explain([deleted()]).not_shown == (
-        "Python memory was not measured, because tracemalloc is not enabled on this "
-        "server.",
-    )
+    findings = tree_index.explain([variant(HISTORY, dict(stages))])
+    assert column(findings, "etcd, measured")[0] == "too small to measure"
+    assert "(predicted for etcd)" in findings.verdict[0]

@@ -6,8 +6,8 @@ from typing import Any
 from miniet.lab.scenarios import watchers
 from miniet.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
 from miniet.memory.capture import Capture
-from miniet.report.run import Table, Variant
-from tests.unit.lab.records import MIB, capture, live_heap, process, variant
+from miniet.report.run import Variant
+from tests.unit.lab.records import MIB, capture, column, live_heap, process, variant
 from tests.unit.lab.test_costs import traced
 
 # Connections, streams and watchers in all, after each step.
@@ -18,13 +18,13 @@ EVENTS = 20_000
 def idle(
     name: str = IDLE,
     *,
-    resident: tuple[int, int, int] = (22_000, 20_000, 500),
+    steps=STEPS,
     traced_bytes: tuple[int, int, int] | None = None,
     live: tuple[int, int, int] | None = None,
 ) -> Variant:
     """Make a server that takes so much of each thing, by what it shows."""
     stages: dict[str, Capture] = {}
-    for step, counts in enumerate(STEPS):
+    for step, counts in enumerate(steps):
 
         def total(costs: tuple[int, int, int], held: tuple[int, ...] = counts) -> int:
             return 4 * MIB + sum(n * cost for n, cost in zip(held, costs, strict=True))
@@ -34,7 +34,6 @@ def idle(
             stream_count=counts[1],
             watcher_count=counts[2],
             watched_key_count=counts[2],
-            process=process(total(resident) / MIB),
         )
         if traced_bytes is not None:
             found = replace(
@@ -79,85 +78,40 @@ def backlog(
     )
 
 
-def verdict(*variants: Variant) -> str:
-    return "\n".join(watchers.explain(variants).verdict)
+def explain(*idle_variants, **lag):
+    return watchers.explain([*(idle_variants or [idle()]), backlog(**lag)])
 
 
-def table(*variants: Variant) -> Table:
-    (found,) = watchers.explain(variants).tables
-    return found
+def test_costs_are_fitted_to_traced_bytes():
+    findings = explain(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
+    assert column(findings, "miniet, measured") == [2_000, 8_000, 490]
+    assert column(findings, "etcd's documentation") == [17_000, 18_000, 350]
+    assert "watcher takes 490 B (measured on miniet)" in findings.verdict[0]
 
 
-def test_prediction_is_held_against_the_documented_costs() -> None:
-    text = verdict(idle())
-    assert "In etcd 3.4.23 a connection costs" in text
-    assert "(predicted)" in text
-    assert "times the 17 KB, 18 KB and 350 B" in text
-    assert "These costs are 7." in text
+def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
+    findings = explain(idle(live=(34_000, 18_000, 700)))
+    assert column(findings, "etcd, measured") == [34_000, 18_000, 700]
+    assert column(findings, "etcd, predicted")[0] > 100_000
 
 
-def test_measured_costs_of_a_real_etcd_come_before_the_prediction() -> None:
-    text = verdict(idle(live=(34_000, 18_000, 700)))
-    assert (
-        "a connection costs about 34,000 B, a watch stream about 18,000 B and a "
-        "watcher about 700 B"
-    ) in text
-    assert "(measured)" in text
-    assert "are 2.0, 1.0 and 2.0 times the" in text
-
-
-def test_growth_of_the_process_is_said() -> None:
-    text = verdict(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
-    assert "RSS grew by 22,000 B per connection, 20,000 B per stream and 500 B" in text
-
-
-def test_table_has_the_documented_costs_the_measured_and_each_witness() -> None:
-    found = table(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
-    assert [row[1:4] for row in found.rows[:2]] == [
-        (17_000, 18_000, 350),
-        (119_000, 28_000, 470),
+def test_few_watchers_are_too_small_to_measure():
+    few = [(connections, streams, n // 50) for connections, streams, n in STEPS]
+    findings = explain(idle(steps=few, traced_bytes=(2_000, 8_000, 490)))
+    assert column(findings, "miniet, measured") == [
+        2_000,
+        8_000,
+        "too small to measure",
     ]
-    assert [row[0] for row in found.rows[2:]] == [
-        watchers.PREDICTED,
-        watchers.RSS,
-        watchers.TRACED_ROW,
-    ]
-    assert found.rows[-1][1:4] == (2_000, 8_000, 490)
+    assert "B (predicted for etcd)" in findings.verdict[0]
 
 
-def test_process_that_is_not_known_has_no_row() -> None:
-    found = idle()
-    stages = [
-        replace(stage, capture=replace(stage.capture, process=None))
-        for stage in found.stages
-    ]
-    assert watchers.RSS not in [
-        row[0] for row in table(replace(found, stages=stages)).rows
-    ]
+def test_answer_gives_the_queue_of_one_stream_and_the_peak():
+    (answer,) = explain().verdict
+    assert "20,000 events unread, each stream queues 128 responses" in answer
+    assert "raises RSS by up to 135.0 MiB (measured)" in answer
 
 
-def test_slow_watcher_costs_when_it_catches_up_not_while_it_lags() -> None:
-    text = verdict(backlog())
-    assert "10 watchers whose clients stopped reading fell 20,000 events behind" in text
-    assert (
-        "1,280 events are queued in their streams. The queues share 128 distinct events"
-        in text
-    )
-    assert "memory when it catches up, not while it lags" in text
-    assert "rose by 135.0 MiB, from 85.0 MiB to a peak of 220.0 MiB" in text
-
-
-def test_catching_up_that_took_little_is_not_said_to_cost() -> None:
-    text = verdict(backlog(peak_mib=86))
-    assert "not while it lags" not in text
-    assert "rose by 1.0 MiB, from 85.0 MiB to a peak of 86.0 MiB" in text
-
-
-def test_watchers_that_kept_up_are_not_called_slow() -> None:
-    text = verdict(backlog(slow=0))
-    assert text == "No watcher became slow, even after 20,000 unread events."
-
-
-def test_watcher_from_the_start_is_named_if_more_waits_for_it() -> None:
-    assert "14,000 events, up to 1,000 in each response" in verdict(backlog())
-    assert "oldest revision" not in verdict(backlog(late=900))
+def test_watchers_that_kept_up_are_not_called_slow():
+    (answer,) = explain(slow=0).verdict
+    assert answer.endswith("No watcher became slow, even after 20,000 unread events.")

@@ -6,7 +6,7 @@ from miniet.lab.scenarios import write_path
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
 from miniet.report.run import Variant
-from tests.unit.lab.records import capture, variant
+from tests.unit.lab.records import capture, column, live_heap, variant
 
 
 def traced(**sizes: int) -> Traced:
@@ -25,7 +25,7 @@ def traced(**sizes: int) -> Traced:
     )
 
 
-def path(end_entries: int = 1005, waits: int = 4130, **more: Any) -> Variant:
+def path(end_entries: int = 1005, **more: Any) -> Variant:
     """Make a run of 1,001 puts."""
 
     def held(entries: int, keys: int, revisions: int, **fields: Any) -> Any:
@@ -40,8 +40,8 @@ def path(end_entries: int = 1005, waits: int = 4130, **more: Any) -> Variant:
     return variant(
         "one put",
         {
-            "before": held(4, 0, 0),
-            "put": held(5, 1, 1, backend_uncommitted_bytes=waits),
+            "before": held(4, 0, 0, traced=traced(raft=700)),
+            "put": held(5, 1, 1, backend_uncommitted_bytes=4130),
             "committed": held(5, 1, 1, put_total=1, traced=traced(raft=5000)),
             "put many": held(
                 1005,
@@ -61,38 +61,17 @@ def verdict(found: Variant) -> str:
     return "\n".join(write_path.explain([found]).verdict)
 
 
-def test_one_put_is_followed_by_what_each_room_has_more() -> None:
-    text = verdict(path())
-    assert "leaves 1 entry of 4,128 bytes in the raft log, 1 key and 1 revision" in text
-    assert (
-        "4.0 KiB was waiting for the next backend commit; a moment later, 0 B" in text
-    )
+def test_answer_follows_one_put():
+    counts = "leaves 1 entry in the raft log and 1 revision in the keyIndex"
+    assert f"{counts} (measured)" in verdict(path())
+    assert f"{counts} (derived)" in verdict(path(go=live_heap(4)))
 
 
-def test_commit_is_not_told_where_nothing_waited() -> None:
-    assert "next backend commit" not in verdict(path(waits=0))
+def test_bytes_are_averaged_over_all_puts():
+    findings = write_path.explain([path()])
+    assert column(findings, "miniet, measured") == [4_300, 300, 0, 4_600]
 
 
-def test_rooms_that_pass_it_on_are_told_where_they_are_seen() -> None:
-    assert "only until it is written" in verdict(path())
-    assert "only until it is written" not in verdict(
-        path(unseen=("raft_unstable_count",))
-    )
-
-
-def test_bytes_per_put_are_those_between_one_and_many() -> None:
-    text = verdict(path())
-    assert (
-        "miniet retains 4,600 bytes per put, averaged over 1,000 puts. The largest "
-        "parts, in bytes: raft log 4,300"
-    ) in text
-    assert "etcd (predicted) retains " in text
-
-
-def test_deleting_is_told_to_grow_the_index() -> None:
-    assert "makes the keyIndex larger by 1,001 revisions" in verdict(path())
-
-
-def test_log_that_stays_is_told_so_and_one_that_was_cut_too() -> None:
-    assert "do not shrink the raft log" in verdict(path())
-    assert "a snapshot truncated the log" in verdict(path(end_entries=100))
+def test_answer_gives_what_is_left_at_the_end():
+    assert "20.0 KiB (measured), and the raft log holds 4.0 MiB" in verdict(path())
+    assert "the raft log holds 403.1 KiB" in verdict(path(end_entries=100))
