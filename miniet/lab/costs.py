@@ -9,9 +9,9 @@ from miniet.memory.components import COUNTERPARTS, Component
 from miniet.report.run import Stage, Variant
 from miniet.units import rough_size, size
 
-MEASURED_BYTES_MIN = 1_000_000
-"""Smallest structure to measure by a real etcd's live heap. The live heap varies by 100
-to 200 KB between runs, which is at most a fifth of this."""
+MEASURED_BYTES_MIN = 700_000
+"""Smallest growth to measure by a real etcd's live heap, of which 100 to 300 kB are
+noise. It applies to the prediction: noise must not make a small structure qualify."""
 
 
 @dataclass(frozen=True, slots=True)

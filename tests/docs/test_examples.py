@@ -127,7 +127,7 @@ def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
     line = "miniet lab run case-study --out report --scale=0.05"
     printed = run(line.split(), tmp_path)
     assert_shows(printed, re.search(r"(?s)The raft log is.*?\n\n", DEMO.output)[0])
-    assert re.search(r"Fix: \S+ \S+", DEMO.output)[0] in " ".join(printed.split())
+    assert re.search(r"Fix: \S+ \S+\d", DEMO.output)[0] in " ".join(printed.split())
     assert (tmp_path / "report" / "report.html").exists()
 
 

@@ -146,7 +146,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     end = stage_of(first, "defragmented").capture
     return Findings(
         verdict=[
-            f"{_cause(first)} {_fix()}",
+            f"{_cause(first)} {_fix()}, from etcd 3.6 on.",
             _length(end).explain(end.counts.raft_entry_count),
         ],
         tables=[_table(variants), *_later(first)],
@@ -180,7 +180,7 @@ def _sizes(variants: Sequence[Variant]) -> list[Chart]:
             Series("raft log", log, part="raft-log"),
             Series("backend", file, part="mapped-file"),
         ],
-        f"{_fix()} {_caveats(variants)}",
+        f"{_fix()}. {_caveats(variants)}",
     )
 
 
@@ -222,7 +222,7 @@ def summary(variants: Sequence[Variant]) -> Document:
             Paragraph(_cause(first)),
             *filter(None, [_evidence(stage_of(first, "defragmented"))]),
             BarChart("Size after each stage", bars, is_comparison=True),
-            Paragraph(f"{_fix()} {_caveats(variants)}"),
+            Paragraph(f"{_fix()}. {_caveats(variants)}"),
         ],
     )
 
@@ -286,7 +286,7 @@ def _fixed(variants: Sequence[Variant]) -> Capture | None:
 
 
 def _fix() -> str:
-    return f"Fix: {' '.join(f'--{name}={n}' for name, n in _advised().items())}."
+    return f"Fix: {' '.join(f'--{name}={n}' for name, n in _advised().items())}"
 
 
 def _caveats(variants: Sequence[Variant]) -> str:
@@ -334,7 +334,8 @@ def _table(variants: Sequence[Variant]) -> Table:
             "RSS, measured": in_mib(map(_rss, rows.values())),
             "RSS, predicted": in_mib(map(_predicted_rss, rows.values())),
         },
-        f"The fix has a cost. {_caveats(leaders(variants))}",
+        "etcd's RSS includes Go's garbage. The fix has a cost. "
+        f"{_caveats(leaders(variants))}",
     )
 
 

@@ -164,8 +164,8 @@ def explain(variants: Sequence[Variant]) -> Findings:
     answer = (
         f"A short key takes {_cost(variants[0], 'loaded')}, and grows with its length "
         "and with each revision, including a delete. Compaction frees deleted keys. "
-        "A live key shrinks then in miniet, but in etcd only when its array of "
-        "revisions is reallocated, or at a restart."
+        "It also shrinks live keys in miniet, whereas etcd keeps a key's array of "
+        "revisions until it is reallocated or etcd restarts."
     )
     arrays = (
         f"etcd compacts a live key by reslicing its revisions. The next {FREE_SLOTS} "
