@@ -5,8 +5,7 @@
         etcd_server.reset()
         check_history(history, etcd_server)
 
-A history is a list of the requests in `miniet.testing.api`. `histories` needs
-Hypothesis.
+A history is a list of the requests in `miniet.testing.api`.
 
     api, model, hashes, space    requests, and the responses that they must get
     generator, strategies    random histories

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from random import Random
@@ -111,6 +111,13 @@ class _Check:
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
         self._changes_by_key: dict[bytes, History] = defaultdict(list)
         self._fillers = _fillers(history)
+        # Puts that cannot fail. `_send` adds the others once they have taken effect.
+        self._effective = {
+            Put(each.key, each.value)
+            for each in history
+            if isinstance(each, Put)
+            and not (each.lease or each.ignore_lease or each.ignore_value)
+        }
         self._random = Random(repr(history))
         self._steps: list[str] = []
         self.has_reconnected = False
@@ -121,8 +128,8 @@ class _Check:
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
         # A bug in resuming can fail any outage, but is clearest without a compaction.
-        if count := _first_backlog_length([*self._writes]):
-            self._cut_in_backlog(self._take(count))
+        if self._needs_first_backlog():
+            self._cut_in_backlog(self._take_two_changes())
         else:
             self._reconnect(write_counts=[1])
         self.has_reconnected = True
@@ -136,6 +143,27 @@ class _Check:
         changes = max(self._changes_by_key.values(), key=len, default=[])
         if len(changes) >= 2:
             self._cut_in_backlog(changes[-2:], "; added to the history")
+
+    def _needs_first_backlog(self) -> bool:
+        """Return whether there may be two changes, but no key is sure to have both.
+
+        If no key has a second value, a lost put shows only if it creates its key. The
+        backlog must then end with a new key, so it cannot wait until all keys exist.
+        """
+        stored = {Put(*each) for each in self._server.dump(b"").items()}
+        keys = [put.key for put in self._effective - stored]
+        possible = stored.union(_plain_puts([*self._writes]))
+        return len(keys) == len({*keys}) and len(possible) > 1
+
+    def _take_two_changes(self) -> Iterator[Request]:
+        """Yield writes to send, until the data differs from their first revision's."""
+        for state in self._revision, partial(self._server.dump, b""):
+            before = state()
+            while self._writes and state() == before:
+                yield self._writes.popleft()
+
+    def _effective_fillers(self) -> list[Put]:
+        return [put for put in self._fillers if put in self._effective] or self._fillers
 
     def _follow(self) -> None:
         for write in self._take(self._random.choice([0, 1, 2, 4])):
@@ -155,7 +183,7 @@ class _Check:
                 self._steps.append("its Watch is created, and cut before any event")
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
 
-    def _cut_in_backlog(self, writes: History, note: str = "") -> None:
+    def _cut_in_backlog(self, writes: Iterable[Request], note: str = "") -> None:
         """Send writes, and cut the client off after their first revision."""
         with self._compared():
             self._steps.append("backlog: the client is cut off")
@@ -184,7 +212,7 @@ class _Check:
         kept = cached.keys() & stored.keys()
         if any(cached[key] != stored[key] for key in kept):
             return
-        for put in self._fillers:
+        for put in self._effective_fillers():
             if put.key in kept and put.value != cached[put.key]:
                 self._send(put, "; added to the history")
                 return
@@ -212,7 +240,7 @@ class _Check:
         for write in self._take(count):
             self._send(write)
         while (newest := self._revision()) < revision:
-            filler = self._random.choice(self._fillers)
+            filler = self._random.choice(self._effective_fillers())
             self._send(filler, "; added to the history")
         return newest
 
@@ -227,6 +255,7 @@ class _Check:
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
             self._changes_by_key[key].append(Put(key, value))
+            self._effective.add(Put(key, value))
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
 
     def _revision(self) -> int:
@@ -274,24 +303,6 @@ class _Check:
                 "at a compacted revision"
             )
         return faults
-
-
-def _first_backlog_length(writes: History) -> int:
-    """Return how many of the first writes must form a backlog, or 0.
-
-    If no key has a second value, a lost put shows only if it creates its key. The
-    backlog must then end with a new key, so it cannot wait until all keys exist.
-    """
-    puts = {*_plain_puts(writes)}
-    if len(puts) > len({put.key for put in puts}):
-        return 0
-    earlier: set[Put] = set()
-    for count, write in enumerate(writes, 1):
-        new = {*_plain_puts([write])} - earlier
-        if earlier and new:
-            return count
-        earlier |= new
-    return 0
 
 
 def _fillers(history: History) -> list[Put]:

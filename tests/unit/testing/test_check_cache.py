@@ -23,7 +23,7 @@ from miniet.testing import (
     histories,
     outages,
 )
-from miniet.testing.api import Compact, DeleteRange, Grant, Put, Revoke, Txn
+from miniet.testing.api import Compact, Compare, DeleteRange, Grant, Put, Revoke, Txn
 from miniet.testing.generator import Generator, operations_of
 
 KEYS = st.integers(0, 99).map("node-{}".format)
@@ -334,6 +334,62 @@ def test_any_two_changes_expose_resuming_from_the_header(etcd, second, history):
         pytest.raises(AssertionError, match="backlog: the client is cut off"),
     ):
         check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
+
+
+def create(key, value):
+    return Txn((Compare(key),), (Put(key, value),))
+
+
+WITHOUT_EFFECT = {
+    "failed txn": create(b"/app/a", b"v9"),
+    "failed txn on a new key": Txn((Compare(b"/app/a"),), (Put(b"/app/c", b"v9"),)),
+    "unused branch": Txn((), (), (Put(b"/app/a", b"v9"),)),
+    "nested txn": Txn((), (create(b"/app/a", b"v9"),)),
+    "missing lease": Put(b"/app/a", b"v9", 7),
+    "missing key": Put(b"/app/c", b"v9", ignore_lease=True),
+}
+
+
+@pytest.fixture
+def backlogs(etcd, monkeypatch):
+    """The server's keys and values at the end of each backlog."""
+    found, send = [], etcd._catch_up_one_revision
+
+    def spy():
+        found.append(etcd.dump("/app/"))
+        send()
+
+    monkeypatch.setattr(etcd, "_catch_up_one_revision", spy)
+    return found
+
+
+@pytest.mark.parametrize("value", ["v1", "custom"])
+@pytest.mark.parametrize("write", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
+def test_put_without_effect_is_not_counted_or_repeated(
+    etcd, second, backlogs, write, value
+):
+    def read():
+        assert "v9" not in etcd.dump().values()
+        return cache.data
+
+    history = [create(b"/app/a", value), write, create(b"/app/b", value)]
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, read)
+    assert backlogs == [{"/app/a": value, "/app/b": value}]
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        [create(b"/app/a", b"v2"), Put(b"/app/b", b"v3"), Put(b"/app/c", b"v4")],
+        [Put(b"/app/a", b"v1"), Put(b"/app/a", b"v2")],
+    ],
+)
+def test_backlog_allows_for_existing_keys(etcd, second, backlogs, history):
+    etcd.load({"/app/a": "v1"})
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert backlogs == [etcd.dump("/app/")]
 
 
 @pytest.mark.slow
