@@ -20,6 +20,7 @@ import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from dataclasses import fields, is_dataclass
+from traceback import walk_tb
 from typing import Any
 
 import pytest
@@ -32,7 +33,8 @@ _MEASURE: pytest.StashKey[Callable[[miniet.Server], None]] = _new_key()
 _BINARY: pytest.StashKey[str] = _new_key()
 _CREATED: pytest.StashKey[list[miniet.Server | miniet.Cluster]] = _new_key()
 _API_MODULES = tuple(
-    f"miniet.{name}" for name in ("client", "cluster", "embedded", "keys", "testing")
+    f"miniet.{name}"
+    for name in ("client", "cluster", "embedded", "keys", "pytest_plugin", "testing")
 )
 _API_ERRORS = AssertionError, OSError, TypeError, ValueError
 
@@ -49,6 +51,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_ShortErrors())
     config.addinivalue_line(
         "markers",
         "etcd_memory(limit): fail if the test's writes would grow a real etcd by more "
@@ -184,11 +187,8 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, Any, None]:
     """Skip a test that needs miniet but has a real etcd; add logs to a failure."""
-    error = call.excinfo and call.excinfo.value
-    if error and not item.config.getoption("fulltrace", False):
-        _hide_internals(error)
-        _shorten_statistics(error)
     report = (yield).get_result()
+    error = call.excinfo and call.excinfo.value
     if _binary(item.config) and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
@@ -199,28 +199,51 @@ def pytest_runtest_makereport(
         report.sections += log_ends(_fixture_values(item))
 
 
+class _ShortErrors:
+    """Has a plain hook, because a wrapper runs before a `TestCase`'s error is known."""
+
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> None:
+        if (info := call.excinfo) and not item.config.getoption("fulltrace", False):
+            _shorten(info.value)
+            del info.traceback[len([*walk_tb(info.tb)]) :]  # pytest may have cached it
+
+
+def _shorten(error: BaseException) -> None:
+    """Shorten an error, and those that it chains or groups."""
+    errors: list[BaseException | None] = [error]
+    seen = set()
+    for each in errors:
+        if each is not None and id(each) not in seen:
+            seen.add(id(each))
+            _shorten_statistics(each)
+            _hide_internals(each)
+            errors += each.__cause__, each.__context__
+            errors += each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+
+
 def _hide_internals(error: BaseException) -> None:
     """End a traceback at the user's call, unless the error may be a bug in miniet.
 
     `__tracebackhide__` cannot hide the standard library's frames between ours.
     """
-    if isinstance(error, BaseExceptionGroup):
-        for each in error.exceptions:
-            _hide_internals(each)
-    entry, caller, modules = error.__traceback__, None, []
+    entry, caller, modules, module = error.__traceback__, None, [], ""
     while entry:
-        module = str(entry.tb_frame.f_globals.get("__name__"))
+        previous, module = module, str(entry.tb_frame.f_globals.get("__name__"))
         if module.startswith("miniet."):
             modules.append(module)
+            if previous == "_pytest.fixtures" or (previous and not caller):
+                caller = entry  # our fixture, or a cleanup: the user has no frame
         elif module.partition(".")[0] not in sys.stdlib_module_names:
             caller, modules = entry, []
         entry = entry.tb_next
-    if not (caller and modules and modules[0].startswith(_API_MODULES)):
+    if not (caller and modules):
         return
     if isinstance(error, miniet.MinietError):
         is_deliberate = not isinstance(error, miniet.InvariantError)
     else:
-        is_from_api = modules[-1].startswith(_API_MODULES)
+        is_from_api = all(modules[end].startswith(_API_MODULES) for end in (0, -1))
         is_deliberate = is_from_api and isinstance(error, _API_ERRORS)
     if is_deliberate:
         caller.tb_next = None
@@ -235,15 +258,13 @@ def _shorten_statistics(error: BaseException) -> None:
     """
     module = sys.modules.get("miniet.server.rpc.statistics")
     match error:
-        case BaseExceptionGroup():
-            for each in error.exceptions:
-                _shorten_statistics(each)
         case AssertionError(args=[str(text)]) if module:
             for kind in _dataclasses(module.ServerStatistics):
                 name, first = kind.__name__, fields(kind)[0].name
                 line = rf"(?m)^( \+ +)(\w.* = {name})\({first}=.*\)(\.\w+)$"
                 text = re.sub(line + r"(\n\1 .*)*", r"\1\2(...)\3", text)
-            error.args = (text,)
+            if type(error) is AssertionError and text != error.args[0]:
+                error.args = (text,)
 
 
 def _dataclasses(kind: Any) -> Iterator[Any]:

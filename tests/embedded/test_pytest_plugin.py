@@ -216,6 +216,9 @@ def test_pytest_6_runs_other_tests_and_refuses_the_fixtures(project, pytester):
 
 MISTAKES = """
 import asyncio
+import unittest
+
+import pytest
 
 import miniet
 from miniet.testing import check_history
@@ -253,6 +256,54 @@ def test_async_server():
             await etcd.compact(99)
 
     asyncio.run(main())
+
+def test_factory(etcd, etcd_factory):
+    etcd_factory(port=etcd.port)
+
+def test_cluster_factory(etcd_cluster_factory):
+    etcd_cluster_factory(0)
+
+def test_config():
+    miniet.Config(snapshot_count=-1)
+
+def test_diagnose(tmp_path):
+    miniet.diagnose(tmp_path / "missing")
+
+def test_cause(etcd):
+    try:
+        etcd.compact(99)
+    except miniet.RequestError as error:
+        raise RuntimeError from error
+
+def test_context(etcd):
+    try:
+        etcd.compact(99)
+    finally:
+        etcd.client().get("a", revision=99)
+
+@pytest.fixture
+def compacted(etcd):
+    etcd.compact(99)
+
+def test_fixture(compacted):
+    pass
+
+class Case(unittest.TestCase):
+    def test_method(self):
+        with miniet.Server() as etcd:
+            etcd.compact(99)
+
+class AsyncCase(unittest.IsolatedAsyncioTestCase):
+    async def test_method(self):
+        async with miniet.AsyncServer() as etcd:
+            await etcd.compact(99)
+
+class SetUp(unittest.TestCase):
+    def setUp(self):
+        self.enterContext(miniet.Server()).compact(99)
+
+    def test_method(self):
+        pass
 """
 
 
@@ -281,7 +332,7 @@ def test_assertion_abbreviates_only_our_statistics(project, pytester):
 def test_error_ends_at_the_users_line(project, pytester):
     pytester.makepyfile(MISTAKES)
     result = pytester.runpytest_subprocess("-k", "not test_bug and not callback")
-    result.assert_outcomes(failed=7)
+    result.assert_outcomes(failed=16, errors=1)
     result.stdout.fnmatch_lines([">*etcd.compact(99)", "E*is a future revision"])
     result.stdout.no_re_match_line(r".*/(miniet|grpc|concurrent)/.*\.py:\d")
 
@@ -298,3 +349,75 @@ def test_error_ends_at_the_users_line(project, pytester):
 def test_traceback_stays_whole_where_it_is_needed(project, pytester, options, line):
     pytester.makepyfile(MISTAKES)
     pytester.runpytest_subprocess(*options).stdout.fnmatch_lines([line])
+
+
+@pytest.mark.extended
+def test_unrelated_errors_are_left_alone(project, pytester):
+    pytester.makepyfile("""
+        from dataclasses import dataclass
+
+        from miniet import ServerStatistics  # as if another test had used a server
+
+        @dataclass(frozen=True)
+        class Frozen(AssertionError):
+            text: str
+
+        class ReadOnly(AssertionError):
+            args = property(lambda self: ("mine",))
+
+        def test_frozen():
+            raise ExceptionGroup("mine", [Frozen("mine")])
+
+        def test_read_only():
+            raise ReadOnly
+
+        ERROR = AssertionError("mine")
+        ARGS = ERROR.args
+
+        def test_plain():
+            raise ERROR
+
+        def test_plain_has_kept_its_args():
+            assert ERROR.args is ARGS
+
+        def test_cycle():
+            error = ValueError()
+            raise error from error
+    """)
+    pytester.runpytest_subprocess().assert_outcomes(failed=4, passed=1)
+
+
+@pytest.mark.extended
+def test_error_without_a_frame_of_the_user_is_short(project, pytester):
+    pytester.makepyfile("""
+        import unittest
+
+        import miniet
+
+        def test_fixture(etcd):
+            pass
+
+        class Case(unittest.TestCase):
+            def test_cleanup(self):
+                self.addCleanup(self.enterContext(miniet.Server()).compact, 99)
+    """)
+    result = pytester.runpytest_subprocess("-q", "-o", "etcd_emulate=9")
+    result.assert_outcomes(errors=1, failed=1)
+    result.stdout.fnmatch_lines(["E*ConfigError*"])
+    result.stdout.no_fnmatch_line("*miniet/server/*")
+    assert len(result.outlines) < 60
+
+
+@pytest.mark.extended
+def test_real_etcd_skips_an_unsupported_test_case(project, pytester):
+    pytester.makepyfile("""
+        import unittest
+
+        import miniet
+
+        class Case(unittest.TestCase):
+            def test_method(self):
+                raise miniet.UnsupportedError("advance")
+    """)
+    result = pytester.runpytest_subprocess("-o", f"etcd_binary={sys.executable}")
+    result.assert_outcomes(skipped=1)
