@@ -121,7 +121,7 @@ class ClusterMember(PeerAnswers):
         kept = self._kept_proposals = []
         engine.peers.transfer_leader(target)
         driver.wake()
-        deadline_s = monotonic() + engine.config.request_timeout_s
+        deadline_s = monotonic() + engine.config.election_timeout_s
         while target in self._successors() and monotonic() < deadline_s:
             is_electing = engine.term > term and not engine.leader_id
             if not (is_electing or engine.raft_status().transferee):
