@@ -8,7 +8,6 @@ import miniet
 from miniet import system
 from miniet.backend import mapped_file
 from tests.support.proc import needs_proc
-from tests.support.served import wait_until
 
 pytestmark = needs_proc
 
@@ -74,13 +73,3 @@ def test_readers_of_a_data_directory_do_not_preload(tmp_path, monkeypatch):
     assert not calls
     with miniet.Server(tmp_path / "data"):
         assert calls
-
-
-@pytest.mark.extended
-def test_follower_preloads_the_snapshot_of_its_leader():
-    with miniet.Cluster(3, snapshot_count=2, snapshot_catchup_entries=2) as cluster:
-        follower = next(m for m in cluster.members if m is not cluster.leader)
-        follower.stop()
-        fill(cluster.leader)
-        follower.start()
-        wait_until(lambda: resident_mib(follower) >= VALUES, "the preload")

@@ -7,6 +7,7 @@ from tests.mutations.table import (
     lease,
     mvcc,
     raft,
+    server,
     trace,
     wal,
     watch,
@@ -21,5 +22,6 @@ MUTATIONS = (
     *raft.MUTATIONS,
     *engine.MUTATIONS,
     *auth.MUTATIONS,
+    *server.MUTATIONS,
     *trace.MUTATIONS,
 )

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from miniet import AsyncServer, Config, Server
+from miniet.backend import mapped_file
 from miniet.cluster.ports import free_ports
 from miniet.engine import Engine
 from miniet.peer import Identity, encode_message, encode_snapshot_head
@@ -16,6 +17,7 @@ from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers.client import request
 from miniet.steps import step_items
 from tests.support.api_client import ApiClient
+from tests.support.proc import needs_proc
 from tests.support.raft_member import wait_until
 from tests.support.stores import pairs
 
@@ -133,6 +135,26 @@ def test_a_damaged_database_is_refused_and_spares_the_one_that_waits(
         await busy
         await follower.wait_installed()
         assert (statuses, follower.databases) == ([204, 500], [])
+
+    run(claim, tmp_path)
+
+
+@needs_proc
+@pytest.mark.patching
+def test_follower_preloads_the_snapshot_of_its_leader(tmp_path, database, monkeypatch):
+    """RSS cannot show this, because rebuilding the index also reads every value."""
+
+    async def claim(follower):
+        preloaded, path = [], follower.engine.backend.path
+
+        def populate(address, length):
+            preloaded.append((address, path.stat().st_ino))
+
+        monkeypatch.setattr(mapped_file, "populate", populate)
+        await follower.post(database)
+        await follower.wait_installed()
+        await wait_until(lambda: preloaded)
+        assert preloaded == [(mapped_file.map_address(path), path.stat().st_ino)]
 
     run(claim, tmp_path)
 
