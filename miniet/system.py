@@ -30,7 +30,7 @@ _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
 _MADV_POPULATE_READ = 22
 _PR_SET_CHILD_SUBREAPER = 36
-_SIOCOUTQNSD = 0x894B
+_SIOCOUTQ, _SIOCOUTQNSD = 0x5411, 0x894B
 _SHARED_MEMORY = "/dev/shm"
 _NOT_SUPPORTED = (
     errno.EINVAL,
@@ -283,12 +283,17 @@ if hasattr(os, "register_at_fork"):  # not on Windows
     os.register_at_fork(after_in_child=_release_in_child)
 
 
-def unsent_bytes(connection: socket.socket) -> int:
-    """Return how much output of a TCP socket the kernel has yet to send; 0: unknown."""
+def unsent_bytes(connection: socket.socket, *, in_flight: bool = False) -> int:
+    """Return how much output of a TCP socket the kernel has yet to send; 0: unknown.
+
+    `in_flight` adds what another host has not acknowledged, and so may have lost.
+    """
     if _is_linux():
         with suppress(OSError):
-            connection.getpeername()  # raises after a reset, which leaves the count
-            count = fcntl.ioctl(connection, _SIOCOUTQNSD, bytes(4))
+            peer = connection.getpeername()  # raises after a reset; the count stays
+            in_flight = in_flight and peer[:1] != connection.getsockname()[:1]
+            request = _SIOCOUTQ if in_flight else _SIOCOUTQNSD
+            count = fcntl.ioctl(connection, request, bytes(4))
             return int.from_bytes(count, sys.byteorder)
     return 0
 

@@ -7,9 +7,11 @@ from contextlib import suppress
 from miniet.server.transport.clients import Clients
 from miniet.system import keep_from_forks, unsent_bytes
 
-_POLL_S = 0.1
+_FIRST_POLL_S, _POLL_S = 0.002, 0.1
 _LINGER_S_MAX = 30.0
 """Time without progress after which the kernel is left to send the rest."""
+_ACK_S_MAX = 2.0
+"""How long sent output may stay unacknowledged: about three retransmissions."""
 _DISCARDED_BYTES_MAX = 1 << 16
 
 
@@ -22,20 +24,23 @@ def close_when_sent(transport: asyncio.Transport, clients: Clients) -> None:
     if (connection := transport.get_extra_info("socket")) is not None:
         with suppress(OSError):  # the client has left, or no descriptor is free
             protocol = transport.get_protocol()
-            transport.set_protocol(_Lingering(connection.dup(), protocol, clients))
+            lingering = _Lingering(connection.dup(), protocol, clients)
+            lingering.is_secure = is_secure
+            transport.set_protocol(lingering)
     transport.close()
     if is_secure:
         _end_input(transport)
 
 
 class _Lingering(asyncio.Protocol):
-    """Keeps a duplicate of a closing socket open until the kernel has sent its output.
+    """Keeps a duplicate of a closing socket open until its output has arrived.
 
     A closed socket responds to any input, such as an HTTP/2 window update, with a
-    reset, and drops the megabytes that it may not have sent yet.
+    reset, and drops the megabytes that it may still have to send or retransmit.
     """
 
     call_count = 0
+    is_secure = False
 
     def __init__(
         self, duplicate: socket.socket, protocol: asyncio.BaseProtocol, clients: Clients
@@ -49,16 +54,22 @@ class _Lingering(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._protocol.connection_lost(error)
-        self._poll()
+        # A client may wait for the end of the stream. TLS has signaled that already,
+        # and after `_end_input`, this shutdown would make input cause a reset.
+        if not self.is_secure:
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_WR)
+        self._poll(_FIRST_POLL_S)
 
-    def _poll(self) -> None:
+    def _poll(self, pause_s: float) -> None:
         loop = asyncio.get_running_loop()
         with suppress(OSError):  # unread input would also cause a reset
             self._socket.recv(_DISCARDED_BYTES_MAX)
-        if (unsent := unsent_bytes(self._socket)) != self._unsent_bytes:
-            self._unsent_bytes, self._deadline_s = unsent, loop.time() + _LINGER_S_MAX
-        if unsent and loop.time() < self._deadline_s:
-            loop.call_later(_POLL_S, self._poll)
+        if (unsent := unsent_bytes(self._socket, in_flight=True)) != self._unsent_bytes:
+            linger_s = _LINGER_S_MAX if unsent_bytes(self._socket) > 1 else _ACK_S_MAX
+            self._unsent_bytes, self._deadline_s = unsent, loop.time() + linger_s
+        if unsent > 1 and loop.time() < self._deadline_s:  # a FIN counts as one byte
+            loop.call_later(pause_s, self._poll, min(2 * pause_s, _POLL_S))
         else:
             self.abort()
 
