@@ -1,6 +1,7 @@
 """The recipe and the properties in docs/compaction.md."""
 
 import re
+from operator import attrgetter
 
 import pytest
 from hypothesis import settings
@@ -68,3 +69,9 @@ def test_page_lists_every_known_issue():
 def test_page_states_every_property():
     rows = re.findall(r"(?m)^\| `([a-z]+)` \| (.*) \|$", PAGE.read_text())
     assert rows == [(each.label, each.value) for each in Property]
+
+
+def test_page_names_existing_fields_of_the_statistics(etcd):
+    fields = re.findall(r"`(\w+\.[\w.]+_(?:count|bytes))`", PAGE.read_text())
+    assert "store.index_key_count" in fields
+    assert min(attrgetter(*fields)(etcd.statistics())) >= 0
