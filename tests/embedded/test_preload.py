@@ -1,27 +1,20 @@
 """A server makes its whole backend resident whenever etcd does."""
 
-import mmap
-
 import pytest
 
 import miniet
 from miniet import system
 from miniet.backend import mapped_file
+from tests.support.preloading import can_preload
 from tests.support.proc import needs_proc
 
-pytestmark = needs_proc
+pytestmark = [
+    needs_proc,
+    pytest.mark.skipif(not can_preload(), reason="needs Linux 5.14"),
+]
 
 MIB = 2**20
 VALUES = 10
-
-
-@pytest.fixture(autouse=True)
-def _needs_madvise():
-    with mmap.mmap(-1, mmap.PAGESIZE) as page:
-        try:
-            page.madvise(22)  # MADV_POPULATE_READ
-        except OSError:
-            pytest.skip("needs Linux 5.14")
 
 
 def fill(server):
