@@ -11,12 +11,12 @@ from miniet.units import rough_size, size
 
 MEASURED_BYTES_MIN = 700_000
 """Smallest growth to measure by a real etcd's live heap, of which 100 to 300 kB are
-noise. It applies to the prediction: noise must not make a small structure qualify."""
+noise. Either the measurement or the prediction must reach it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Growth in bytes, negative if the component has shrunk; None if not known."""
+    """Growth in bytes; None if not known."""
 
     predicted: int | None
     """Growth of Go's live heap, as predicted."""
@@ -31,7 +31,8 @@ class Cost:
 
     def without_noise(self) -> "Cost":
         """Return the cost without `measured` if the growth is too small to measure."""
-        if self.measured is None or (self.predicted or 0) >= MEASURED_BYTES_MIN:
+        larger = max(self.measured or 0, self.predicted or 0)
+        if self.measured is None or larger >= MEASURED_BYTES_MIN:
             return self
         return replace(self, measured=None, is_too_small=True)
 
@@ -92,6 +93,8 @@ def cost_of(
     ends = (before, after)
     parts = {part for component in components for part in COUNTERPARTS[component]}
     predicted = _growth(*(_predicted(stage, parts) for stage in ends))
+    if predicted is not None and predicted < 0:
+        predicted = None  # the model uses mean sizes, which other clients' data skews
     if after.capture.go is None:
         return Cost(predicted, _growth(*(_traced(stage, components) for stage in ends)))
     whole = _growth(*(stage.capture.live_heap_bytes for stage in ends))

@@ -202,7 +202,10 @@ def _target_text(variants: Sequence[Variant]) -> str:
 
 def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
     """Say what was measured, what the predictions are for, and what did not run."""
-    yield f"Measured on {_target_text(lab.variants)}."
+    cluster = f" with {lab.members} members" if lab.members > 1 else ""
+    yield f"Measured on {_target_text(lab.variants)}{cluster}."
+    if not lab.is_own_server:
+        yield "Totals include this server's other data."
     headings = (heading for table in findings.tables for heading in table.columns)
     if any("derived" in text for text in (*findings.verdict, *headings)):
         yield "Derived figures follow from the load, the flags and the WAL."

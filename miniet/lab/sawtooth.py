@@ -23,6 +23,12 @@ def put_across_snapshots(
     """Put a key-value pair `puts` times, with captures around each raft snapshot."""
     subject.begin(text, puts)
     capture = subject.read()
+    if capture.go and snapshot_period(capture) < snapshot_count(capture):
+        # etcd 3.6 truncates every 101 entries, and each capture reads its whole WAL.
+        # These truncations are all alike, so capture only the last one.
+        skipped = max(puts - snapshot_period(capture) - 1, 0)
+        subject.put_more(repeat(pair, skipped))
+        capture, puts = subject.read(), puts - skipped
     while (until := _entries_until_snapshot(capture)) <= puts:
         puts -= until
         subject.put_more(repeat(pair, until - 1))

@@ -1,7 +1,5 @@
 """The short form of a run's report, for the terminal."""
 
-from dataclasses import replace
-
 from miniet.report.document import Document, Paragraph
 from miniet.report.run import Run
 from miniet.report.stages import table_sheet
@@ -10,8 +8,7 @@ from miniet.report.stages import table_sheet
 def summary_page(run: Run) -> Document:
     """Return the question, the answer and the first table, with its sources."""
     answer, sources = run.verdict[0], run.verdict[-1]
-    sheets = [
-        table_sheet(replace(table, note=f"{table.note} {sources}".strip()))
-        for table in run.tables[:1]
-    ]
-    return Document(f"{run.scenario}: {run.question}", [Paragraph(answer), *sheets])
+    return Document(
+        f"{run.scenario}: {run.question}",
+        [Paragraph(answer), *map(table_sheet, run.tables[:1]), Paragraph(sources)],
+    )

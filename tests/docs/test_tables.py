@@ -56,8 +56,8 @@ def unstable(text):
 
 @claim("A snapshot every 100,000 entries keeps the last 5,000")
 def truncation(text):
-    by_interval = {row[1]: row[2:4] for row in rows(text)}
-    assert by_interval[100_000] == [pytest.approx(18_000, abs=10), "never"]
+    by_interval = {row[1]: row[3:5] for row in rows(text)}
+    assert by_interval[100_000] == [pytest.approx(18_000, abs=10), "all"]
     assert by_interval[5_000] == [pytest.approx(10_000, abs=2), 5_000]
 
 

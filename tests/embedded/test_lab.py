@@ -115,7 +115,7 @@ def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
     if target == MINIET:
         cut = by_name["1.0 KiB --snapshot-count=100"].stages[-1].capture.counts
         assert 100 <= cut.raft_entry_count <= 210
-    assert "never" in [row[3] for row in result.tables[0].rows]
+    assert "all" in [row[4] for row in result.tables[0].rows]
 
 
 @pytest.mark.slow
@@ -178,6 +178,7 @@ class TestRunningServer:
             keys = [kv.key for kv in client.range(b"\0", b"\0").kvs]
         assert keys == [b"mine"]
         assert result.target.startswith("miniet ")
+        assert "Totals include this server's other data" in result.verdict[-1]
 
     def test_variants_that_need_flags_are_left_out(self, server: miniet.Server) -> None:
         result = run(case_study, server.endpoint, 0.002)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniet.lab import Options, run_scenario
 from miniet.lab.costs import cost_of
 from miniet.lab.figures import counts_of
 from miniet.lab.scenarios import tree_index
@@ -36,3 +37,9 @@ def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
     assert grown < 0.6 * more
     assert restarted < 0.2 * grown
     assert ("measured on miniet" in result.verdict[0]) == (target != ETCD)
+
+
+@pytest.mark.slow
+def test_compaction_frees_deleted_keys_where_the_last_tombstones_stay():
+    result = run_scenario(tree_index, Options(scale=SCALE, emulate="3.6"))
+    assert counts_of(result.variants[0], "compacted").index_key_count == 1

@@ -317,10 +317,14 @@ def _table(variants: Sequence[Variant]) -> Table:
     fixed = _fixed(leaders(variants))
     for variant in others:
         end = stage_of(variant, "defragmented")
-        name = "with the fix" if end.capture is fixed else variant.name
+        name = variant.name
+        if end.capture is fixed:
+            kept = counted(catchup_entries(end.capture), "entry", "entries")
+            name = f"the fix, with {kept}"
         rows[f"follower {variant.member}" if variant.member else name] = end
     counts = [stage.capture.counts for stage in rows.values()]
     source = source_of(first.stages[0].capture, "raft_payload_bytes")
+    server = "etcd" if first.stages[0].capture.go else "miniet"
     title = f"MiB after {_puts(first)}"
     if others:
         rest = "followers" if first.member else "other settings"
@@ -331,8 +335,8 @@ def _table(variants: Sequence[Variant]) -> Table:
             "stage": rows.keys(),
             f"raft log, {source}": in_mib(each.raft_payload_bytes for each in counts),
             "backend, measured": in_mib(each.backend_size_bytes for each in counts),
-            "RSS, measured": in_mib(map(_rss, rows.values())),
-            "RSS, predicted": in_mib(map(_predicted_rss, rows.values())),
+            f"{server} RSS, measured": in_mib(map(_rss, rows.values())),
+            "etcd RSS, predicted": in_mib(map(_predicted_rss, rows.values())),
         },
         "etcd's RSS includes Go's garbage. The fix has a cost. "
         f"{_caveats(leaders(variants))}",

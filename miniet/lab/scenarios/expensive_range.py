@@ -122,13 +122,14 @@ def explain(variants: Sequence[Variant]) -> Findings:
         None if options else round(GO_TIMES * count * response)
         for _, count, options in _questions()
     )
+    read = in_mib(_read_bytes(variant, stage) for stage in stages)
     results = table(
-        f"Memory usage of range requests over {size(response)}, MiB",
+        f"Memory usage of range requests in MiB, for {size(response)} of values",
         {
             "requests": names,
             "peak RSS growth, measured": in_mib(peaks),
             "peak RSS growth, predicted": in_mib(predicted),
-            "values read, measured": in_mib(_read_bytes(variant, s) for s in stages),
+            **({} if None in read else {"values read, measured": read}),
         },
         "Responses that are sent quickly do not all overlap. Up to etcd 3.6, keys_only "
         "still reads every value.",

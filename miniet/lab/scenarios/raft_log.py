@@ -101,8 +101,13 @@ def _setup(lab: Lab, case: _Case) -> Setup:
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say when the log was cut, and what an entry costs."""
     variants = leaders(variants)
+    answer = (
+        "The raft log grows until a snapshot truncates it to the catch-up entries, "
+        f"{number(CATCHUP_ENTRIES)} by default. The limit is a number of entries, so "
+        "larger values take proportionally more memory."
+    )
     return Findings(
-        verdict=[_answer(variants)],
+        verdict=[answer],
         tables=[_table(variants)],
         charts=[_sawtooth(variants), *_peaks(variants)],
     )
@@ -118,20 +123,6 @@ def _extremes(variant: Variant) -> tuple[Counts | None, Counts]:
     ]
     length = attrgetter("raft_entry_count")
     return min(truncated, key=length, default=None), max(held, key=length)
-
-
-def _answer(variants: Sequence[Variant]) -> str:
-    truncated = [variant for variant in variants if _extremes(variant)[0]]
-    if truncated:
-        kept = number(catchup_entries(truncated[0].stages[-1].capture))
-        outcome = f"This run kept {kept}"
-    else:
-        outcome = "This run never truncated it"
-    return (
-        "The raft log grows until a snapshot truncates it to the catch-up entries. "
-        f"{outcome}; by default, etcd keeps {number(CATCHUP_ENTRIES)}. The limit is a "
-        "number of entries, so larger values take proportionally more memory."
-    )
 
 
 def _sawtooth(variants: Sequence[Variant]) -> Chart:
@@ -186,6 +177,7 @@ def _table(variants: Sequence[Variant]) -> Table:
     ends = [variant.stages[-1].capture for variant in variants]
     truncated, peaks = zip(*map(_extremes, variants), strict=True)
     source = source_of(ends[0], "raft_entry_count")
+    names = (variant.name.partition(" --snapshot")[0] for variant in variants)
     costs = [*map(_entry, variants)]
     measured, predicted = cost_columns(costs).values()
     method = method_of(costs)
@@ -193,20 +185,22 @@ def _table(variants: Sequence[Variant]) -> Table:
         logs = (end.counts for end in ends)
         measured = [log.raft_payload_bytes // log.raft_entry_count for log in logs]
         method = (
-            "The measured bytes are an entry's data; the prediction adds its header "
+            "miniet's bytes are an entry's data; the prediction for etcd adds a header "
             "and rounds up to Go's size classes."
         )
     return table(
-        "Entries in the raft log, and their size",
+        "Entries at the peak and after a truncation, and their size",
         {
-            "value": [each.name.partition(" --snapshot")[0] for each in variants],
+            "value": [name.replace(" --emulate=", ", as ") for name in names],
             "interval": map(snapshot_period, ends),
-            f"at peak, {source}": [peak.raft_entry_count for peak in peaks],
-            f"truncated, {source}": [
-                each.raft_entry_count if each else "never" for each in truncated
+            "catch-up": map(catchup_entries, ends),
+            f"peak, {source}": [peak.raft_entry_count for peak in peaks],
+            f"kept, {source}": [
+                each.raft_entry_count if each else "all" for each in truncated
             ],
             "bytes per entry, measured": measured,
             "bytes per entry, predicted": predicted,
         },
-        f"The interval is the configured number of entries between snapshots. {method}",
+        "Interval and catch-up are settings. The interval is --snapshot-count, but at "
+        f"most 100 from etcd 3.6 on. {method}",
     )

@@ -118,6 +118,9 @@ class _Return:
     """After the return; its process has started for it."""
     last_index: int
     """Index of the last entry that the follower had before."""
+    is_log_known: bool
+    """False while a real etcd keeps its log for an earlier transfer: neither its
+    metrics nor its files show how many entries it has then."""
 
     @property
     def missed(self) -> int:
@@ -179,15 +182,20 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 def _returns(leader: Variant, follower: Variant) -> Iterator[_Return]:
     last = stage_of(follower, "all run").capture.counts.raft_last_index
+    held_until_s = 0.0
     for away, back in _ABSENCES:
         at_end = stage_of(leader, away).capture
         returned = stage_of(follower, back).capture
-        yield _Return(
+        result = _Return(
             leader=at_end,
             leader_after=stage_of(leader, back).capture,
             follower=returned,
             last_index=last,
+            is_log_known=at_end.go is None or at_end.time_s >= held_until_s,
         )
+        yield result
+        if result.needs_database:
+            held_until_s = returned.time_s + SNAPSHOT_HOLD_S
         last = returned.counts.raft_last_index
 
 
@@ -269,15 +277,23 @@ def _settings(capture: Capture) -> str:
     return f"{number(snapshot_period(capture))} / {number(catchup_entries(capture))}"
 
 
+def _log_and_transfer(each: _Return) -> tuple[int | str, str]:
+    if not each.is_log_known:
+        return "unknown", "unknown"
+    sent = "backend" if each.needs_database else "entries"
+    return each.leader.counts.raft_entry_count, sent
+
+
 def _table(returns: Sequence[_Return]) -> Table:
+    lengths, sent = zip(*map(_log_and_transfer, returns), strict=True)
     source = source_of(returns[0].leader, "raft_entry_count")
     return table(
         "A short and a long outage under each setting, in entries",
         {
             "interval / catch-up": [_settings(each.leader) for each in returns],
             "missed, measured": [each.missed for each in returns],
-            f"in log, {source}": [r.leader.counts.raft_entry_count for r in returns],
-            "sent": ["backend" if r.needs_database else "entries" for r in returns],
+            f"in log, {source}": lengths,
+            "sent": sent,
             "sent MiB, measured": in_mib(
                 each.follower.counts.peer_received_bytes_total for each in returns
             ),

@@ -74,7 +74,10 @@ def _write_and_delete(lab: Lab, subject: Subject, length: int) -> None:
     loaded = _put(subject, keys, 1)
     subject.rest(before)
     subject.stage("loaded", collect=True, known=known.held(1))
-    subject.client.delete(min(keys), max(keys) + b"\0")
+    # Newer releases keep the tombstones of the compacted revision, so the last revision
+    # deletes only one key.
+    subject.client.delete(min(keys), max(keys))
+    subject.client.delete(max(keys))
     subject.rest(loaded)
     subject.stage("deleted", collect=True, known=known.deleted())
     subject.compact()
@@ -219,5 +222,5 @@ def _table(variants: Sequence[Variant]) -> Table:
 
 def _label(variant: Variant, stage: str) -> str:
     if stage != "loaded":
-        return stage_label(stage)
+        return "1 more put" if stage == ONE_MORE else stage_label(stage)
     return HISTORY if variant.name == HISTORY else "1 revision"

@@ -148,6 +148,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     by_name = {variant.name: variant for variant in leaders(variants)}
     costs = _idle_costs(by_name.get(TRACED, by_name[IDLE]))
     backlog = by_name[BACKLOG]
+    idle = f"A connection takes {costs[0]}, and a watcher {costs[-1]}."
     title = "Bytes per idle connection, stream and watcher"
     columns = {
         "item": DOCUMENTED.keys(),
@@ -158,7 +159,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     if all(cost.measured is None for cost in costs):
         note += f" {method_of(costs)}"
     return Findings(
-        verdict=[" ".join([f"An idle watcher takes {costs[-1]}.", *_of_lag(backlog)])],
+        verdict=[" ".join([idle, *_of_lag(backlog)])],
         tables=[table(title, columns, note)],
         charts=[
             *cost_charts(title, [*zip(DOCUMENTED, costs, strict=True)]),

@@ -136,7 +136,7 @@ def _end(variant: Variant) -> str:
     """Say what deletion, compaction and defragmentation leave."""
     end = stage_of(variant, "defragmented").capture
     return (
-        "After all keys are deleted, compacted and defragmented, the backend is "
+        "After the run's deletes, compaction and defragmentation, the backend is "
         f"{size(end.counts.backend_size_bytes)} (measured), and the raft log holds "
         f"{size(end.counts.raft_payload_bytes)} "
         f"({source_of(end, 'raft_payload_bytes')})."

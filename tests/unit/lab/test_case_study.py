@@ -131,7 +131,11 @@ def changed(**fields):
 
 
 def test_table_compares_stages_and_settings():
-    variants = [study(restarted=PUTS), study("often", snapshot=501), study("few", 100)]
+    variants = [
+        study(restarted=PUTS),
+        study("often", snapshot=501),
+        study("few", 100, snapshot_catchup_entries="100"),
+    ]
     (table, _) = case_study.explain(variants).tables
     assert [row[:3] for row in table.rows] == [
         ("loaded", 1000, 1100),
@@ -139,14 +143,14 @@ def test_table_compares_stages_and_settings():
         ("defragmented", 1000, 1),
         ("restarted", 1000, 0),
         ("often", 1000, 1),
-        ("with the fix", 100, 1),
+        ("the fix, with 100 entries", 100, 1),
     ]
 
 
 def test_real_etcd_has_a_measured_rss_and_a_derived_log():
     findings = case_study.explain([changed(go=live_heap(1500), process=process(2025))])
-    assert column(findings, "RSS, measured")[-1] == 2025
-    assert column(findings, "RSS, predicted")[-1] == pytest.approx(2025, rel=0.2)
+    assert column(findings, "etcd RSS, measured")[-1] == 2025
+    assert column(findings, "etcd RSS, predicted")[-1] == pytest.approx(2025, rel=0.2)
     assert column(findings, "raft log, derived")[-1] == 1000
     assert "(1000.0 MiB, derived)" in findings.verdict[0]
 

@@ -95,3 +95,13 @@ def test_cost_says_whether_it_was_measured(cost, text, cell):
         (f"{cost.server}, measured", [cell]),
         ("etcd, predicted", [371]),
     ]
+
+
+def test_negative_prediction_is_unknown():
+    shrunk = variant("v", {"started": capture(**index()), "end": capture()})
+    assert cost_of(shrunk, "end", [Component.MVCC]).predicted is None
+
+
+@pytest.mark.parametrize("cost", [Cost(0, 2 * MIB), Cost(2 * MIB, 0)])
+def test_wrong_prediction_does_not_hide_the_measurement(cost):
+    assert cost.without_noise() == cost

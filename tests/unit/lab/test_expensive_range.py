@@ -55,6 +55,6 @@ def test_each_stage_counts_only_its_own_reads():
 
 def test_missing_measurements_are_labelled():
     findings = explain(process=None, unseen=("backend_read_bytes",))
-    assert set(column(findings, "values read, measured")) == {"not measured"}
+    assert "values read, measured" not in findings.tables[0].columns
     assert set(column(findings, "peak RSS growth, measured")) == {"not measured"}
     assert "see --pid" in findings.verdict[0]

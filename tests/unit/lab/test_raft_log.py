@@ -29,7 +29,7 @@ def test_table_has_the_longest_and_the_shortest_log() -> None:
     logs = [held(1, n, snapshot_count="50") for n in (40, 80)]
     logs += [held(61, 90, snapshot_count="50"), held(71, 140, snapshot_count="50")]
     (table,) = raft_log.explain([life("small", logs)]).tables
-    assert table.rows[0][:5] == ("small", 50, 80, 30, 100)
+    assert table.rows[0][:6] == ("small", 50, 5_000, 80, 30, 100)
 
 
 def test_extremes_between_stages_are_stated_and_charted() -> None:
@@ -39,7 +39,7 @@ def test_extremes_between_stages_are_stated_and_charted() -> None:
         for n, log in enumerate(logs)
     )
     findings = raft_log.explain([replace(life("v", [first, last]), timeline=between)])
-    assert findings.tables[0].rows[0][2:4] == (100, 50)
+    assert findings.tables[0].rows[0][3:5] == (100, 50)
     (line,) = findings.charts[0].series
     assert (line.positions, line.values) == ((0, 95, 96, 115), (5, 100, 50, 69))
 
@@ -47,8 +47,7 @@ def test_extremes_between_stages_are_stated_and_charted() -> None:
 def test_log_that_lost_at_most_its_first_entry_was_never_truncated():
     for end in (held(1, 20), held(2, 20)):
         findings = raft_log.explain([life("big", [held(1, 10), end])])
-        assert column(findings, "truncated, measured") == ["never"]
-        assert "never truncated" in findings.verdict[0]
+        assert column(findings, "kept, measured") == ["all"]
 
 
 def test_prediction_adds_the_header_and_the_size_class():
@@ -65,7 +64,7 @@ def test_real_etcd_has_a_derived_length_and_a_measured_size():
     empty = replace(held(1, 0), go=live_heap(4))
     full = replace(held(1, 2_048, entry_bytes=1_000), go=live_heap(8))
     findings = raft_log.explain([life("v", [empty, full])])
-    assert column(findings, "at peak, derived") == [2_048]
+    assert column(findings, "peak, derived") == [2_048]
     assert column(findings, "bytes per entry, measured") == [2_048]  # 4 MiB in all
 
 

@@ -9,7 +9,7 @@ from tests.unit.lab.records import MIB, capture, live_heap, process, variant
 MISSED = (1_000, 10_000)
 
 
-def pair(setup: str, kept: int) -> list[Variant]:
+def pair(setup: str, kept: int, outage_s=0, **fields) -> list[Variant]:
     """Make leader and follower of a cluster whose log keeps so many entries."""
     last = 10
     leader = {"all run": capture(raft_last_index=last)}
@@ -25,7 +25,7 @@ def pair(setup: str, kept: int) -> list[Variant]:
             "raft_entry_count": entries,
             "raft_payload_bytes": entries << 10,
         }
-        leader[away] = capture(**log, process=process(100))
+        leader[away] = capture(**log, **fields, time_s=outage_s, process=process(100))
         sent = replace(process(170, peak_mib=190), mapped_bytes=60 * MIB)
         leader[back] = capture(**log, process=sent)
         follower[back] = capture(
@@ -89,3 +89,12 @@ def test_hold_is_not_claimed_without_a_difference_or_a_snapshot() -> None:
     large, small = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
     assert "stops truncating" not in verdict(*with_hold(small, small))
     assert "stops truncating" not in verdict(*with_hold(large, small, kept=20_000))
+
+
+def test_log_of_a_real_etcd_is_unknown_for_30_s_after_a_transfer():
+    def sent(outage_s, **fields):
+        (table,) = slow_follower.explain(pair("few", 500, outage_s, **fields)).tables
+        return [row[3] for row in table.rows]
+
+    assert sent(29, go=live_heap(9)) == ["backend", "unknown"]
+    assert sent(31, go=live_heap(9)) == sent(29) == ["backend", "backend"]

@@ -102,7 +102,7 @@ def test_measurement_that_contradicts_the_prediction_is_shown():
 
 
 def test_small_index_is_not_measured_by_a_whole_heap() -> None:
-    small = measured(25, 25)
+    small = measured(4.3, 4.3)
     keys = KEYS // 100
     stages = []
     for stage in small.stages:

@@ -86,7 +86,7 @@ def test_costs_are_fitted_to_traced_bytes():
     findings = explain(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
     assert column(findings, "miniet, measured") == [2_000, 8_000, 490]
     assert column(findings, "etcd's documentation") == [17_000, 18_000, 350]
-    assert "watcher takes 490 B (measured on miniet)" in findings.verdict[0]
+    assert "watcher 490 B (measured on miniet)" in findings.verdict[0]
 
 
 def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
