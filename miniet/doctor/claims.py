@@ -210,7 +210,8 @@ def _is_replay_garbage(facts: Facts, rest: int) -> bool:
 def _raft_log(facts: Facts) -> Entry:
     count, payload = facts.log_count, facts.counts.raft_payload_bytes
     if facts.is_log_read and facts.is_miniet:
-        return Entry(Part.RAFT_LOG, payload, Method.MEASURED, "entry sizes")
+        size = _python_model(facts)[GoComponent.RAFT]
+        return Entry(Part.RAFT_LOG, size, Method.COUNTED, "entry sizes")
     method, basis = Method.MEASURED, "WAL"
     if not facts.is_log_read:
         method, basis = Method.ESTIMATED, "mean entry size"

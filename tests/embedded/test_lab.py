@@ -9,6 +9,7 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
+from miniet.doctor.parts import Part
 from miniet.lab import Lab, LabError, Options, Setup, run_scenario, target_of
 from miniet.lab.machine import Need
 from miniet.lab.runner import Findings
@@ -22,6 +23,7 @@ from miniet.lab.scenarios import (
 )
 from miniet.lab.tables import table
 from miniet.report.run import Run
+from miniet.report.series import Moment
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.support.lab_runs import ETCD, MINIET, assert_readable, run
 from tests.support.real_etcd import RealEtcd
@@ -159,6 +161,18 @@ def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
         assert read["4 clients, keys_only"] == read["4 clients"] == 20
         assert read["4 clients, limit 10"] == 2
         assert read["4 clients, count_only"] == 0
+
+
+@pytest.mark.extended
+def test_ledger_and_diagram_give_the_raft_log_the_same_size():
+    lab = Lab(Options())
+    with lab.running:
+        for subject in lab.subjects([Setup("small values")]):
+            subject.put_all([(b"key", bytes(128))] * 1000)
+            subject.stage("loaded")
+    (stage,) = lab.variants[0].stages
+    in_ledger = Moment(0, stage.capture).ledger().size(Part.RAFT_LOG)
+    assert in_ledger == stage.inspection.raft_log.size.miniet_bytes
 
 
 class TestRunningServer:

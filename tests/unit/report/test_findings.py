@@ -137,7 +137,7 @@ def test_traced_bytes_go_before_counted_ones() -> None:
 
 def test_tracing_that_began_later_hides_no_finding():
     finding, _ = found(capture(LOG_OF_LARGE_VALUES, traced=traced(log_mib=1)))
-    assert (finding.kind, finding.resident_bytes) == ("raft-log", 1000 * MIB)
+    assert (finding.kind, finding.resident_bytes) == ("raft-log", 1000 * (MIB + 137))
 
 
 def test_tracing_from_the_start_replaces_estimates():
