@@ -12,10 +12,68 @@ from tempfile import TemporaryDirectory
 from urllib.request import urlopen
 
 from miniet.client import EtcdClient
+from miniet.evidence.endpoint.key_pages import KeyReader
+from miniet.memory.prefixes import PrefixTally
+from miniet.releases import release_of
 from tests.support.key_shapes import generate_keys
+from tests.support.putter import Putter
 from tests.support.real_etcd import RealEtcd
 
 VALUE_BYTES = 1500
+WINDOW_S = 3.0
+
+
+class _Windows:
+    """Alternates scanning and pausing, so that the machine's load affects both."""
+
+    def __init__(self) -> None:
+        self.scanning: list[tuple[float, float]] = []
+        self.paused: list[tuple[float, float]] = []
+        self._begun = time.monotonic()
+
+    def sleep(self, seconds: float) -> None:
+        """Wait between two requests of the scan, and pause if its window is over."""
+        time.sleep(seconds)
+        if time.monotonic() - self._begun > WINDOW_S:
+            self.pause()
+
+    def pause(self) -> None:
+        """End a window of scanning, and pause for as long."""
+        now = time.monotonic()
+        self.scanning.append((self._begun, now))
+        time.sleep(now - self._begun)
+        self._begun = time.monotonic()
+        self.paused.append((now, self._begun))
+
+
+def _p99_ms(putter: Putter, windows: list[tuple[float, float]]) -> float:
+    waits = sorted(
+        took
+        for due, took in putter.waits
+        if any(begin <= due < end for begin, end in windows)
+    )
+    return 1000 * waits[len(waits) * 99 // 100]
+
+
+def _print_put_latency(etcd: RealEtcd) -> None:
+    with (
+        EtcdClient(etcd.client_url, timeout_s=60) as client,
+        Putter(etcd.client_url.removeprefix("http://")) as putter,
+    ):
+        windows = _Windows()
+        KeyReader(
+            client,
+            PrefixTally(),
+            release=release_of(client.status().version),
+            compact_revision=0,
+            sleep=windows.sleep,
+        ).read()
+        windows.pause()
+    during, paused = _p99_ms(putter, windows.scanning), _p99_ms(putter, windows.paused)
+    print(
+        f"p99 of another client's puts: {during:.1f} ms during the scan, "
+        f"{paused:.1f} ms in its pauses; ratio {during / paused:.2f}"
+    )
 
 
 def _counters(etcd: RealEtcd) -> dict[str, float]:
@@ -55,6 +113,9 @@ def main(binary: str, key_count: str, seed: str, *checkouts: str) -> None:
                 subprocess.run(command, cwd=checkout, capture_output=True, check=True)
                 after = _counters(etcd)
             print(checkout, {n: round(after[n] - before[n], 2) for n in after})
+        # A separate scan, because the puts would distort the counters above.
+        with RealEtcd(data, "--unsafe-no-fsync", binary=binary) as etcd:
+            _print_put_latency(etcd)
 
 
 if __name__ == "__main__":
