@@ -208,7 +208,7 @@ class _Operator:
             elif step.restarts:
                 self._restart()
             elif planted and planted not in self.fixed:
-                fix_client(incident, planted)
+                fix_client(incident, planted, step.text)
                 self.fixed[planted] = step.text
 
     def _restart(self) -> None:

@@ -16,7 +16,7 @@ from .servers import HTTP
 _PAGE_KEYS = 500
 
 
-def fix_client(incident: Incident, planted: Planted) -> None:
+def fix_client(incident: Incident, planted: Planted, advice: str) -> None:
     """Stop a misbehaving client and remove what it left behind."""
     client, cause = incident.client, planted.cause
     client.disconnect(cause)
@@ -28,15 +28,22 @@ def fix_client(incident: Incident, planted: Planted) -> None:
             if each.ID in LEAKED_LEASES
         )
     elif cause == "v2-store":
-        url = f"{incident.member.url}/v2/keys/queue?recursive=true"
-        request = urllib.request.Request(url, method="DELETE")
-        HTTP.open(request, timeout=TIMEOUT_S).close()
+        _call_v2(incident, "DELETE", "queue?recursive=true")
+        if advised := re.search(r"([\d,]+) times", advice):
+            for _ in range(int(advised[1].replace(",", ""))):
+                _call_v2(incident, "PUT", "unused?value=")
+            _call_v2(incident, "DELETE", "unused")
         incident.write_until_snapshot()  # the last snapshot is a copy of the v2 store
     elif cause in IN_BACKEND:
         if cause == "many-keys":
             client.send(map(delete_prefix, key_batches(incident.load_of(planted))))
         incident.background.compact()
         client.send([("Maintenance/Defragment", b"")])
+
+
+def _call_v2(incident: Incident, method: str, path: str) -> None:
+    url = f"{incident.member.url}/v2/keys/{path}"
+    HTTP.open(urllib.request.Request(url, method=method), timeout=TIMEOUT_S).close()
 
 
 def run_fixed_client(incident: Incident, planted: Planted, advice: str) -> None:

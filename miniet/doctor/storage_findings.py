@@ -253,13 +253,12 @@ def v2_store(case: Case) -> Finding | None:
         steps=[
             by_hand(
                 "Move the clients to the v3 API, back up the data directory, then "
-                "delete the v2 keys. A v3 snapshot does not contain them."
+                "delete the v2 keys. A v3 snapshot does not contain them. Finally, set "
+                "an unused v2 key to an empty value 1,000 times and delete it, because "
+                "the event history keeps the values of the last 1,000 v2 changes."
             )
         ],
-        price=(
-            "Part of the memory stays until the next raft snapshot, and the values of "
-            "the last 1,000 v2 changes stay in the event history."
-        ),
+        price="Part of the memory stays until the next raft snapshot.",
     )
 
 

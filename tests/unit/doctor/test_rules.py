@@ -47,6 +47,14 @@ def test_v2_writes_count_only_in_releases_that_serve_v2():
     assert first(scraped("3.6.14", **values)).kind == "unexplained"
 
 
+def test_v2_steps_clear_the_event_history_that_counts_as_reclaimable():
+    frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
+    finding = first(profiled(scraped("3.5.33", live=200, v2_writes=1000), 190, frame))
+    assert finding.at_stake_bytes >= 190 * MIB
+    _, after_delete = finding.steps[0].text.split("delete the v2 keys")
+    assert "1,000 times" in after_delete
+
+
 @pytest.mark.parametrize(
     ("broken", "fixed", "values"),
     [
