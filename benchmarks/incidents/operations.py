@@ -3,6 +3,7 @@
 `DATA` stores what a cause works on, so that those writes are not measured as the cause.
 """
 
+import math
 import signal
 import subprocess
 import threading
@@ -18,6 +19,9 @@ from .client import Client
 from .load import Load
 from .plan import MIB, log_uniform
 from .servers import wait_for
+
+_WRITING_AFTER_SEND_S = 20
+"""From 30 s after a snapshot send, further writes make etcd truncate its log again."""
 
 
 def list_shape(load: Load) -> tuple[int, int]:
@@ -103,11 +107,14 @@ def _take_leadership(load: Load) -> None:
     wait_for(lambda: load.client.status().leader == own, "the leadership transfer")
 
 
-def _write_steadily(load: Load, count: int) -> None:
+def _write_steadily(load: Load, count: int, seconds: float = math.inf) -> None:
+    deadline = time.monotonic() + seconds
     keys, rounds = load.keys(log_uniform(load.rng, 5, 50)), load.size // (12 * MIB)
     for _ in range(rounds):
         load.client.send(load.updates(keys, count // rounds, load.size // rounds))
         load.background.compact()
+        if time.monotonic() > deadline:
+            break
 
 
 def _snapshot_send(load: Load) -> None:
@@ -123,7 +130,7 @@ def _snapshot_send(load: Load) -> None:
     follower.start()
     sent = "etcd_network_snapshot_send_success"
     wait_for(lambda: member.metrics()[sent], "the snapshot")
-    _write_steadily(load, kept * load.rng.randint(10, 16))
+    _write_steadily(load, kept * load.rng.randint(10, 16), _WRITING_AFTER_SEND_S)
 
 
 def _slow_peer(load: Load) -> None:
