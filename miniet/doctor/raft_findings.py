@@ -209,7 +209,8 @@ def _is_rate_premature(case: Case) -> bool:
     """Return whether a cluster's write rate rests on the moments after a restart."""
     facts = case.facts
     is_early = facts.applied_count < LEARNT_ENTRIES
-    return facts.has_peers and is_early and facts.has_new_log_flags
+    is_new = facts.is_just_restarted or facts.has_new_log_flags
+    return facts.has_peers and is_early and is_new
 
 
 def _effect(case: Case, shorter: LogLength) -> str:

@@ -46,6 +46,15 @@ def test_busy_cluster_is_told_that_only_the_writes_can_change():
     assert finding.condition == "only by changing the client"
 
 
+def test_quiet_moments_after_a_restart_do_not_lower_the_catch_up_entries():
+    restarted = {"keys": 40, "puts": 2, "revision": 1203, "compacted": 1200}
+    evidence = scraped(**restarted, live=130, db=4, peers=2, uptime_s=15)
+    frame = "go.etcd.io/raft/v3/raftpb.(*Entry).Unmarshal"
+    finding = first(profiled(evidence, 125, frame))
+    assert CATCH_UP not in finding.command
+    assert "the write rate is not known yet" in finding.price
+
+
 def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
     evidence = scraped(**LARGE_WRITES, peers=2)
     assert CATCH_UP not in first(evidence).command
