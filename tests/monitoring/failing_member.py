@@ -6,9 +6,9 @@ import signal
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
+from benchmarks.workloads.http2 import DEFAULT_WINDOW, Connection
 from miniet.client import ClientError, EtcdClient
 from miniet.pb import rpc_pb2
 from miniet.units import MIB
@@ -65,7 +65,8 @@ class WatchedCluster:
         with EtcdClient(self.members[SURVIVOR].client_url, timeout_s=60) as client:
             pairs = ((b"/k/%d" % (n % 200), os.urandom(100_000)) for n in range(800))
             client.put_all(pairs, in_flight=4)
-        self.rest()
+        # The doctor needs seven level samples, and a busy machine takes them slowly.
+        time.sleep(2 * _SCRAPES_S)
 
     def rest(self):
         time.sleep(_SCRAPES_S)
@@ -82,19 +83,20 @@ class WatchedCluster:
         os.kill(self.victim.pid, signal.SIGSTOP)
 
     def exhaust(self):
-        """List all keys from more and more clients, until the kernel kills it."""
+        """List all keys without reading the responses, until the kernel kills it.
 
-        def list_keys(_):
-            with suppress(ClientError), EtcdClient(self.victim.client_url) as client:
-                client.range(b"/", b"0", serializable=True)
-
-        count = 2
-        while not self._cgroup.is_oom_killed():
-            assert count < 100, "the member survives"
-            with ThreadPoolExecutor(count) as threads:
-                list(threads.map(list_keys, range(count)))
-            time.sleep(1)
-            count += count // 2
+        Lists that finish would let memory level off below the limit, and a restart
+        after such a plateau looks planned.
+        """
+        endpoint = self.victim.client_url.removeprefix("http://")
+        request = rpc_pb2.RangeRequest(key=b"/", range_end=b"0", serializable=True)
+        client = Connection(endpoint, window=DEFAULT_WINDOW)
+        with closing(client), suppress(ConnectionError):
+            for _ in range(100):
+                client.open("KV/Range", request.SerializeToString(), is_last=True)
+                client.drain()
+                time.sleep(0.4)
+        wait_until(self._cgroup.is_oom_killed, "the OOM kill", 60)
         self.victim.kill()
 
     def start(self):
