@@ -21,6 +21,8 @@ from .truth import NOTABLE_BYTES, Reading, Truth, effect, read
 
 _WAL_BYTES = 2 * 64_000_000
 """Every member has two WAL files in use, so this much page cache is normal."""
+_CACHE_KEPT_SHARE = 0.85
+"""With less left after the evidence is saved, the kernel has reclaimed the cache."""
 
 
 class Incident:
@@ -142,17 +144,17 @@ class Incident:
 
     def measure_truth(self) -> tuple[Truth, Reading]:
         """Measure the causes. This compacts the history, so save the evidence first."""
-        seen = self._diagnosed
+        seen, now = self._diagnosed, read(self.client)
         final = replace(
-            read(self.client),
-            mapped=seen.mapped,
-            anonymous=seen.anonymous,
-            cache=seen.cache,
+            now, mapped=seen.mapped, anonymous=seen.anonymous, cache=seen.cache
         )
         planted = {
             cause: effect(cause, before, after, final)
             for cause, (before, after) in self._readings.items()
         }
+        is_reclaimed = now.cache + now.mapped < _CACHE_KEPT_SHARE * seen.cache
+        if "page-cache" in planted and is_reclaimed:
+            planted["page-cache"] = 0  # the evidence may not show it, so redraw
         others = {
             "raft-log": self.client.peak_log_bytes,
             "fragmentation": final.resident(final.backend - final.backend_in_use),
