@@ -12,6 +12,7 @@ import shutil
 import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
+from dataclasses import replace
 from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
@@ -167,9 +168,11 @@ def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
         )
         final = Reading(**record["final"])
         redrawn += len(record["rejected"])
+        is_overloaded = record.get("load_per_cpu", 0) > 1
         lines = []
         for view, results in outcomes.items():
-            results.append(outcome := _diagnose(folder, view, truth, final))
+            outcome = _diagnose(folder, view, truth, final)
+            results.append(replace(outcome, is_overloaded=is_overloaded))
             is_miss = outcome.is_certain_and_wrong or not outcome.is_right
             is_miss |= bool(outcome.wrong_sizes)
             if options.verbose >= (1 if is_miss else 2):
@@ -179,21 +182,21 @@ def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
             measured = ", ".join(f"{name} {n // MIB} MiB" for name, n in sizes.items())
             print(f"{seed}: {record['summary']} {measured}", *lines, sep="\n")
     print(f"\n{len(found)} of {len(wanted)} incidents; attempts redrawn: {redrawn}")
-    scores = _print_scores(outcomes)
+    _print_scores(outcomes)
     alarms = Rate.of(
         (bool(miniet.diagnose(file).findings) for file in options.healthy), at_most=0
     )
     print(f"\nFindings on other healthy scrapes (--healthy): {alarms}")
     worse = []
     if found == list(RECORDED_SEEDS):
-        worse = [line for view in scores for line in regressions(view, scores[view])]
+        worse = [line for each in outcomes.items() for line in regressions(*each)]
         print("Regressions:", *worse or ["none"], sep="\n  ")
     else:
         print("Regressions: not checked; only the default seeds have a recorded run")
     return not worse and alarms.is_met and wanted <= cached
 
 
-def _print_scores(outcomes: dict[str, list[Outcome]]) -> dict[str, dict[str, Rate]]:
+def _print_scores(outcomes: dict[str, list[Outcome]]) -> None:
     rows = [
         (cause, *(confusion(results, cause) for results in outcomes.values()))
         for cause in (*KINDS, "healthy")
@@ -202,7 +205,6 @@ def _print_scores(outcomes: dict[str, list[Outcome]]) -> dict[str, dict[str, Rat
     scores = [rates(view, results) for view, results in outcomes.items()]
     rows = [(name, *(str(score[name]) for score in scores)) for name in scores[0]]
     print("", *table(("", *outcomes), rows), sep="\n")
-    return dict(zip(outcomes, scores, strict=True))
 
 
 def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:

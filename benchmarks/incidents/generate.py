@@ -22,18 +22,23 @@ TRUTH_FILE = "truth.json"
 def generate(seed: int, folder: Path) -> str:
     """Generate an incident and return a progress line.
 
-    An attempt whose measurements contradict its plan is recorded and redrawn. The
-    doctor has no part in that decision.
+    An attempt that times out, or whose measurements contradict its plan, is recorded
+    and redrawn. The doctor has no part in that decision.
     """
     rejected = []
     started = _cpu_seconds()
     for attempt in range(ATTEMPTS):
         plan = plan_incident(seed, attempt)
-        with run_incident(plan) as incident:
-            status = incident.client.status()
-            save_evidence(incident, folder)
-            truth, final = incident.measure_truth()
-        if flaw := truth.flaw(final):
+        try:
+            with run_incident(plan) as incident:
+                status = incident.client.status()
+                save_evidence(incident, folder)
+                truth, final = incident.measure_truth()
+            flaw = truth.flaw(final)
+        except (TimeoutError, CallError) as error:
+            if "timed out" not in (flaw := str(error)):
+                raise
+        if flaw:
             rejected.append(f"{plan}: {flaw}")
             sys.stderr.write(f"seed {seed}: redrawing {rejected[-1]}\n")
             continue
@@ -48,6 +53,7 @@ def generate(seed: int, folder: Path) -> str:
             "plan": asdict(plan),
             "rejected": rejected,
             "cpu_seconds": seconds,
+            "load_per_cpu": round(os.getloadavg()[0] / (os.cpu_count() or 1), 2),
         }
         write_json(folder / TRUTH_FILE, record)
         sizes = " + ".join(str(size // MIB) for size in truth.planted.values()) or "0"

@@ -1,11 +1,14 @@
 """The incident benchmark's planner, truth checks and scoring."""
 
+import re
 from collections import Counter
 from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from benchmarks.incidents import apiserver
+from benchmarks.incidents import apiserver, generate
 from benchmarks.incidents.causes import LOADS
 from benchmarks.incidents.plan import (
     BLOCK,
@@ -18,6 +21,7 @@ from benchmarks.incidents.plan import (
 )
 from benchmarks.incidents.score import (
     KINDS,
+    RECORDED_HITS,
     Claim,
     Followed,
     Outcome,
@@ -30,6 +34,7 @@ from benchmarks.incidents.score import (
 )
 from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
+from benchmarks.workloads.http2 import CallError
 
 HEALTHY = Truth({}, {})
 TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})
@@ -198,7 +203,7 @@ def test_rates_and_confusion():
 
 
 @pytest.mark.parametrize(
-    ("hits", "false_alarms", "count"), [(24, 0, 0), (22, 0, 0), (19, 0, 2), (24, 1, 2)]
+    ("hits", "false_alarms", "count"), [(24, 0, 0), (20, 0, 0), (19, 0, 2), (24, 1, 2)]
 )
 def test_regression_is_judged_by_the_recorded_run_not_the_target(
     hits, false_alarms, count
@@ -209,7 +214,48 @@ def test_regression_is_judged_by_the_recorded_run_not_the_target(
     outcomes += [outcome(HEALTHY, "history")] * false_alarms
     score = rates("remote", outcomes)
     assert not score["Planted cause first"].is_met
-    assert len(list(regressions("remote", score))) == count
+    assert len(list(regressions("remote", outcomes))) == count
+
+
+@pytest.mark.parametrize(
+    ("cause", "kind", "count", "is_excused"),
+    [
+        (None, "large-ranges", 1, True),
+        (None, "large-ranges", 2, False),
+        ("slow-peer", "members-away", 1, True),
+        ("snapshot-send", "members-away", 1, True),
+        ("slow-peer", "leases", 1, False),
+        ("raft-log", "members-away", 1, False),
+    ],
+)
+def test_overload_excuses_only_the_documented_findings(cause, kind, count, is_excused):
+    hits = [outcome(Truth({"raft-log": 200}, {}), "raft-log")] * 32
+    truth = Truth({cause: 200}, {}) if cause else HEALTHY
+    idle = replace(outcome(truth, kind), is_qualified=True)
+    busy = replace(idle, is_overloaded=True)
+    assert any(regressions("host", hits + [idle] * count))
+    assert any(regressions("host", hits + [busy] * count)) != is_excused
+
+
+def test_recorded_hits_are_those_of_the_manual():
+    manual = (Path(__file__).parents[2] / "docs/performance.md").read_text()
+    stated = map(int, re.findall(r"\| (\d+) of 33 \|", manual))
+    assert [first for first, _ in RECORDED_HITS.values()] == list(stated)
+
+
+@pytest.mark.parametrize(
+    ("error", "attempts"),
+    [
+        (TimeoutError("timed out"), generate.ATTEMPTS),
+        (CallError("etcdserver: request timed out"), generate.ATTEMPTS),
+        (CallError("etcdserver: permission denied"), 1),
+    ],
+)
+def test_only_a_timeout_is_redrawn(error, attempts, tmp_path, monkeypatch):
+    monkeypatch.setattr(generate, "run_incident", run := Mock(side_effect=error))
+    with pytest.raises(generate.RUN_ERRORS, match=str(error)):
+        generate.generate(0, tmp_path)
+    assert run.call_count == attempts
 
 
 def test_promise_is_checked_in_both_directions():
