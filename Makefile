@@ -15,24 +15,25 @@
 # Longer checks. Pass options as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 #
 #   make oracle    miniet and etcd 3.4 to 3.7 agree on the API tests, extreme flag values,
-#                  maintenance procedures and 10 minutes of random commands; the compaction
-#                  properties hold for 20 times as many new examples
+#                  etcdctl, data files, peer certificates, shutdown and 10 minutes of random
+#                  commands; the properties of compaction and long requests hold on more examples
 #   make simulate  histories stay linearizable under seeded disk, clock and network faults;
 #                  --cluster adds members, --liveness checks that pending work finishes
 #   make crash     200 kills lose no acknowledged write; bit flips in the file headers
 #   make cluster   mixed clusters of miniet and etcd lose nothing under faults
-#   make large     500,000 keys cause no election; the raft log's byte limit holds
+#   make large     500,000 keys cause no election; the raft log's memory stays bounded
 #   make soak      no leak and no lost event in 20 minutes of mixed load
 #   make watches   watchers keep up as on etcd 3.6, and stop no other client
 #   make hostile   malformed input, floods and slow clients use bounded memory
 #   make mutants   a test fails for each bug planted in the core
 #   make compaction-mutants   the compaction properties alone catch planted bugs
 #   make lessons   the explorer's lessons, sliders and random histories hold on etcd; 1 h
-#   make article   the lab commands in the manual show the article's claims
-#   make embedded  the fixtures work in both modes and on real etcds, and leak nothing
+#   make article   the lab's scenarios and its commands in the manual show the article's claims
+#   make embedded  the fixtures work in both modes and on real etcds, and leak nothing;
+#                  traces and memory estimates are accurate; check_cache fails faulty caches
 #   make installs  miniet installs beside each Python client, and at its lowest versions
 #   make clients   third-party test suites pass as they do on etcd
-#   make advice    the doctor's remedies work, and diagnosis changes nothing
+#   make advice    the doctor's remedies work, and diagnosis changes nothing and costs etcd little
 #   make incidents the doctor finds planted causes on real etcds (root)
 #   make incidents-over-time   it finds OOM kills from Prometheus and recordings (root)
 #   make failures  what doctor and view report when a member stops, hangs or is replaced
@@ -76,6 +77,8 @@ COMPILED_SUITES := \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
 	tests/property tests/simulation
+
+LAB_TESTS := $(wildcard tests/embedded/test_lab*.py)
 
 ARGS ?=
 
@@ -134,7 +137,7 @@ wheel: $(WHEELS)/built
 
 large: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py \
-		tests/memory/test_log_limit.py $(ARGS)
+		tests/memory/test_log_limit.py tests/memory/test_log_memory.py $(ARGS)
 
 docs: $(INSTALLED)
 	$(BIN)/python -m tests.docs.generate
@@ -145,7 +148,9 @@ protos: $(INSTALLED)
 oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
-		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl/test_procedures.py
+		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl tests/conformance/etcd \
+		tests/conformance/gateway tests/conformance/cluster/test_allowed_cn.py \
+		tests/property/test_steps.py
 	@$(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
@@ -167,11 +172,12 @@ watches: $(INSTALLED)
 
 hostile: $(INSTALLED)
 	@$(BIN)/python -m tests.conformance.hostile $(ARGS)
+	@$(BIN)/python -m pytest -m slow tests/conformance/hostile
 
 advice: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice \
-		tests/conformance/commands/test_no_harm.py \
+		tests/conformance/commands/test_no_harm.py tests/conformance/client/test_reading_cost.py \
 		tests/embedded/test_lab_command.py $(ARGS)
 
 incidents: $(INSTALLED)
@@ -200,14 +206,19 @@ lessons: $(INSTALLED)
 	@$(BIN)/python -m pytest -s -m 'slow or extended' tests/conformance/lessons $(ARGS)
 
 article: $(INSTALLED)
-	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(ARGS)
+	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(LAB_TESTS) \
+		tests/conformance/commands/test_lab.py $(ARGS)
 
 installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)
 
 embedded: $(INSTALLED)
-	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded tests/memory/test_trace_accuracy.py \
-		tests/memory/test_figures.py tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
+	@$(BIN)/python -m pytest -m 'slow or not slow' \
+		$(filter-out $(LAB_TESTS),$(wildcard tests/embedded/test_*.py)) \
+		$(addprefix tests/memory/,test_estimates.py test_figures.py test_trace_accuracy.py) \
+		$(addprefix tests/conformance/,client/test_unlike_miniet.py commands/test_trace_data.py) \
+		tests/unit/testing/test_check_cache.py \
+		tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
 	@$(BIN)/python -m pytest -o etcd_process=true tests/embedded $(ARGS)
 
 clients: $(INSTALLED)
