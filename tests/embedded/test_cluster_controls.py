@@ -2,12 +2,14 @@
 
 import os
 import signal
+from pathlib import Path
 
 import pytest
 
 import miniet
 from miniet.client import ClientError
 from tests.support.binaries import find_binary
+from tests.support.proc import needs_proc
 
 SECURE = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}
 
@@ -86,6 +88,16 @@ def test_faults_affect_only_the_clients_of_one_member(cluster):
     with follower.losing_responses("Put"), pytest.raises(ClientError):
         follower.client().put("a", "2")
     assert leader.client().get("a") == b"2"
+
+
+@needs_proc
+def test_pause_returns_after_all_threads_have_stopped(cluster):
+    member = follower_of(cluster)
+    for _ in range(20):
+        member.pause()
+        for thread in Path(f"/proc/{member.pid}/task").iterdir():
+            assert "(stopped)" in (thread / "status").read_text()
+        member.resume()
 
 
 def test_blocks_outlast_a_pause_or_a_crash(cluster):

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import IO
 
 from miniet.clock import monotonic
@@ -91,6 +92,14 @@ class Process:
             self._popen.send_signal(number)
             if number in (signal.SIGSTOP, signal.SIGCONT):
                 self.is_paused = number == signal.SIGSTOP
+            # Until SIGSTOP has reached all of its threads, the process can respond.
+            if number == signal.SIGSTOP and hasattr(os, "waitid"):
+                with suppress(ChildProcessError):  # it has ended
+                    self.wait_until(self._is_stopped_or_resumed, STOP_S_MAX)
+
+    def _is_stopped_or_resumed(self) -> bool:
+        flags = os.WSTOPPED | os.WNOHANG | os.WNOWAIT
+        return not self.is_paused or os.waitid(os.P_PID, self.pid, flags) is not None
 
     def wait_until(self, is_ready: Callable[[], bool], timeout_s: float) -> bool:
         """Poll `is_ready`; return False if the process ends or the time is up first."""
