@@ -12,6 +12,7 @@ import pytest
 import miniet
 from tests.support.api_client import ApiClient
 from tests.support.proc import needs_proc
+from tests.support.served import wait_until
 
 NOBODY = ["http://127.0.0.1:0"]
 
@@ -45,6 +46,8 @@ def downgrade(client):
 
 def state(endpoint):
     with ApiClient(endpoint) as client:
+        # As on etcd, a new cluster serves before its leader has decided the version.
+        wait_until(lambda: client.call("Status").storageVersion, "a storage version")
         status = client.call("Status")
         return (
             sorted(each.peerURLs[0] for each in client.call("MemberList").members),
