@@ -657,7 +657,11 @@ def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
     def is_early():  # unless etcd's pass, every 100 ms, comes in between
         output, _ = run_commands(found["commands"], "3.4")
         kinds = [each[:3] for each in output if each.startswith(("PUT", "progress"))]
-        return kinds[:2] == ["pro", "PUT"]
+        # Each watcher prints both, so more progress lines mean that one came early.
+        return any(
+            kind == "PUT" and kinds[:at].count("pro") > kinds[:at].count("PUT")
+            for at, kind in enumerate(kinds)
+        )
 
     assert any(is_early() for _ in range(5))
 
