@@ -24,11 +24,9 @@ def leaders(variants: Sequence[Variant]) -> list[Variant]:
     return [replace(each[0], name=setup) for setup, each in by_setup(variants).items()]
 
 
-def source_of(capture: Capture, count: str) -> str:
-    """Return `measured` if the server itself reported a count, otherwise `derived`."""
-    # A real etcd does not report its raft log; the lab infers it from the WAL.
-    is_from_wal = capture.go is not None and count.startswith("raft_")
-    return "derived" if is_from_wal or count in capture.estimated else "measured"
+def log_source(capture: Capture) -> str:
+    """Return how the raft log is known: miniet reports it, but a real etcd does not."""
+    return "derived" if capture.go else "measured"
 
 
 def has_stage(variant: Variant, name: str) -> bool:

@@ -8,11 +8,7 @@ and the new file are resident; miniet writes the new file in small batches.
 from collections.abc import Iterator, Sequence
 
 from miniet.lab.charts import bar_charts
-from miniet.lab.figures import (
-    leaders,
-    peak_growth,
-    stage_of,
-)
+from miniet.lab.figures import leaders, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject

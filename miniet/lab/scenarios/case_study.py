@@ -17,8 +17,8 @@ from miniet.lab.figures import (
     counts_of,
     has_stage,
     leaders,
+    log_source,
     snapshot_count,
-    source_of,
     stage_of,
 )
 from miniet.lab.machine import GIB, Need
@@ -323,7 +323,7 @@ def _table(variants: Sequence[Variant]) -> Table:
             name = f"the fix, with {kept}"
         rows[f"follower {variant.member}" if variant.member else name] = end
     counts = [stage.capture.counts for stage in rows.values()]
-    source = source_of(first.stages[0].capture, "raft_payload_bytes")
+    source = log_source(first.stages[0].capture)
     server = "etcd" if first.stages[0].capture.go else "miniet"
     title = f"MiB after {_puts(first)}"
     if others:

@@ -9,13 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from miniet.lab.charts import PREDICTED, bar_charts
-from miniet.lab.figures import (
-    counts_of,
-    has_stage,
-    leaders,
-    peak_growth,
-    stage_of,
-)
+from miniet.lab.figures import counts_of, has_stage, leaders, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
@@ -113,8 +107,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Compare the peaks with the size of the response."""
     (variant,) = leaders(variants)
     base = _base(variant).capture
-    response = counts_of(variant, _LOADED).put_bytes_total
-    response -= captures_of(variant)[0].counts.put_bytes_total
+    response = _response_bytes(variant)
     stages = [stage_of(variant, name) for name, _, _ in _questions()]
     names = [stage_label(stage.name) for stage in stages]
     peaks = tuple(peak_growth(base, stage.capture) for stage in stages)
@@ -144,6 +137,13 @@ def explain(variants: Sequence[Variant]) -> Findings:
     )
     answer = _answer(peaks[len(AT_ONCE) - 1], response)
     return Findings(verdict=[answer], tables=[results], charts=charts)
+
+
+def _response_bytes(variant: Variant) -> int:
+    """Return the bytes that the run wrote; an old etcd has no metric for them."""
+    before, loaded = captures_of(variant)[0].counts, counts_of(variant, _LOADED)
+    written = loaded.put_bytes_total - before.put_bytes_total
+    return written or counts_of(variant, _whole(1)).range_response_bytes_max
 
 
 def _answer(peak: int | None, response: int) -> str:

@@ -13,12 +13,7 @@ from operator import attrgetter
 
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
-from miniet.lab.figures import (
-    catchup_entries,
-    leaders,
-    snapshot_period,
-    source_of,
-)
+from miniet.lab.figures import catchup_entries, leaders, log_source, snapshot_period
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.sawtooth import entries_written, put_across_snapshots
@@ -176,7 +171,7 @@ def _predicted_peak(variant: Variant) -> int | None:
 def _table(variants: Sequence[Variant]) -> Table:
     ends = [variant.stages[-1].capture for variant in variants]
     truncated, peaks = zip(*map(_extremes, variants), strict=True)
-    source = source_of(ends[0], "raft_entry_count")
+    source = log_source(ends[0])
     names = (variant.name.partition(" --snapshot")[0] for variant in variants)
     costs = [*map(_entry, variants)]
     measured, predicted = cost_columns(costs).values()

@@ -19,8 +19,8 @@ from miniet.lab.figures import (
     catchup_entries,
     has_stage,
     leaders,
+    log_source,
     snapshot_period,
-    source_of,
     stage_of,
 )
 from miniet.lab.machine import GIB, Need
@@ -286,7 +286,7 @@ def _log_and_transfer(each: _Return) -> tuple[int | str, str]:
 
 def _table(returns: Sequence[_Return]) -> Table:
     lengths, sent = zip(*map(_log_and_transfer, returns), strict=True)
-    source = source_of(returns[0].leader, "raft_entry_count")
+    source = log_source(returns[0].leader)
     return table(
         "A short and a long outage under each setting, in entries",
         {

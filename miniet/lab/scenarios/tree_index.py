@@ -8,17 +8,8 @@ until it must grow.
 from collections.abc import Iterator, Sequence
 
 from miniet.lab.charts import cost_charts
-from miniet.lab.costs import (
-    Cost,
-    cost_columns,
-    cost_of,
-    method_of,
-)
-from miniet.lab.figures import (
-    counts_of,
-    has_stage,
-    leaders,
-)
+from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
+from miniet.lab.figures import counts_of, has_stage, leaders
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject

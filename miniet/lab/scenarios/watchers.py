@@ -11,7 +11,7 @@ from miniet.client import WatchStream, watcher_of
 from miniet.lab.charts import bar_charts, cost_charts
 from miniet.lab.costs import Cost, cost_columns, method_of
 from miniet.lab.figures import counts_of, leaders, peak_growth, stage_of
-from miniet.lab.fit import fit
+from miniet.lab.fit import Fit, fit
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
@@ -146,9 +146,9 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
 def explain(variants: Sequence[Variant]) -> Findings:
     """Fit the three costs, and say what slow watchers cost."""
     by_name = {variant.name: variant for variant in leaders(variants)}
-    costs = _idle_costs(by_name.get(TRACED, by_name[IDLE]))
-    backlog = by_name[BACKLOG]
-    idle = f"A connection takes {costs[0]}, and a watcher {costs[-1]}."
+    idle, backlog = by_name.get(TRACED, by_name[IDLE]), by_name[BACKLOG]
+    costs = [*_idle_costs(idle)]
+    answer = f"A connection takes {costs[0]}, and a watcher {costs[-1]}."
     title = "Bytes per idle connection, stream and watcher"
     columns = {
         "item": DOCUMENTED.keys(),
@@ -158,8 +158,10 @@ def explain(variants: Sequence[Variant]) -> Findings:
     note = "Sizes are fitted to all stages; etcd's include goroutine stacks."
     if all(cost.measured is None for cost in costs):
         note += f" {method_of(costs)}"
+    elif measured := _fit(idle, _measured):
+        note += f" The fit misses a stage's measurement by up to {measured.worst:.0%}."
     return Findings(
-        verdict=[" ".join([idle, *_of_lag(backlog)])],
+        verdict=[" ".join([answer, *_of_lag(backlog)])],
         tables=[table(title, columns, note)],
         charts=[
             *cost_charts(title, [*zip(DOCUMENTED, costs, strict=True)]),
@@ -186,29 +188,25 @@ def _backlog_chart(variant: Variant) -> list[Chart]:
     )
 
 
-def _idle_costs(idle: Variant) -> list[Cost]:
-    """Return the cost of a connection, a stream and a watcher."""
-    counts = _opened(idle.stages[0], idle.stages[-1])
+def _idle_costs(idle: Variant) -> Iterator[Cost]:
+    """Yield the cost of a connection, a stream and a watcher."""
     server = "etcd" if idle.stages[0].capture.go else "miniet"
-    fitted = zip(_fit(idle, _predicted), _fit(idle, _measured), counts, strict=True)
-    # The fit mixes the three costs, so a small one is noise even under tracemalloc.
-    return [
-        Cost(predicted, measured, server).without_noise().per(count)
-        for predicted, measured, count in fitted
-    ]
+    fits = _fit(idle, _predicted), _fit(idle, _measured)
+    for kind, count in enumerate(_opened(idle.stages[0], idle.stages[-1])):
+        predicted, measured = (
+            round(each.weights[kind] * count) if each else None for each in fits
+        )
+        # The fit mixes the three costs, so a small one is noise even under tracemalloc.
+        yield Cost(predicted, measured, server).without_noise().per(count)
 
 
-def _fit(variant: Variant, read: Callable[[Stage], int | None]) -> list[int | None]:
-    """Split a figure's growth among all connections, all streams and all watchers."""
-    stages = variant.stages
-    counts = _opened(stages[0], stages[-1])
-    sizes = [size for size in map(read, stages) if size is not None]
-    opened = [_opened(before, after) for before, after in pairwise(stages)]
-    grown = [after - before for before, after in pairwise(sizes)]
-    found = fit(opened, grown) if len(sizes) == len(stages) else None
-    if found is None:
-        return [None] * len(counts)
-    return [round(w * count) for w, count in zip(found.weights, counts, strict=True)]
+def _fit(variant: Variant, read: Callable[[Stage], int | None]) -> Fit | None:
+    """Fit each stage's growth to the connections, streams and watchers that it adds."""
+    sizes = [size for size in map(read, variant.stages) if size is not None]
+    if len(sizes) < len(variant.stages):
+        return None
+    opened = [_opened(before, after) for before, after in pairwise(variant.stages)]
+    return fit(opened, [after - before for before, after in pairwise(sizes)])
 
 
 def _opened(before: Stage, after: Stage) -> tuple[int, int, int]:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from miniet.lab.charts import bar_charts, cost_charts
 from miniet.lab.costs import cost_columns, cost_of, method_of
-from miniet.lab.figures import counts_of, leaders, source_of, stage_of
+from miniet.lab.figures import counts_of, leaders, log_source, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.tables import table
@@ -127,7 +127,7 @@ def _one(variant: Variant) -> str:
     return (
         f"One put leaves {counted(entries, 'entry', 'entries')} in the raft log and "
         f"{counted(revisions, 'revision')} in the keyIndex "
-        f"({source_of(put, 'raft_entry_count')}). The value is in that entry and in "
+        f"({log_source(put)}). The value is in that entry and in "
         "the backend, but not in the keyIndex."
     )
 
@@ -139,7 +139,7 @@ def _end(variant: Variant) -> str:
         "After the run's deletes, compaction and defragmentation, the backend is "
         f"{size(end.counts.backend_size_bytes)} (measured), and the raft log holds "
         f"{size(end.counts.raft_payload_bytes)} "
-        f"({source_of(end, 'raft_payload_bytes')})."
+        f"({log_source(end)})."
     )
 
 

@@ -20,9 +20,8 @@ def explain(**fields):
     captures = {
         name: capture(
             time_s=step,
-            put_bytes_total=130 * MIB,
             backend_read_bytes=step * 100 * MIB,
-            **{"process": memory} | fields,
+            **{"process": memory, "put_bytes_total": 130 * MIB} | fields,
         )
         for step, (name, memory) in enumerate(stages.items(), 1)
     }
@@ -58,3 +57,8 @@ def test_missing_measurements_are_labelled():
     assert "values read, measured" not in findings.tables[0].columns
     assert set(column(findings, "peak RSS growth, measured")) == {"not measured"}
     assert "see --pid" in findings.verdict[0]
+
+
+def test_response_size_is_known_without_a_count_of_written_bytes():
+    unchanged = explain(put_bytes_total=30 * MIB, range_response_bytes_max=100 * MIB)
+    assert unchanged.verdict == explain().verdict

@@ -93,6 +93,7 @@ def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
     findings = explain(idle(live=(34_000, 18_000, 700)))
     assert column(findings, "etcd, measured") == [34_000, 18_000, 700]
     assert column(findings, "etcd, predicted")[0] > 100_000
+    assert "measurement by up to 0%" in findings.tables[0].note
 
 
 def test_few_watchers_are_too_small_to_measure():
