@@ -169,7 +169,8 @@ def test_lab_report_shows_each_stage_and_variant(page, show, monkeypatch, has_pl
     expect(warning).to_be_visible(visible=not has_plotly)
     page.get_by_role("button", name="compacted").click()
     expect(total(page)).to_have_text("1990.0 MiB")
-    expect(sizes(page, "ledger", "raft log")).to_have_text("1000.0 MiB")
+    # 1000.0 MiB of data, and the entries' overhead.
+    expect(sizes(page, "ledger", "raft log")).to_have_text("1000.2 MiB")
     expect(page.locator("#happened")).to_contain_text("Predicted RSS")
     page.get_by_role("button", name="--snapshot-count=20 <&>").click()
     expect(sizes(page, "ledger", "raft log")).to_have_text("20.0 MiB")
