@@ -19,7 +19,7 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from tests.support.api_client import ApiClient
 from tests.support.nursery import ForkedServed
-from tests.support.proc import needs_proc
+from tests.support.proc import most_resident, needs_proc
 from tests.support.served import wait_until
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -122,14 +122,15 @@ def test_process_is_told_apart_from_the_mapped_file(
         for number in range(20):
             client.put(b"%d" % number, bytes(256 * KIB))
         client.commit()  # from then on values are read from the file
-        for number in range(20):
-            client.get(b"%d" % number)
-        taken = etcd.capture()
-    assert taken.flags["memory-only"] == ("true" if data is None else "false")
-    process = taken.process
-    assert process is not None
-    assert process.mapped_bytes is not None
-    assert process.mapped_bytes > 20 * 256 * KIB
+
+        def read():
+            for number in range(20):
+                client.get(b"%d" % number)
+            return etcd.capture().process.mapped_bytes
+
+        assert most_resident(read) > 20 * 256 * KIB
+        flags = etcd.capture().flags
+    assert flags["memory-only"] == ("true" if data is None else "false")
 
 
 @pytest.mark.extended

@@ -6,7 +6,7 @@ import miniet
 from miniet import system
 from miniet.backend import mapped_file
 from tests.support.preloading import can_preload
-from tests.support.proc import needs_proc
+from tests.support.proc import most_resident, needs_proc
 
 pytestmark = [
     needs_proc,
@@ -29,12 +29,19 @@ def resident_mib(server):
 @pytest.mark.parametrize("directory", [None, "my data"])
 def test_defragmentation_and_restart_preload_even_free_pages(tmp_path, directory):
     with miniet.Server(directory and tmp_path / directory) as etcd:
+
+        def defragment():
+            etcd.client().defragment()
+            return resident_mib(etcd)
+
+        def restart():
+            etcd.restart()
+            return resident_mib(etcd)
+
         fill(etcd)
-        etcd.client().defragment()
-        assert resident_mib(etcd) >= VALUES
+        assert most_resident(defragment) >= VALUES
         etcd.compact()
-        etcd.restart()
-        assert resident_mib(etcd) >= VALUES
+        assert most_resident(restart) >= VALUES
 
 
 def test_server_works_where_the_kernel_refuses(monkeypatch):

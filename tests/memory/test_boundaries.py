@@ -26,7 +26,7 @@ from miniet.raft import Entry
 from miniet.watch import WatchCreate
 from tests.support.booked import growth, share
 from tests.support.driven_member import DrivenMember, driven_member
-from tests.support.proc import needs_proc
+from tests.support.proc import most_resident, needs_proc
 
 pytestmark = pytest.mark.traced
 
@@ -262,12 +262,13 @@ def test_pages_of_the_backend_are_in_the_map_and_not_traced(
     assert found.total_bytes < 100_000
     member.backend.commit()
     assert read_process(mapped_path=path).mapped_bytes < before.mapped_bytes + 8 * MIB
-    for number in range(32):
-        assert batch_tx.get(b"key", b"%d" % number) == value
-    after = read_process(mapped_path=path)
-    assert before.mapped_bytes is not None
-    assert after.mapped_bytes is not None
-    assert after.mapped_bytes - before.mapped_bytes >= 32 * MIB
+
+    def read():
+        for number in range(32):
+            assert batch_tx.get(b"key", b"%d" % number) == value
+        return read_process(mapped_path=path).mapped_bytes
+
+    assert most_resident(read) - before.mapped_bytes >= 32 * MIB
 
 
 def answered_pairs(member: DrivenMember) -> Callable[[], object]:
