@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke
+_ADDED = "; added to the history"
 _Block = AbstractContextManager[Any]
 
 
@@ -49,7 +50,9 @@ def check_cache(
 
     An outage with too few writes repeats some of the history's puts. It puts the key
     `-` instead if all keys and values look like the defaults of `histories`, such as
-    `a` and `v1`. A key is deleted only if the history deletes it.
+    `a` and `v1`. A key is deleted only if the history deletes it. For every outage to
+    have a visible change, a history needs two keys and a second value or a delete, or
+    else four keys, each in its own request.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -65,6 +68,7 @@ def check_cache(
     Raises:
         AssertionError: the cache is wrong; the message lists what led to that.
         ValueError: an outage reached no client.
+        InvalidRequestError: the server rejects a write as invalid or too large.
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
@@ -130,37 +134,58 @@ class _Check:
         # A bug in resuming can fail any outage, but is clearest without a compaction.
         if self._needs_first_backlog():
             self._cut_in_backlog(self._take_two_changes())
+            self.has_reconnected = True
+            for lose in self._cut_after_created, self._compact_away:
+                lose(self._take_until_changed(self._data))
         else:
             self._reconnect(write_counts=[1])
-        self.has_reconnected = True
+            self.has_reconnected = True
         while True:
             for outage in outages:
                 self._follow()
                 outage()
             if not self._writes:
                 break
-        # Repeating a key's last two changes leaves it with the same value.
-        changes = max(self._changes_by_key.values(), key=len, default=[])
-        if len(changes) >= 2:
-            self._cut_in_backlog(changes[-2:], "; added to the history")
+        self._repeat_two_changes()
+
+    def _repeat_two_changes(self) -> None:
+        """Change a key and change it back in each outage that can lose an event."""
+        pairs = [
+            (earlier, changes[-1])
+            for changes in self._changes_by_key.values()
+            for earlier in changes
+            if earlier != changes[-1]
+        ]
+        if not pairs:
+            return
+        pair = max(pairs, key=lambda pair: DeleteRange in map(type, pair))
+        self._cut_in_backlog(pair, _ADDED)
+        outages = [self._cut_after_created, self._compact_away]
+        if isinstance(pair[0], DeleteRange):  # a new list must drop the deleted key
+            outages.reverse()
+        for lose, change in zip(outages, pair, strict=True):
+            lose([change], _ADDED)
 
     def _needs_first_backlog(self) -> bool:
         """Return whether there may be two changes, but no key is sure to have both.
 
         If no key has a second value, a lost put shows only if it creates its key. The
-        backlog must then end with a new key, so it cannot wait until all keys exist.
+        outages then need new keys, so they cannot wait until all keys exist.
         """
-        stored = {Put(*each) for each in self._server.dump(b"").items()}
+        stored = {Put(*each) for each in self._data().items()}
         keys = [put.key for put in self._effective - stored]
         possible = stored.union(_plain_puts([*self._writes]))
         return len(keys) == len({*keys}) and len(possible) > 1
 
     def _take_two_changes(self) -> Iterator[Request]:
         """Yield writes to send, until the data differs from their first revision's."""
-        for state in self._revision, partial(self._server.dump, b""):
-            before = state()
-            while self._writes and state() == before:
-                yield self._writes.popleft()
+        yield from self._take_until_changed(self._revision)
+        yield from self._take_until_changed(self._data)
+
+    def _take_until_changed(self, state: Callable[[], object]) -> Iterator[Request]:
+        before = state()
+        while self._writes and state() == before:
+            yield self._writes.popleft()
 
     def _effective_fillers(self) -> list[Put]:
         return [put for put in self._fillers if put in self._effective] or self._fillers
@@ -174,14 +199,41 @@ class _Check:
         return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
 
     def _reconnect(self, write_counts: Sequence[int] = (1, 2, 3, 5)) -> None:
-        is_cut_twice = self._random.choice([False, True])
+        with self._reconnection(is_cut_twice=self._random.choice([False, True])):
+            self._write(self._random.choice(write_counts), self._revision() + 1)
+
+    def _cut_after_created(self, writes: Iterable[Request], note: str = "") -> None:
+        """Send writes, and cut the client off before their first event."""
+        with self._reconnection(is_cut_twice=True):
+            for write in writes:
+                self._send(write, note)
+
+    @contextmanager
+    def _reconnection(self, *, is_cut_twice: bool) -> Iterator[None]:
         with self._compared():
             self._steps.append("reconnection: the client is cut off")
             with self._outage(cut_after_created if is_cut_twice else cannot_resume):
-                self._write(self._random.choice(write_counts), self._revision() + 1)
+                yield
             if is_cut_twice:
                 self._steps.append("its Watch is created, and cut before any event")
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
+
+    def _compact_away(self, writes: Iterable[Request], note: str = "") -> None:
+        """Send writes while the client is cut off, and compact their events."""
+        with self._compared():
+            self._steps.append("cannot_resume: the client is cut off")
+            with self._outage(cannot_resume):
+                oldest, cached = self._revision() + 2, self._data()
+                for write in writes:
+                    self._send(write, note)
+                # The events at the compact revision survive, so put another key there.
+                stored = self._data()
+                for put in self._effective_fillers():
+                    if cached.get(put.key) == stored.get(put.key):
+                        self._send(put, _ADDED)
+                        break
+                self._compact(self._write(0, oldest))
+            self._steps.append("it can reconnect")
 
     def _cut_in_backlog(self, writes: Iterable[Request], note: str = "") -> None:
         """Send writes, and cut the client off after their first revision."""
@@ -201,20 +253,20 @@ class _Check:
         with self._server.failing("Range", times=failures), self._compared():
             self._steps.append("cannot_resume: the client is cut off")
             with self._outage(cannot_resume):
-                cached = self._server.dump(b"")
+                cached = self._data()
                 self._write_and_compact()
                 self._outdate_a_value(cached)
             self._steps.append("it can reconnect" + "; one Range fails" * failures)
 
     def _outdate_a_value(self, cached: Mapping[bytes, bytes]) -> None:
         """Change a cached value with a filler, unless one has changed already."""
-        stored = self._server.dump(b"")
+        stored = self._data()
         kept = cached.keys() & stored.keys()
         if any(cached[key] != stored[key] for key in kept):
             return
         for put in self._effective_fillers():
             if put.key in kept and put.value != cached[put.key]:
-                self._send(put, "; added to the history")
+                self._send(put, _ADDED)
                 return
 
     def _compacted_before_watch(self) -> None:
@@ -233,6 +285,9 @@ class _Check:
         oldest = self._revision() + 2
         newest = self._write(self._random.choice([0, 1, 2, 3, 5]), oldest)
         revision = self._random.choice([newest, self._random.randint(oldest, newest)])
+        self._compact(revision)
+
+    def _compact(self, revision: int) -> None:
         self._steps.append(f"Compact(revision={self._server.compact(revision)})")
 
     def _write(self, count: int, revision: int) -> int:
@@ -241,22 +296,25 @@ class _Check:
             self._send(write)
         while (newest := self._revision()) < revision:
             filler = self._random.choice(self._effective_fillers())
-            self._send(filler, "; added to the history")
+            self._send(filler, _ADDED)
         return newest
 
     def _take(self, count: int) -> History:
         return [self._writes.popleft() for _ in range(min(count, len(self._writes)))]
 
     def _send(self, write: Request, note: str = "") -> None:
-        before = self._server.dump(b"")
+        before = self._data()
         self._remote.send(write)
-        after = self._server.dump(b"")
+        after = self._data()
         for key in sorted(before.keys() - after.keys() - {UNUSED_KEY}):
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
             self._changes_by_key[key].append(Put(key, value))
             self._effective.add(Put(key, value))
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
+
+    def _data(self) -> dict[bytes, bytes]:
+        return self._server.dump(b"")
 
     def _revision(self) -> int:
         return self._server.statistics().store.current_revision
@@ -290,7 +348,7 @@ class _Check:
 
     def _faults(self) -> list[str]:
         cached = _encoded(self._read())
-        stored = self._server.dump(b"")
+        stored = self._data()
         faults = [
             f"{key_text(key)} is {_text(cached.get(key))} in the cache, but "
             f"{_text(stored.get(key))} in etcd"

@@ -5,6 +5,7 @@ import json
 import threading
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import product
 from random import Random
 from types import SimpleNamespace
 
@@ -390,6 +391,49 @@ def test_backlog_allows_for_existing_keys(etcd, second, backlogs, history):
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
     assert backlogs == [etcd.dump("/app/")]
+
+
+def short_history(seed, shape):
+    """Draw a history as people type it, with some writes that have no effect."""
+    random = Random(seed)
+    count = random.randint(4 if shape == "new keys" else 2, 10)
+    keys = [b"/app/a", *(b"/app/key-%d" % n for n in range(1, count))]
+    history = [random.choice([Put, create])(key, b"on") for key in keys]
+    if shape != "new keys":
+        position = random.randrange(count)
+        key = keys[position]
+        change = DeleteRange(key) if shape == "a delete" else Put(key, b"off")
+        history.insert(random.randint(position + 1, count), change)
+    for _ in range(random.randrange(3)):
+        idle = random.choice([WITHOUT_EFFECT["missing lease"], DeleteRange(b"/app/no")])
+        history.insert(random.randrange(len(history)), idle)
+    return history
+
+
+SHAPES = ["new keys", "a second value", "a delete"]
+LOSING_EVENTS = [SkipsCompactedEvents, ResumesFromCreated, ResumesFromTheHeader]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    ("kind", "shape"), [*product(LOSING_EVENTS, SHAPES), (KeepsDeletedKeys, "a delete")]
+)
+def test_short_history_exposes_a_lost_event(etcd, second, kind, shape, seed):
+    history = short_history(seed, shape)
+    with (
+        running(kind, second.endpoint) as cache,
+        pytest.raises(AssertionError, match="in the cache, but"),
+    ):
+        check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("kind", [Resuming, Listing, WatchingFirst])
+def test_correct_cache_passes_a_short_history(etcd, second, kind, shape):
+    with running(kind, second.endpoint) as cache:
+        check_cache(short_history(0, shape), etcd, second, lambda: cache.data)
 
 
 @pytest.mark.slow
