@@ -24,7 +24,7 @@ from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
-from .restarts import Visits
+from .restarts import Visits, demanded_bytes
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
@@ -38,6 +38,8 @@ _RAISE = re.compile(r"(?i)(?:raise the|check that any) memory limit")
 _LIMIT = re.compile(
     r"limit(?::| to| is at least)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?"
 )
+_ADDS_SOURCE = "as another source"
+"""A suspected cause only asks for a second diagnosis, and advises no change."""
 _TIGHT_SHARES = (0.65, 0.9)
 """The member's peak as a share of its limit. The doctor warns from 0.85 on."""
 
@@ -94,7 +96,7 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         if Facts(evidence).needs_value_sizes:  # the report asks for this source
             evidence = merge([evidence, collect(member.data_dir)])
         diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
-        demanded, last_paragraph = one_limit(evidence.capture, diagnosis)
+        _, last_paragraph = one_limit(evidence.capture, diagnosis)
 
         def stages() -> Iterator[str]:
             for finding in diagnosis.findings:
@@ -112,7 +114,7 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         bool(operator.fixed),
         failure,
         earlier=earlier,
-        demanded=max(demanded, visits.demanded),
+        demanded=max(demanded_bytes(evidence, diagnosis), visits.demanded),
         peak=member.peak_bytes,
     )
 
@@ -207,7 +209,7 @@ class _Operator:
                 self._paste(step.text)
             elif step.restarts:
                 self._restart()
-            elif planted and planted not in self.fixed:
+            elif planted and planted not in self.fixed and _ADDS_SOURCE not in text:
                 fix_client(incident, planted, step.text)
                 self.fixed[planted] = step.text
 

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import miniet
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Finding, How
+from miniet.doctor.finding import Confidence, Finding, How
+from miniet.evidence import Evidence
 from miniet.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
@@ -16,6 +17,18 @@ _VIEWS = ("host", "scrape-and-log")
 """One that reads the WAL, and one that cannot."""
 
 
+def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
+    """Return the printed limit; 0 if it has to cover a merely suspected raft log.
+
+    The same evidence could come from a member whose log needs that much, so the
+    member's true usage does not show that the limit is too high.
+    """
+    found = ((each.kind, each.confidence) for each in report.findings)
+    if ("raft-log", Confidence.POSSIBLE) in found:
+        return 0
+    return one_limit(evidence.capture, report)[0]
+
+
 class Visits:
     """The reports on one member, by moment and view."""
 
@@ -23,7 +36,7 @@ class Visits:
         self._incident, self._folder = incident, folder
         self.reports: dict[str, Diagnosis] = {}
         self.demanded = 0
-        """The highest limit that any report has printed."""
+        """The highest `demanded_bytes` of any report."""
 
     def diagnose(self, moment: str) -> None:
         """Save the evidence in a folder named `moment`, and diagnose each view."""
@@ -34,7 +47,7 @@ class Visits:
                 evidence, credentials=credentials_for(self._incident)
             )
             self.reports[f"{moment}, {view}"] = report
-            self.demanded = max(self.demanded, one_limit(evidence.capture, report)[0])
+            self.demanded = max(self.demanded, demanded_bytes(evidence, report))
 
     @property
     def kinds(self) -> set[str]:
