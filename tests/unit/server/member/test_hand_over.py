@@ -9,6 +9,8 @@ import pytest
 from miniet.engine.quorum_checks import QuorumChecks
 from miniet.server.member import cluster_member
 
+pytestmark = pytest.mark.patching  # compiled classes reject a mock as an argument
+
 
 class Leader:
     """Member 1 of five. Its transfer makes no progress, except through `on_poll`."""
