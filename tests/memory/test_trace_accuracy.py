@@ -195,7 +195,8 @@ def test_peak_of_a_long_operation_matches_plain_tracemalloc(name, tmp_path):
         etcd.set_tracing(True)
         trace, _ = traced(workload, etcd)
     assert trace.peak_bytes == pytest.approx(peak_bytes, rel=0.1, abs=UNSEEN_BYTES)
-    assert trace.peak_bytes > peak_bytes / 3
+    # A snapshot holds a few chunks, which the reference's own captures exceed.
+    assert trace.peak_bytes > (32 * KIB if name == "snapshot" else peak_bytes / 3)
 
 
 @pytest.mark.extended
