@@ -55,7 +55,10 @@ class Record:
         model = self._model = self._model or model_of(capture)
         if capture.go is not None and capture.go.is_collected:
             model.collect()
-        prediction = step_capture(model, capture, idle_s=idle_s)
+        # Given the mapped size, the model would repeat it instead of predicting it.
+        process = capture.process and replace(capture.process, mapped_bytes=None)
+        blind = replace(capture, process=process)
+        prediction = step_capture(model, blind, idle_s=idle_s)
         stage = Stage(
             name=capture.label,
             capture=capture,

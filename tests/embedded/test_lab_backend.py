@@ -34,6 +34,16 @@ def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
         assert peak > resident + 0.4 * FILE_BYTES
 
 
+@pytest.mark.slow
+@TARGETS
+def test_compaction_frees_half_and_residency_is_really_predicted(target):
+    (variant,) = run(backend, target, 0.02).variants
+    counts = stage_of(variant, "compacted").capture.counts
+    assert counts.backend_in_use_bytes < 0.6 * counts.backend_size_bytes
+    read = stage_of(variant, "read")
+    assert read.prediction.mapped.likely != read.capture.process.mapped_bytes
+
+
 def mapped(variant: Variant, name: str) -> float:
     """Return how much of the file is resident."""
     capture = stage_of(variant, name).capture

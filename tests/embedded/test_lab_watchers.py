@@ -21,7 +21,10 @@ def test_costs_are_fitted_and_a_backlog_is_bounded(target: str) -> None:
     (table,) = result.tables
     _, measured, predicted, _ = zip(*table.rows, strict=True)
     assert predicted == pytest.approx((118_750, 29_000, 465), rel=0.1)
-    assert measured[0] > 1_000
+    if target == MINIET:  # its first connections also allocate what later ones reuse
+        assert measured[0] == "too small to measure"
+    else:
+        assert measured[0] > 1_000
     assert measured[2] == "too small to measure"
     backlog = variants[BACKLOG]
     lagging, caught_up = (counts_of(backlog, n) for n in ("lagging", "caught up"))

@@ -58,6 +58,8 @@ def run(lab: Lab) -> None:
         subject.client.delete(keys[0], keys[count // 2])
         subject.stage("half deleted", known=known)
         subject.compact()
+        # etcd 3.4 counts the freed pages as in use until later commits.
+        subject.rest(subject.client.put(keys[-1], _VALUE))
         subject.stage("compacted", known=known)
         subject.read(new_peak=True)
         subject.defragment()
@@ -144,12 +146,13 @@ def _table(variant: Variant) -> Table:
         "The backend after each stage, MiB",
         {
             "stage": [stage.name for stage in stages],
-            "file, measured": in_mib(each.backend_size_bytes for each in counts),
+            "DB size, measured": in_mib(each.backend_size_bytes for each in counts),
             "in use, measured": in_mib(each.backend_in_use_bytes for each in counts),
             "resident, measured": in_mib(map(_mapped, stages)),
             "resident, predicted": in_mib(
                 s.prediction.mapped.likely if s.prediction else None for s in stages
             ),
         },
-        "Resident pages count as RSS, but the kernel can reclaim them.",
+        "Resident pages count as RSS, but the kernel can reclaim them. They can exceed "
+        "the DB size, because etcd enlarges its file in advance.",
     )

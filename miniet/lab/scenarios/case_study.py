@@ -293,7 +293,7 @@ def _caveats(variants: Sequence[Variant]) -> str:
     """Say what the fix costs and needs, and whether this run used other flags."""
     text = (
         f"A follower more than {SMALL_CATCHUP} entries behind is then sent the whole "
-        "backend. The second flag needs etcd 3.6 (--experimental- prefix in 3.5.14); "
+        "backend. The second flag needs etcd 3.6 (--experimental- from 3.5.14); "
         "on older releases, write smaller values."
     )
     fixed = _fixed(variants)

@@ -48,6 +48,8 @@ DOCUMENTED = {"connection": 17_000, "watch stream": 18_000, "watcher": 350}
 _KINDS = (Component.WATCH, Component.SERVER)
 _PARTS = [part for kind in _KINDS for part in COUNTERPARTS[kind]]
 _MANY_WATCHERS = 100
+_MISFIT_MAX = 0.5
+"""If the fit misses a stage by more, one-time allocations dominate the costs."""
 
 
 def need(scale: float) -> Need:
@@ -196,6 +198,9 @@ def _idle_costs(idle: Variant) -> Iterator[Cost]:
         predicted, measured = (
             round(each.weights[kind] * count) if each else None for each in fits
         )
+        if fits[1] and fits[1].worst > _MISFIT_MAX:
+            yield Cost(predicted, None, server, is_too_small=True).per(count)
+            continue
         # The fit mixes the three costs, so a small one is noise even under tracemalloc.
         yield Cost(predicted, measured, server).without_noise().per(count)
 

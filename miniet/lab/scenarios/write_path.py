@@ -7,7 +7,7 @@ in Go. Then it deletes, compacts and defragments.
 from collections.abc import Callable, Sequence
 
 from miniet.lab.charts import bar_charts, cost_charts
-from miniet.lab.costs import cost_columns, cost_of, method_of
+from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import counts_of, leaders, log_source, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
@@ -27,11 +27,12 @@ MEMBERS = 1
 PUTS = 2_000
 VALUE_BYTES = 4 * KIB
 
+_WHOLE = "whole server"
 _PARTS = {
     "raft log": [Component.RAFT],
     "keyIndex": [Component.MVCC],
     "backend buffers": [Component.BACKEND],
-    "whole server": list(Component),
+    _WHOLE: list(Component),
 }
 _COUNTS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
     ("raft log", "entries", lambda counts: counts.raft_entry_count),
@@ -92,8 +93,15 @@ def explain(variants: Sequence[Variant]) -> Findings:
         for name, components in _PARTS.items()
     }
     title = f"Heap bytes retained per put, averaged over {counted(puts, 'put')}"
+    method = method_of([per_put[_WHOLE]])
+    if per_put[_WHOLE].server == "etcd":
+        # Subtracting the other parts would give each the error of all predictions.
+        for name in per_put.keys() - {_WHOLE}:
+            per_put[name] = Cost(per_put[name].predicted, server="etcd")
+        if per_put[_WHOLE].measured is not None:
+            method = "etcd reports only its whole live heap."
     costs = [*per_put.values()]
-    note = f"The backend's file is not on the heap. {method_of(costs)}"
+    note = f"The backend's file is not on the heap. {method}"
     return Findings(
         verdict=[f"{_one(variant)} {_end(variant)}"],
         tables=[

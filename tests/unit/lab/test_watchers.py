@@ -96,6 +96,16 @@ def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
     assert "measurement by up to 0%" in findings.tables[0].note
 
 
+def test_poor_fit_is_not_a_measurement():
+    found = idle(traced_bytes=(2_000, 8_000, 490))
+    first, *later = found.stages
+    traced = replace(first.capture.traced, other_bytes=-5_000_000)
+    first = replace(first, capture=replace(first.capture, traced=traced))
+    findings = explain(replace(found, stages=[first, *later]))
+    assert set(column(findings, "miniet, measured")) == {"too small to measure"}
+    assert "Use a larger --scale" in findings.tables[0].note
+
+
 def test_few_watchers_are_too_small_to_measure():
     few = [(connections, streams, n // 50) for connections, streams, n in STEPS]
     findings = explain(idle(steps=few, traced_bytes=(2_000, 8_000, 490)))

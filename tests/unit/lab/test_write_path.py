@@ -1,5 +1,6 @@
 """The verdict of `write-path` follows its figures."""
 
+from dataclasses import replace
 from typing import Any
 
 from miniet.lab.scenarios import write_path
@@ -75,3 +76,15 @@ def test_bytes_are_averaged_over_all_puts():
 def test_answer_gives_what_is_left_at_the_end():
     assert "20.0 KiB (measured), and the raft log holds 4.0 MiB" in verdict(path())
     assert "the raft log holds 403.1 KiB" in verdict(path(end_entries=100))
+
+
+def test_only_the_whole_heap_of_a_real_etcd_is_measured():
+    found = path(go=live_heap(4))
+    stages = [
+        replace(stage, capture=replace(stage.capture, go=live_heap(10)))
+        if stage.name == "put many"
+        else stage
+        for stage in found.stages
+    ]
+    findings = write_path.explain([replace(found, stages=stages)])
+    assert column(findings, "etcd, measured") == [*["not measured"] * 3, 6_285]
