@@ -151,6 +151,14 @@ def _without_first_deletions(heard: Heard, changes: list[Change]) -> list[Change
     ]
 
 
+def _without_superseded(heard: Heard, changes: list[Change]) -> list[Change]:
+    """Keep only each key's last change in the watcher's first revision."""
+    first = [change for change in changes if change.revision == heard.start_revision]
+    last = {change.key: change for change in first}
+    kept = [change for change in first if last[change.key] is change]
+    return kept + changes[len(first) :]
+
+
 class Client:
     """One stream and its reader, who checks the guarantees as responses come."""
 
@@ -212,6 +220,10 @@ class Client:
         for heard in self.heard.values():
             got = [change.plain for change in heard.changes]
             expected = self.expected(heard)
+            if heard.start_revision in compactions:
+                # A compaction keeps one record per key, even within its own revision.
+                got = _without_superseded(heard, got)
+                expected = _without_superseded(heard, expected)
             if heard.start_revision in compactions and not self.rig.store.keeps_deletes:
                 # Deletions of that revision are gone, unless it came too late.
                 got = _without_first_deletions(heard, got)
