@@ -131,7 +131,8 @@ def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
         # Each key of that revision keeps one revision, and each later change another.
         assert etcd.statistics().store.index_revision_count == len(keys) + later_count
         # With many deleted keys, add their slots: a Python dict keeps its capacity.
-        assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 4 * KIB
+        # The constant includes the hashes of the last ten compactions.
+        assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 6 * KIB
 
 
 # ---- the backend's file
