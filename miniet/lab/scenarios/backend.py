@@ -29,6 +29,10 @@ PAGE_KEYS = 200
 MOST_SHARE = 0.8
 """A file counts as resident if at least this share of it is."""
 
+_NOTE = (
+    "Resident pages count as RSS, but the kernel can reclaim them. They can exceed "
+    "the DB size, because etcd enlarges its file in advance."
+)
 _VALUE = bytes(range(256)) * (VALUE_BYTES // 256)
 
 
@@ -99,13 +103,14 @@ def _chart(variant: Variant) -> list[Chart]:
         (stage.name for stage in stages),
         [
             Series(
-                "file size",
+                "DB size",
                 tuple(c.backend_size_bytes for c in held),
                 part="runtime",
             ),
             Series("in use", tuple(c.backend_in_use_bytes for c in held)),
             Series("resident", tuple(map(_mapped, stages)), part="mapped-file"),
         ],
+        _NOTE,
     )
 
 
@@ -153,6 +158,5 @@ def _table(variant: Variant) -> Table:
                 s.prediction.mapped.likely if s.prediction else None for s in stages
             ),
         },
-        "Resident pages count as RSS, but the kernel can reclaim them. They can exceed "
-        "the DB size, because etcd enlarges its file in advance.",
+        _NOTE,
     )
