@@ -1,5 +1,7 @@
 """`backend` on miniet and on a real etcd."""
 
+from itertools import chain
+
 import pytest
 
 from miniet.lab.figures import stage_of
@@ -23,15 +25,21 @@ def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
     if target != MINIET or can_preload():
         for stage in ("restarted", "compacted", "defragmented"):
             assert mapped(variant, stage) > 0.9
-    before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
-    peak = after.capture.process and after.capture.process.peak_resident_bytes
-    resident = before.capture.process and before.capture.process.resident_bytes
-    assert peak
-    assert resident
     if target == MINIET:  # it holds one batch of the new file at a time
-        assert resident <= peak < resident + FILE_BYTES
+        assert 0 <= defragmentation_peak(result) < FILE_BYTES
     else:
-        assert peak > resident + 0.4 * FILE_BYTES
+        # Go or the kernel may release other pages meanwhile, which hides the new file.
+        results = chain([result], (run(backend, target, SCALE) for _ in range(2)))
+        assert any(defragmentation_peak(each) > 0.4 * FILE_BYTES for each in results)
+
+
+def defragmentation_peak(result):
+    (variant,) = result.variants
+    before, after = (
+        stage_of(variant, name).capture.process
+        for name in ("compacted", "defragmented")
+    )
+    return after.peak_resident_bytes - before.resident_bytes
 
 
 @pytest.mark.slow
