@@ -1,9 +1,10 @@
 """`Facts`: what the ledger and the rules need to know, whichever source has it."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
+from itertools import accumulate
 from math import inf
 
 from miniet.doctor import rates
@@ -486,12 +487,17 @@ class Facts(Traffic):
     @cached_property
     def recent_entry_bytes(self) -> int:
         """Mean size of the newest raft entries; 0 without the WAL."""
+        return next(self.tail_entry_bytes(), 0)
+
+    def tail_entry_bytes(self) -> Iterator[int]:
+        """Yield the mean entry size of ever longer tails of the raft log."""
         wal = self.evidence.wal
         if wal is None or not wal.entry_count:
-            return 0
-        chunks = max(1, _RECENT_ENTRIES // wal.chunk_entry_count)
-        count = min(wal.entry_count, chunks * wal.chunk_entry_count)
-        return sum(wal.chunk_bytes[:chunks]) // count
+            return
+        shortest = max(1, _RECENT_ENTRIES // wal.chunk_entry_count)
+        for chunks, total in enumerate(accumulate(wal.chunk_bytes), 1):
+            if chunks >= min(shortest, len(wal.chunk_bytes)):
+                yield total // min(wal.entry_count, chunks * wal.chunk_entry_count)
 
     @property
     def mean_put_bytes(self) -> int:

@@ -43,7 +43,8 @@ def raft_log(case: Case) -> Finding | None:
     if facts.has_new_log_flags and may_be_old and not flags:
         return _not_yet_truncated(case, usage, each)
     shorter = facts.log_length.with_flags(flags)
-    remaining = each * (shorter.catch_up_count + shorter.longest) // 2  # the mean
+    mean_count = (shorter.catch_up_count + shorter.longest) // 2
+    remaining = _kept_entry_bytes(case) * mean_count
     steps = change_settings(case, flags) if flags else []
     price, condition = _effect(case, shorter), ""
     if remaining > usage.size_bytes / 2 or not flags:
@@ -113,6 +114,14 @@ def _written_entry_bytes(case: Case) -> int:
         logged = max(wal.size_bytes // wal.entry_count, facts.recent_entry_bytes)
         each = facts.log_heap_bytes(logged, 1)
     return min(each, entry_bytes(case))
+
+
+def _kept_entry_bytes(case: Case) -> int:
+    """Return the size to expect of the entries that a shorter log keeps.
+
+    It drops the oldest entries first. If those are small, its mean is higher.
+    """
+    return max([_written_entry_bytes(case), *case.facts.tail_entry_bytes()])
 
 
 def _usual_entry_bytes(case: Case) -> int:
@@ -199,7 +208,7 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
     flags = advise_flags(
         facts.log_length,
         replication or facts.replication,
-        _written_entry_bytes(case),
+        _kept_entry_bytes(case),
         facts.catch_up_flag if can_lower else "",
     )
     return {name: n for name, n in flags.items() if can_configure(context, name)}
@@ -214,7 +223,7 @@ def _is_rate_premature(case: Case) -> bool:
 
 
 def _effect(case: Case, shorter: LogLength) -> str:
-    full = _written_entry_bytes(case) * shorter.longest
+    full = _kept_entry_bytes(case) * shorter.longest
     text = (
         "After the restart, new writes shrink the log to at most "
         f"{number(shorter.longest)} entries (about {rough_size(full)})."

@@ -1,5 +1,6 @@
 """Each memory rule, and the limit that goes with it."""
 
+import random
 from dataclasses import replace
 
 import pytest
@@ -17,6 +18,8 @@ from miniet.evidence.model import (
 )
 from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.prefixes import PrefixCounts
+from miniet.predict.raft_log import LogLength
+from miniet.releases import release_of
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, first, profiled, scraped
 
@@ -206,6 +209,50 @@ def after_a_burst(**values):
     counts = replace(evidence.capture.counts, raft_payload_bytes=wal.size_bytes)
     capture = replace(evidence.capture, counts=counts)
     return miniet.diagnose(replace(evidence, capture=capture, wal=wal))
+
+
+def raft_finding(version, chunk_mib):
+    """Diagnose a raft log from its size per 100 entries, newest first."""
+    count, total = 100 * len(chunk_mib), round(sum(chunk_mib) * MIB)
+    evidence = scraped(version, live=total // MIB + 20, puts=count, keys=4000)
+    wal = WalFacts(
+        first_index=1,
+        entry_count=count,
+        size_bytes=total,
+        entry_bytes_max=MIB // 2,
+        chunk_entry_count=100,
+        chunk_bytes=[round(mib * MIB) for mib in chunk_mib],
+    )
+    counts = replace(
+        evidence.capture.counts, raft_entry_count=count, raft_payload_bytes=total
+    )
+    capture = replace(evidence.capture, counts=counts)
+    return first(replace(evidence, capture=capture, wal=wal))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_flags_promise_no_more_than_they_would_free_now(seed):
+    rng = random.Random(seed)
+    version = rng.choice(["3.4.23", "3.5.33", "3.6.14"])
+    burst, since = rng.randint(4, 25), rng.randint(0, 15)
+    chunks = [0.1] * since + [rng.uniform(100, 300) / burst] * burst
+    chunks += [0.1] * (
+        rng.randint(41, 50 if version == "3.6.14" else 140) - len(chunks)
+    )
+    finding = raft_finding(version, chunks)
+    if finding.condition:
+        assert version == "3.4.23"  # the others have a flag for catch-up entries
+        assert "smaller values" in finding.steps[-1].text
+    else:
+        kept = LogLength.of(release_of(version), {}).with_flags(finding.flags)
+        freed = sum(chunks[kept.catch_up_count // 100 :]) * MIB
+        assert finding.at_stake_bytes <= 1.1 * freed
+
+
+def test_flags_alone_shrink_a_long_log_of_evenly_mixed_writes():
+    finding = raft_finding("3.4.23", [0.5] * 900)
+    assert (finding.command, finding.condition) == ("--snapshot-count=1000", "")
+    assert finding.at_stake_bytes > 400 * MIB
 
 
 def test_limit_for_a_shorter_log_covers_a_burst_of_large_writes():
