@@ -12,7 +12,7 @@ from pathlib import Path
 import miniet
 from benchmarks.workloads.http2 import TIMEOUT_S
 from miniet.doctor.facts import Facts
-from miniet.doctor.finding import Finding, How
+from miniet.doctor.finding import Confidence, Finding, How
 from miniet.evidence import collect
 from miniet.evidence.merge import merge
 from miniet.predict import MemoryLimit
@@ -24,7 +24,7 @@ from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
-from .restarts import Visits, demanded_bytes
+from .restarts import Visits, demanded_bytes, side_effects
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
@@ -34,12 +34,13 @@ ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _FIRST_REQUESTS = 30
 """What a member has served when it is diagnosed right after a restart."""
+_WRITES_TO_RELEASE_WAL = 1000
+"""etcd holds the entries that it read at startup for some writes, even if it has
+truncated its log. Pipelined writes are applied in batches, and count for less."""
 _RAISE = re.compile(r"(?i)(?:raise the|check that any) memory limit")
 _LIMIT = re.compile(
     r"limit(?::| to| is at least)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?"
 )
-_ADDS_SOURCE = "as another source"
-"""A suspected cause only asks for a second diagnosis, and advises no change."""
 _TIGHT_SHARES = (0.65, 0.9)
 """The member's peak as a share of its limit. The doctor warns from 0.85 on."""
 
@@ -72,13 +73,17 @@ def follow_advice(seed: int, folder: Path) -> str:
             for planted in plan.planted:
                 if planted.cause in IN_BACKEND and planted not in operator.fixed:
                     incident.run_load(planted)
+            for write in incident.background.heartbeats(_WRITES_TO_RELEASE_WAL):
+                incident.client.send([write])
+            incident.member.collect_garbage()
             after.diagnose("advice-followed")
         incident.stop()
         if limit := after.lowest_limit():
             trial = _try_limit(incident, limit, operator.fixed)
             trials.append(replace(trial, restart="advised", demanded=after.demanded))
     trials += _after_plain_restart(plan, folder)
-    problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
+    known = before.kinds | side_effects(plan)
+    problems = list(after.new_problems(known, has_worked=result.is_promise_kept))
     result = replace(result, trials=trials, new_problems=problems)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
@@ -194,6 +199,8 @@ class _Operator:
     def follow(self, finding: Finding, last_paragraph: str = "") -> None:
         """Run commands and apply settings exactly as printed."""
         incident, planted = self._incident, self._subject(finding)
+        if finding.confidence is Confidence.POSSIBLE:
+            planted = None  # a suspicion asks for more evidence, not for a fix
         for step in finding.steps:
             text = f"{step.precondition} {step.text}"
             if self.limits and _RAISE.search(text):
@@ -209,7 +216,7 @@ class _Operator:
                 self._paste(step.text)
             elif step.restarts:
                 self._restart()
-            elif planted and planted not in self.fixed and _ADDS_SOURCE not in text:
+            elif planted and planted not in self.fixed:
                 fix_client(incident, planted, step.text)
                 self.fixed[planted] = step.text
 

@@ -11,6 +11,7 @@ from miniet.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
 from .incident import Incident
+from .plan import Plan
 from .views import credentials_for, load_evidence, save_evidence
 
 _VIEWS = ("host", "scrape-and-log")
@@ -27,6 +28,12 @@ def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
     if ("raft-log", Confidence.POSSIBLE) in found:
         return 0
     return one_limit(evidence.capture, report)[0]
+
+
+def side_effects(plan: Plan) -> set[str]:
+    """Return the kinds of finding that become true when a plan's load is repeated."""
+    is_uncompacted = any(each.variant == "uncompacted" for each in plan.planted)
+    return {"history"} if is_uncompacted else set()
 
 
 class Visits:

@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from benchmarks.incidents import apiserver, generate
+import miniet
+from benchmarks.incidents import advice, apiserver, generate
 from benchmarks.incidents.causes import LOADS
 from benchmarks.incidents.plan import (
     BLOCK,
@@ -19,6 +20,7 @@ from benchmarks.incidents.plan import (
     STORED,
     plan_incident,
 )
+from benchmarks.incidents.restarts import demanded_bytes, side_effects
 from benchmarks.incidents.score import (
     KINDS,
     RECORDED_HITS,
@@ -35,6 +37,8 @@ from benchmarks.incidents.score import (
 from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
 from benchmarks.workloads.http2 import CallError
+from miniet.doctor.finding import Confidence, by_hand
+from tests.unit.doctor.members import scraped
 
 HEALTHY = Truth({}, {})
 TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})
@@ -295,3 +299,33 @@ def test_limit_above_three_times_the_peak_is_excessive():
         Trial(MIB, False, "", demanded=n * MIB, peak=100 * MIB) for n in (300, 301)
     ]
     assert [trial.is_excessive for trial in trials] == [False, True]
+
+
+def diagnosis_of(**values):
+    evidence = scraped(**values)
+    return evidence, miniet.diagnose(evidence)
+
+
+def test_only_a_suspected_raft_log_exempts_a_limit_from_the_comparison():
+    evidence, report = diagnosis_of(live=320, put_bytes=300 * MIB)
+    (finding,) = report.findings
+    assert demanded_bytes(evidence, report) > 320 * MIB
+    suspected = replace(finding, confidence=Confidence.POSSIBLE)
+    assert demanded_bytes(evidence, replace(report, findings=[suspected])) == 0
+
+
+@pytest.mark.parametrize("confidence", Confidence)
+def test_operator_changes_no_client_on_a_suspicion(confidence, monkeypatch):
+    monkeypatch.setattr(advice, "fix_client", fix := Mock())
+    _, report = diagnosis_of(live=150, granted=400_000)
+    finding = replace(
+        report.findings[0], confidence=confidence, steps=[by_hand("Do something.")]
+    )
+    incident = Mock(plan=Mock(planted=[Mock(cause="lease-leak")]))
+    advice._Operator(incident).follow(finding)
+    assert fix.called == (confidence is not Confidence.POSSIBLE)
+
+
+def test_history_is_expected_only_after_an_uncompacted_load():
+    assert side_effects(plan_incident(2009)) == {"history"}
+    assert not side_effects(plan_incident(2012))  # the same load, compacted
