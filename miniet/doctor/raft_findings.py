@@ -1,7 +1,7 @@
 """The rule for a large raft log, and the settings that shorten it."""
 
 from dataclasses import replace
-from math import prod
+from math import ceil, prod
 
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding, Severity, by_hand
@@ -46,7 +46,8 @@ def raft_log(case: Case) -> Finding | None:
     mean_count = (shorter.catch_up_count + shorter.longest) // 2
     remaining = _kept_entry_bytes(case) * mean_count
     steps = change_settings(case, flags) if flags else []
-    price, condition = _effect(case, shorter), ""
+    price = _effect(case, shorter)
+    condition = "except during a burst of large writes" * _has_bursts(case, shorter)
     if remaining > usage.size_bytes / 2 or not flags:
         advice = "Make the client write smaller values, or write them less often."
         steps.append(by_hand(advice))
@@ -197,6 +198,17 @@ def burst_bytes(case: Case, count: int) -> int:
     return total
 
 
+def _has_bursts(case: Case, shorter: LogLength) -> bool:
+    """Return whether the WAL shows writes that would double the size of `shorter`."""
+    wal = case.evidence.wal
+    if wal is None:
+        return False
+    width = ceil(shorter.longest / wal.chunk_entry_count)
+    runs = (sum(wal.chunk_bytes[n : n + width]) for n in range(len(wal.chunk_bytes)))
+    each = max(runs, default=0) / (width * wal.chunk_entry_count)
+    return each > 2 * _kept_entry_bytes(case)
+
+
 def advised_flags(case: Case, replication: Replication | None = None) -> dict[str, int]:
     """Return the flags that shorten the member's raft log as far as is safe."""
     facts, context = case.facts, case.evidence.context
@@ -308,9 +320,11 @@ def _growth(case: Case, each: int) -> str:
     text = f"The raft log has {about}{counted(count, 'entry', 'entries')}."
     if not facts.setting("snapshot-count"):
         return f"{text} etcd truncates it by entry count, not by size."
+    basis = ", like the newest" * (each == facts.recent_entry_bytes)
     return (
         f"{text} etcd keeps up to {number(facts.full_log_count)} entries, which would "
-        f"take about {rough_size(each * facts.full_log_count)} at {size(each)} each."
+        f"take about {rough_size(each * facts.full_log_count)} at {size(each)} each"
+        f"{basis}."
     )
 
 

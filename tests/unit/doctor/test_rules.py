@@ -226,7 +226,8 @@ def raft_finding(version, chunk_mib):
     counts = replace(
         evidence.capture.counts, raft_entry_count=count, raft_payload_bytes=total
     )
-    capture = replace(evidence.capture, counts=counts)
+    flags = {"snapshot-count": "100000"}
+    capture = replace(evidence.capture, counts=counts, flags=flags)
     return first(replace(evidence, capture=capture, wal=wal))
 
 
@@ -240,7 +241,7 @@ def test_flags_promise_no_more_than_they_would_free_now(seed):
         rng.randint(41, 50 if version == "3.6.14" else 140) - len(chunks)
     )
     finding = raft_finding(version, chunks)
-    if finding.condition:
+    if finding.condition == "only by changing the client":
         assert version == "3.4.23"  # the others have a flag for catch-up entries
         assert "smaller values" in finding.steps[-1].text
     else:
@@ -253,6 +254,20 @@ def test_flags_alone_shrink_a_long_log_of_evenly_mixed_writes():
     finding = raft_finding("3.4.23", [0.5] * 900)
     assert (finding.command, finding.condition) == ("--snapshot-count=1000", "")
     assert finding.at_stake_bytes > 400 * MIB
+
+
+@pytest.mark.parametrize("newest", [0, 5, 19])
+def test_promise_excepts_the_bursts_of_a_periodic_batch_job(newest):
+    cycle = [0.03] * newest + [90] + [0.03] * (19 - newest)
+    finding = raft_finding("3.7.1", (3 * cycle)[:50])
+    assert finding.flags
+    assert finding.condition == "except during a burst of large writes"
+
+
+def test_projection_says_when_it_rests_on_the_newest_entries():
+    begun, steady = [30] * 5 + [0.02] * 45, [3] * 50
+    assert "like the newest" in raft_finding("3.6.14", begun).evidence[0]
+    assert "like the newest" not in raft_finding("3.6.14", steady).evidence[0]
 
 
 def test_limit_for_a_shorter_log_covers_a_burst_of_large_writes():
