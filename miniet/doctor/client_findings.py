@@ -16,6 +16,8 @@ _ALIKE_SHARE = 0.8
 """Counts that belong together still differ by the well-behaved clients."""
 _LEASE_RESIDENT_BYTES = 1600
 """A lease with one key, and as much garbage."""
+_REVOKED_LEASE_BYTES = 120
+"""What etcd keeps of a revoked lease: 91 to 144 bytes on 3.4 to 3.7."""
 _WAITS = (
     "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
     "the holder, which has the key with the lowest create revision under that name, "
@@ -171,6 +173,12 @@ def leases(case: Case) -> Finding | None:
         | command("sed", "-n", "2,11p")
         | command("xargs", "-I{}", *inspect)
     )
+    price = [] if is_idle else ["Revoking a lease deletes its keys."]
+    if kept := 0 if case.is_miniet else _REVOKED_LEASE_BYTES * count:
+        price.append(
+            f"About {rough_size(kept)} can stay until etcd restarts, because its maps "
+            "do not shrink."
+        )
     return usage.finding(
         "leases-without-keys" if is_idle else "leases",
         f"Leases{' without keys' if is_idle else ''} take {usage.amount}",
@@ -185,7 +193,8 @@ def leases(case: Case) -> Finding | None:
                 "choose a shorter TTL."
             ),
         ],
-        price="" if is_idle else "Revoking a lease deletes its keys.",
+        price=" ".join(price),
+        remaining_bytes=kept,
     )
 
 

@@ -44,6 +44,12 @@ def test_one_scrape_shows_the_cause(kind, values):
     assert first(scraped(**values)).kind == kind
 
 
+def test_revoking_leases_does_not_free_the_maps_that_held_them():
+    finding = first(scraped(live=150, granted=400_000))
+    assert 0.6 * 400_000 * 360 < finding.at_stake_bytes < 0.8 * 400_000 * 360
+    assert "until etcd restarts" in finding.price
+
+
 def test_v2_writes_count_only_in_releases_that_serve_v2():
     values = {"live": 200, "v2_writes": 10**6, "entries": 10**6, "wal": 50 * MIB}
     assert first(scraped("3.4.23", **values)).kind == "v2-store"
