@@ -24,7 +24,7 @@ from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
-from .restarts import Visits, demanded_bytes, side_effects
+from .restarts import Visits, demanded_bytes
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
@@ -73,8 +73,6 @@ def follow_advice(seed: int, folder: Path) -> str:
             for planted in plan.planted:
                 if planted.cause in IN_BACKEND and planted not in operator.fixed:
                     incident.run_load(planted)
-            for write in incident.background.heartbeats(_WRITES_TO_RELEASE_WAL):
-                incident.client.send([write])
             incident.member.collect_garbage()
             after.diagnose("advice-followed")
         incident.stop()
@@ -82,8 +80,7 @@ def follow_advice(seed: int, folder: Path) -> str:
             trial = _try_limit(incident, limit, operator.fixed)
             trials.append(replace(trial, restart="advised", demanded=after.demanded))
     trials += _after_plain_restart(plan, folder)
-    known = before.kinds | side_effects(plan)
-    problems = list(after.new_problems(known, has_worked=result.is_promise_kept))
+    problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
     result = replace(result, trials=trials, new_problems=problems)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
@@ -225,6 +222,8 @@ class _Operator:
         self._incident.background.run(_FIRST_REQUESTS)
         if self._visits:
             self._visits.diagnose("advised-restart")
+            for write in self._incident.background.heartbeats(_WRITES_TO_RELEASE_WAL):
+                self._incident.client.send([write])
 
     def _subject(self, finding: Finding) -> Planted | None:
         planted = self._incident.plan.planted

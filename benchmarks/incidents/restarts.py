@@ -70,8 +70,11 @@ class Visits:
         self, known: Collection[str], *, has_worked: bool
     ) -> Iterator[str]:
         """Name the findings that are not `known`, or repeat a fix that worked."""
+        expected = side_effects(self._incident.plan)
         for name, report in self.reports.items():
             for each in report.findings:
+                if each.kind in expected:
+                    continue
                 if each.kind not in known or (has_worked and _changes_settings(each)):
                     yield f"{each.kind} ({name})"
 

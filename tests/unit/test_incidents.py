@@ -20,7 +20,7 @@ from benchmarks.incidents.plan import (
     STORED,
     plan_incident,
 )
-from benchmarks.incidents.restarts import demanded_bytes, side_effects
+from benchmarks.incidents.restarts import Visits, demanded_bytes
 from benchmarks.incidents.score import (
     KINDS,
     RECORDED_HITS,
@@ -326,6 +326,9 @@ def test_operator_changes_no_client_on_a_suspicion(confidence, monkeypatch):
     assert fix.called == (confidence is not Confidence.POSSIBLE)
 
 
-def test_history_is_expected_only_after_an_uncompacted_load():
-    assert side_effects(plan_incident(2009)) == {"history"}
-    assert not side_effects(plan_incident(2012))  # the same load, compacted
+@pytest.mark.parametrize(("seed", "is_new"), [(2009, False), (2012, True)])
+def test_history_is_a_new_problem_unless_the_load_never_compacts(seed, is_new):
+    visits = Visits(Mock(plan=plan_incident(seed)), Path())
+    _, visits.reports["later"] = diagnosis_of(db=300, puts=300_000, put_bytes=230 * MIB)
+    problems = list(visits.new_problems({"raft-log"}, has_worked=True))
+    assert problems == ["history (later)"] * is_new
