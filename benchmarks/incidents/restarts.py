@@ -16,6 +16,12 @@ from .views import credentials_for, load_evidence, save_evidence
 
 _VIEWS = ("host", "scrape-and-log")
 """One that reads the WAL, and one that cannot."""
+_LEFT_IN_BACKEND = {
+    "uncompacted": "history",
+    "compacted": "free-pages",
+    "many-entries": "free-pages",
+}
+"""What each load that fills the raft log leaves behind, as a kind of finding."""
 
 
 def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
@@ -32,8 +38,8 @@ def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
 
 def side_effects(plan: Plan) -> set[str]:
     """Return the kinds of finding that become true when a plan's load is repeated."""
-    is_uncompacted = any(each.variant == "uncompacted" for each in plan.planted)
-    return {"history"} if is_uncompacted else set()
+    variants = (each.variant for each in plan.planted if each.cause == "raft-log")
+    return {_LEFT_IN_BACKEND[name] for name in variants if name in _LEFT_IN_BACKEND}
 
 
 class Visits:
