@@ -11,7 +11,6 @@ from miniet.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
 from .incident import Incident
-from .plan import Plan
 from .views import credentials_for, load_evidence, save_evidence
 
 _VIEWS = ("host", "scrape-and-log")
@@ -36,10 +35,13 @@ def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
     return one_limit(evidence.capture, report)[0]
 
 
-def side_effects(plan: Plan) -> set[str]:
-    """Return the kinds of finding that become true when a plan's load is repeated."""
-    variants = (each.variant for each in plan.planted if each.cause == "raft-log")
-    return {_LEFT_IN_BACKEND[name] for name in variants if name in _LEFT_IN_BACKEND}
+def side_effects(incident: Incident) -> set[str]:
+    """Return the kinds of finding that a repeated load or a fix has made true."""
+    loads = (each.variant for each in incident.plan.planted if each.cause == "raft-log")
+    kinds = {_LEFT_IN_BACKEND[name] for name in loads if name in _LEFT_IN_BACKEND}
+    if incident.member.metrics()["etcd_disk_backend_defrag_duration_seconds_count"]:
+        kinds.add("defragmentation")
+    return kinds
 
 
 class Visits:
@@ -50,10 +52,12 @@ class Visits:
         self.reports: dict[str, Diagnosis] = {}
         self.demanded = 0
         """The highest `demanded_bytes` of any report."""
+        self._expected: set[str] = set()
 
     def diagnose(self, moment: str) -> None:
         """Save the evidence in a folder named `moment`, and diagnose each view."""
         save_evidence(self._incident, self._folder / moment, _VIEWS)
+        self._expected |= side_effects(self._incident)
         for view in _VIEWS:
             evidence = load_evidence(self._folder / moment, view)
             report = miniet.diagnose(
@@ -76,10 +80,9 @@ class Visits:
         self, known: Collection[str], *, has_worked: bool
     ) -> Iterator[str]:
         """Name the findings that are not `known`, or repeat a fix that worked."""
-        expected = side_effects(self._incident.plan)
         for name, report in self.reports.items():
             for each in report.findings:
-                if each.kind in expected:
+                if each.kind in self._expected:
                     continue
                 if each.kind not in known or (has_worked and _changes_settings(each)):
                     yield f"{each.kind} ({name})"

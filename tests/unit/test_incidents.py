@@ -20,7 +20,7 @@ from benchmarks.incidents.plan import (
     STORED,
     plan_incident,
 )
-from benchmarks.incidents.restarts import Visits, demanded_bytes
+from benchmarks.incidents.restarts import demanded_bytes, side_effects
 from benchmarks.incidents.score import (
     KINDS,
     RECORDED_HITS,
@@ -326,9 +326,17 @@ def test_operator_changes_no_client_on_a_suspicion(confidence, monkeypatch):
     assert fix.called == (confidence is not Confidence.POSSIBLE)
 
 
-@pytest.mark.parametrize(("seed", "is_new"), [(2009, False), (2012, True)])
-def test_history_is_a_new_problem_unless_the_load_never_compacts(seed, is_new):
-    visits = Visits(Mock(plan=plan_incident(seed)), Path())
-    _, visits.reports["later"] = diagnosis_of(db=300, puts=300_000, put_bytes=230 * MIB)
-    problems = list(visits.new_problems({"raft-log"}, has_worked=True))
-    assert problems == ["history (later)"] * is_new
+@pytest.mark.parametrize(
+    ("seed", "defragmentations", "kinds"),
+    [
+        (2001, 0, set()),  # failed txns store nothing
+        (2001, 1, {"defragmentation"}),
+        (2009, 0, {"history"}),
+        (2012, 0, {"free-pages"}),
+        (2031, 0, set()),  # its free pages are the cause, which the fix must remove
+    ],
+)
+def test_only_what_the_harness_did_is_a_side_effect(seed, defragmentations, kinds):
+    metrics = {"etcd_disk_backend_defrag_duration_seconds_count": defragmentations}
+    incident = Mock(plan=plan_incident(seed), member=Mock(metrics=lambda: metrics))
+    assert side_effects(incident) == kinds
