@@ -11,7 +11,7 @@ pytestmark = pytest.mark.traced
 @pytest.mark.parametrize(
     ("seed", "load_count", "is_exhausted"),
     [
-        (9, 2, False),
+        pytest.param(9, 2, False, marks=pytest.mark.extended),
         (11, 3, True),
         (20, 2, False),
         pytest.param(5, 8, False, marks=pytest.mark.extended),

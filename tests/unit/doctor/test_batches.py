@@ -63,6 +63,7 @@ def test_scan_through_the_api_assumes_a_row():
     assert needed_bytes(evidence) > 2 * sum(LARGE)
 
 
+@pytest.mark.extended
 def test_advised_deletes_may_leave_a_row():
     report = page(scanned(SPREAD * 5, heap_mib=230))
     assert "Delete the keys" in report
