@@ -17,7 +17,7 @@ _ALIKE_SHARE = 0.8
 _LEASE_RESIDENT_BYTES = 1600
 """A lease with one key, and as much garbage."""
 _REVOKED_LEASE_BYTES = 120
-"""What etcd keeps of a revoked lease: 91 to 144 bytes on 3.4 to 3.7."""
+"""Heap that stays allocated per revoked lease: 91 to 144 bytes on etcd 3.4 to 3.7."""
 _WAITS = (
     "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
     "the holder, which has the key with the lowest create revision under that name, "

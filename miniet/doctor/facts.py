@@ -490,7 +490,7 @@ class Facts(Traffic):
         return next(self.tail_entry_bytes(), 0)
 
     def tail_entry_bytes(self) -> Iterator[int]:
-        """Yield the mean entry size of ever longer tails of the raft log."""
+        """Yield the mean size of the newest N raft entries, for increasing N."""
         wal = self.evidence.wal
         if wal is None or not wal.entry_count:
             return

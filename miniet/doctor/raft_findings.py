@@ -118,9 +118,9 @@ def _written_entry_bytes(case: Case) -> int:
 
 
 def _kept_entry_bytes(case: Case) -> int:
-    """Return the size to expect of the entries that a shorter log keeps.
+    """Return the expected mean entry size after the raft log is shortened.
 
-    It drops the oldest entries first. If those are small, its mean is higher.
+    Truncation keeps the newest entries, which can be larger than the log's mean.
     """
     return max([_written_entry_bytes(case), *case.facts.tail_entry_bytes()])
 
@@ -199,7 +199,7 @@ def burst_bytes(case: Case, count: int) -> int:
 
 
 def _has_bursts(case: Case, shorter: LogLength) -> bool:
-    """Return whether the WAL shows writes that would double the size of `shorter`."""
+    """Return whether a burst in the WAL is over twice the expected entry size."""
     wal = case.evidence.wal
     if wal is None:
         return False

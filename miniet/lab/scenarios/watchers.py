@@ -49,7 +49,7 @@ _KINDS = (Component.WATCH, Component.SERVER)
 _PARTS = [part for kind in _KINDS for part in COUNTERPARTS[kind]]
 _MANY_WATCHERS = 100
 _MISFIT_MAX = 0.5
-"""Largest relative error of the fit at which its costs count as measured."""
+"""Fitted costs count as measured only if they match every stage within this share."""
 
 
 def need(scale: float) -> Need:

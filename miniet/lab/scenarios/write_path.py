@@ -95,7 +95,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     title = f"Heap bytes retained per put, averaged over {counted(puts, 'put')}"
     method = method_of([per_put[_WHOLE]])
     if per_put[_WHOLE].server == "etcd":
-        # A part's size, derived from the whole heap, would include the model's error.
+        # Only etcd's whole heap is measured, so show its parts as predictions.
         for name in per_put.keys() - {_WHOLE}:
             per_put[name] = Cost(per_put[name].predicted, server="etcd")
         if per_put[_WHOLE].measured is not None:
