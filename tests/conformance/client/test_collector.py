@@ -183,8 +183,8 @@ def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number,
     assert (saved.process.tmpfs_bytes is None) == (live.process.tmpfs_bytes is None)
     # Usage moves, so it is compared with the kernel's text in the same archive.
     host = contents(archive)["host.txt"].decode()
-    anonymous = re.search(r"(?m)^\|RssAnon:\s+(\d+)", host)
-    assert saved.capture.process.anonymous_bytes == int(anonymous[1]) << 10
+    mappings_kib = map(int, re.findall(r"(?m)^\|Anonymous:\s+(\d+)", host))
+    assert saved.capture.process.anonymous_bytes == sum(mappings_kib) << 10
     assert saved.capture.process.mapped_bytes is not None
     if can_create_cgroups():
         ours, theirs = saved.process.cgroup, live.process.cgroup
