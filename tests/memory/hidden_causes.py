@@ -199,14 +199,17 @@ class HiddenCauses(Loads):
         yield (f"% live data ({self.prefix}*)",)
 
     def many_gets(self):
+        """The gets wait for a held write, so they overlap at any pace of the client."""
         self.client.put(key := f"{self.prefix}flags", bytes(size := self.size // 4))
         self.start()
         with self.slow_client() as slow:
-            reads = [
-                slow.send_range(RangeRequest(key=key.encode()))
-                for _ in range(4 * self.count)
-            ]
-            slow.status()
+            with self.etcd.hold("apply") as held:
+                held.put("tick", "")
+                reads = [
+                    slow.send_range(RangeRequest(key=key.encode()))
+                    for _ in range(4 * self.count)
+                ]
+                slow.status()  # arrives after the gets, on the same connection
             self.noise()
         text = f"{{}} concurrent ranges of {key} returned up to {{}} each."
         yield text, pytest.approx(len(reads), abs=8), about(size)
