@@ -404,6 +404,15 @@ class Facts(Traffic):
         return self.is_restarted and self.applied_count < self.full_log_count
 
     @property
+    def has_replayed_long_wal(self) -> bool:
+        """Whether the startup read a longer WAL than the present flags allow.
+
+        It then saves more raft snapshots than the writes since then explain.
+        """
+        due = self.proposal_count // self.snapshot_count + 1
+        return self.is_restarted and self.raft_snapshots > due
+
+    @property
     def proposal_count(self) -> int:
         """`applied_count`, or more if transactions failed, which changes no key."""
         return max(self.applied_count, self.calls("Txn"))

@@ -155,16 +155,14 @@ def freed_heap(case: Case) -> Finding | None:
 
 
 def _is_spike_of_old_flags(case: Case, suspects: Sequence[Suspect]) -> bool:
-    """Return whether the startup read a longer WAL than the present flags allow.
+    """Return whether the spike came from the restart that shortened the raft log.
 
-    It then saves more raft snapshots than the writes since then explain. That spike
-    belongs to the fix, and no later restart repeats it.
+    That startup reads the long WAL of the old flags, and no later one repeats it.
     """
     facts = case.facts
-    due = facts.proposal_count // facts.snapshot_count + 1
     operations = (OPERATIONS[each.part] for each in suspects if each.part in OPERATIONS)
     has_rival = any(each.activity(facts).is_shown for each in operations)
-    return facts.is_restarted and facts.raft_snapshots > due and not has_rival
+    return facts.has_replayed_long_wal and not has_rival
 
 
 def embedded(case: Case) -> Finding | None:

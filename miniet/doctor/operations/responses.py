@@ -30,11 +30,10 @@ def _ranges(facts: Facts) -> Activity:
         facts.profiled_discarded_bytes,
         (running >= STUCK_RANGES) * running * facts.counts.backend_in_use_bytes,
     )
-    peak = max(
-        READ_COPIES * max(facts.range_bytes_max, largest),
-        facts.allocated[Part.RANGES],
-        loaded,
-    )
+    # The sum of all allocations since startup is a loose bound for one moment. It must
+    # not blame ranges for the spike of a startup that is known to have read a long WAL.
+    allocated = 0 if facts.has_replayed_long_wal else facts.allocated[Part.RANGES]
+    peak = max(READ_COPIES * max(facts.range_bytes_max, largest), allocated, loaded)
     if not facts.has_large_reads:
         held = max(loaded, facts.range_bytes - facts.replayed_bytes_max)
         return Activity(held_bytes_max=held, peak_bytes_max=peak / READ_COPIES)

@@ -1,6 +1,7 @@
 """Advice for a member that has just restarted, or that restarts to apply it."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -8,9 +9,11 @@ import miniet
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Severity
 from miniet.doctor.remedies import apply, change_settings, regular_compaction
+from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.predict.limit import Term
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, configured, first, page, read, scraped
+from tests.unit.doctor.test_clients import ENCODED
 from tests.unit.doctor.test_container import contained
 from tests.unit.doctor.test_setting_values import SCRAPE, collected
 
@@ -103,6 +106,28 @@ def test_counters_that_the_advised_restart_has_reset_are_no_sign_of_history(
 def test_spike_from_reading_that_wal_is_no_new_problem(snapshots, kinds):
     values = {"before": 7400, "flags": SHORT_LOG, "freed": 400, "snapshots": snapshots}
     assert [kind for kind, _ in causes(written(2500, 1000, **values))] == kinds
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "sent_mib", "kinds"),
+    [(38, 30, []), (38, 300, ["large-ranges"]), (25, 30, ["large-ranges"])],
+)
+def test_ranges_are_blamed_for_that_spike_only_if_they_returned_enough(
+    snapshots, sent_mib, kinds
+):
+    """2,500 writes explain 25 raft snapshots; the others come from the WAL's replay."""
+    flags = {"snapshot-count": "100", "snapshot-catchup-entries": "50"}
+    values = {"live": 16, "freed": 400, "sent": sent_mib * MIB, "snapshots": snapshots}
+    evidence = written(2500, 40_000, before=7400, flags=flags, **values)
+    stacks = [
+        HeapStack(frames=[frame], allocated_bytes=mib * MIB, allocated_count=count)
+        for frame, mib, count in [
+            (ENCODED, sent_mib, sent_mib // 5),
+            ("mvcc.(*storeTxnRead).rangeKeys", 300, 1_000_000),
+        ]
+    ]
+    evidence = replace(evidence, heap=HeapProfile(stacks=stacks, has_in_use=False))
+    assert [kind for kind, _ in causes(evidence)] == kinds
 
 
 @pytest.mark.parametrize(
