@@ -8,7 +8,11 @@ from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, Suspect, rough_part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
+from miniet.doctor.thresholds import (
+    JUST_RESTARTED_S,
+    UNEXPLAINED_BYTES_MIN,
+    UNEXPLAINED_SHARE,
+)
 from miniet.doctor.usage import (
     is_large,
     is_spike_notable,
@@ -160,6 +164,8 @@ def _is_spike_of_old_flags(case: Case, suspects: Sequence[Suspect]) -> bool:
     That startup reads the long WAL of the old flags, and no later one repeats it.
     """
     facts = case.facts
+    if facts.uptime_s >= JUST_RESTARTED_S and leftover_bytes(case):
+        return False  # Go has long returned the startup's heap, so this spike is newer
     operations = (OPERATIONS[each.part] for each in suspects if each.part in OPERATIONS)
     has_rival = any(each.activity(facts).is_shown for each in operations)
     return facts.has_replayed_long_wal and not has_rival

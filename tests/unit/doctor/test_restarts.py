@@ -102,9 +102,20 @@ def test_counters_that_the_advised_restart_has_reset_are_no_sign_of_history(
     assert ("history" in dict(diagnosis.not_judged)) != is_suspected
 
 
-@pytest.mark.parametrize(("snapshots", "kinds"), [(9, []), (3, ["freed-heap"])])
-def test_spike_from_reading_that_wal_is_no_new_problem(snapshots, kinds):
-    values = {"before": 7400, "flags": SHORT_LOG, "freed": 400, "snapshots": snapshots}
+@pytest.mark.parametrize(
+    ("snapshots", "uptime_s", "heap", "kinds"),
+    [
+        (9, 60, "freed", []),
+        (3, 60, "freed", ["freed-heap"]),
+        (9, 86_400, "released", []),
+        (9, 86_400, "freed", ["freed-heap"]),
+    ],
+)
+def test_spike_from_reading_that_wal_is_no_new_problem(
+    snapshots, uptime_s, heap, kinds
+):
+    values = {"before": 7400, "flags": SHORT_LOG, "snapshots": snapshots}
+    values |= {"uptime_s": uptime_s, heap: 400}
     assert [kind for kind, _ in causes(written(2500, 1000, **values))] == kinds
 
 
@@ -117,7 +128,12 @@ def test_ranges_are_blamed_for_that_spike_only_if_they_returned_enough(
 ):
     """2,500 writes explain 25 raft snapshots; the others come from the WAL's replay."""
     flags = {"snapshot-count": "100", "snapshot-catchup-entries": "50"}
-    values = {"live": 16, "freed": 400, "sent": sent_mib * MIB, "snapshots": snapshots}
+    values = {
+        "live": 16,
+        "released": 400,
+        "sent": sent_mib * MIB,
+        "snapshots": snapshots,
+    }
     evidence = written(2500, 40_000, before=7400, flags=flags, **values)
     stacks = [
         HeapStack(frames=[frame], allocated_bytes=mib * MIB, allocated_count=count)
