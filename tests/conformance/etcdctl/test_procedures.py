@@ -1,6 +1,8 @@
 """Maintenance and recovery procedures end as they do on etcd.
 
-They use etcdctl with its default flags, and never wait between two commands.
+They use etcdctl with its default flags. On miniet, they never wait between two
+commands. On a busy machine, etcd can defragment a member before that member has begun
+its compaction, so the reference sizes come from an etcd that has finished it.
 """
 
 import json
@@ -115,8 +117,19 @@ class Operator:
         ]
 
     def defragment(self):
+        if not is_miniet(self.command):
+            self.wait_for_compaction()
         self.run("etcdctl defrag --cluster")
         self.sizes = self.db_sizes()
+
+    def wait_for_compaction(self):
+        """A physical compaction of an old revision fails after the earlier ones end."""
+        for member in self.cluster.members:
+            with (
+                member.client() as client,
+                pytest.raises(ClientError, match="compacted"),
+            ):
+                client.compact(1, physical=True)
 
     def finish_compaction(self):
         for member in self.cluster.members:
@@ -297,8 +310,8 @@ def compare(procedure, load, release, size, directory):
             procedure(operator, load)
             operator.record_state()
             if load.puts > BATCH_LIMIT:
-                # On etcd too, the defragmentation ran between two batches, and timing
-                # decided which. Only the sizes after a second one are comparable.
+                # miniet's defragmentation ran between two batches, and timing decided
+                # which. Only the sizes after a second one are comparable.
                 operator.finish_compaction()
                 operator.defragment()
         finally:
