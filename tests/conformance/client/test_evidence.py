@@ -159,6 +159,7 @@ def test_rejected_token_is_renewed(tmp_path):
 
 
 @needs_proc
+@pytest.mark.extended
 def test_cluster_is_read_with_and_without_a_leader(tmp_path):
     servers = {name: RealEtcd(tmp_path / name, binary=BINARY) for name in "ab"}
     peers = ",".join(f"{name}={each.peer_url}" for name, each in servers.items())

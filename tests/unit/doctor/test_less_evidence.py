@@ -22,6 +22,7 @@ def unscanned(db):
     return scraped(keys=90_000, puts=90_000, live=30, db=db)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
 def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(path):
     assert violations(Member.load(path)) == []
