@@ -405,9 +405,10 @@ class Facts(Traffic):
 
     @property
     def has_replayed_long_wal(self) -> bool:
-        """Whether the startup read a longer WAL than the present flags allow.
+        """Whether etcd replayed more than `--snapshot-count` WAL entries at startup.
 
-        It then saves more raft snapshots than the writes since then explain.
+        That happens once, after the flag is lowered. The replay triggers more raft
+        snapshots than the writes since startup explain.
         """
         due = self.proposal_count // self.snapshot_count + 1
         return self.is_restarted and self.raft_snapshots > due

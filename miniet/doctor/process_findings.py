@@ -159,9 +159,10 @@ def freed_heap(case: Case) -> Finding | None:
 
 
 def _is_spike_of_old_flags(case: Case, suspects: Sequence[Suspect]) -> bool:
-    """Return whether the spike came from the restart that shortened the raft log.
+    """Return whether the heap's spike came from replaying the WAL at startup.
 
-    That startup reads the long WAL of the old flags, and no later one repeats it.
+    The first startup with a lower `--snapshot-count` still replays all entries since
+    the last raft snapshot. Later startups replay fewer, so the spike does not recur.
     """
     facts = case.facts
     if facts.uptime_s >= JUST_RESTARTED_S and leftover_bytes(case):

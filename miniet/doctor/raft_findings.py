@@ -199,7 +199,7 @@ def burst_bytes(case: Case, count: int) -> int:
 
 
 def _has_bursts(case: Case, shorter: LogLength) -> bool:
-    """Return whether a burst in the WAL is over twice the expected entry size."""
+    """Return whether past writes in a row could double the shortened log's size."""
     wal = case.evidence.wal
     if wal is None:
         return False

@@ -30,8 +30,8 @@ def _ranges(facts: Facts) -> Activity:
         facts.profiled_discarded_bytes,
         (running >= STUCK_RANGES) * running * facts.counts.backend_in_use_bytes,
     )
-    # The sum of all allocations since startup is a loose bound for one moment. It must
-    # not blame ranges for the spike of a startup that is known to have read a long WAL.
+    # The heap profile adds up all that ranges ever allocated, which can far exceed
+    # their peak. Ignore that total if a WAL replay at startup can explain the spike.
     allocated = 0 if facts.has_replayed_long_wal else facts.allocated[Part.RANGES]
     peak = max(READ_COPIES * max(facts.range_bytes_max, largest), allocated, loaded)
     if not facts.has_large_reads:

@@ -49,7 +49,7 @@ _KINDS = (Component.WATCH, Component.SERVER)
 _PARTS = [part for kind in _KINDS for part in COUNTERPARTS[kind]]
 _MANY_WATCHERS = 100
 _MISFIT_MAX = 0.5
-"""Fitted costs count as measured only if they match every stage within this share."""
+"""Report fitted costs as measured only if their relative error is at most this."""
 
 
 def need(scale: float) -> Need:
