@@ -13,6 +13,8 @@ from importlib.util import find_spec
 
 INTERPRETED_VARIABLE = "MINIET_INTERPRETED"
 """If this variable is set to any text, a compiled miniet runs its Python sources."""
+SET_BY_RESTART = "restarted"
+"""The variable's value if `restart_interpreted` has set it, and not the user."""
 
 
 class CompiledError(RuntimeError):
@@ -46,6 +48,18 @@ def is_compiled() -> bool:
     """Tell whether the core was compiled."""
     spec = find_spec("miniet.protowire")
     return spec is not None and not str(spec.origin).endswith(".py")
+
+
+def restart_interpreted() -> None:
+    """In a compiled installation, run this program again from the Python sources.
+
+    A program that traces calls this first, because tracemalloc needs Python's frames.
+    Interpreting only its servers is not enough: compiled code cannot unpickle their
+    objects. Never call it in a library function, which would restart its caller.
+    """
+    if is_compiled():
+        os.environ[INTERPRETED_VARIABLE] = SET_BY_RESTART
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def build_name() -> str:

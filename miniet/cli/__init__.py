@@ -4,13 +4,16 @@ So `miniet serve` starts without the libraries that the reports need.
 """
 
 import os
+import sys
 
 from miniet.cli import group
 from miniet.cli.group import COMMANDS as COMMANDS
+from miniet.compiled import restart_interpreted
 from miniet.deprecated import keep_old_names
 
 INHERITED_VARIABLES = frozenset(os.environ)
 """The names in the environment before miniet adds its settings for grpcio."""
+_TRACING_COMMANDS = {"demo", "explore", "lab", "trace"}
 
 
 def overview() -> str:
@@ -22,6 +25,8 @@ def overview() -> str:
 
 def run() -> None:
     """Run the program `miniet`."""
+    if _TRACING_COMMANDS.intersection(sys.argv[1:2]):
+        restart_interpreted()
     # No command uses gRPC in a forked child. With this setting, an embedded server can
     # fork to read its memory traces without blocking its clients.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

@@ -22,7 +22,7 @@ from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
-from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.compiled import INTERPRETED_VARIABLE, SET_BY_RESTART
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, StartError
@@ -90,7 +90,8 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         for name, value in os.environ.items()
         if name in INHERITED_VARIABLES or not name.startswith("GRPC_")
     }
-    os.environ[INTERPRETED_VARIABLE] = "1"  # compiled code cannot be traced
+    if environment.get(INTERPRETED_VARIABLE) == SET_BY_RESTART:
+        del environment[INTERPRETED_VARIABLE]
     # A script's background jobs start with SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:

@@ -1,9 +1,10 @@
 """Follow the README from top to bottom, scaled down, in this clone.
 
-    python3 -m tests.docs.readme
+    .venv/bin/python -m tests.docs.readme
 
 CI does so before it installs the development tools, which would hide a missing package.
-So this module needs only the standard library. Servers get free ports.
+So this module needs only miniet. `make test-compiled` runs it on the compiled build.
+Servers get free ports.
 """
 
 import os
@@ -13,7 +14,9 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from urllib.request import ProxyHandler, build_opener
 
+from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 from tests.docs.examples import ROOT, blocks, commands
 from tests.support.binaries import find_binary
 from tests.support.toy_node import ToyNode
@@ -27,10 +30,23 @@ SMALLER = {
     "check compaction": "check compaction --seed=1 --histories=1",
     "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",
 }
+INLINE = {
+    "miniet inspect": "localhost:2379",
+    "miniet predict": "--puts=10",
+    "miniet lab": "run write-path --scale=0.01 --out={scratch}/lab",
+}
+"""Arguments for the commands that the README only names."""
+COMPILED = {
+    "make demo ARGS=": "python -m miniet.cli.demo ",
+    ". .venv/bin/activate": "miniet --version | grep compiled",
+    # A program of the user that traces must ask for the sources; see docs/tracing.md.
+    "pytest tests/": f"{INTERPRETED_VARIABLE}=1 python -m pytest tests/",
+}
+"""The compiled build has no .venv, and no `pytest` script."""
 
 
 def run(script):
-    """Run a script in the activated .venv; exit if it fails or lacks a package."""
+    """Run a script in this environment; exit if it fails or lacks a package."""
     done = subprocess.run(
         ["sh", "-ec", script],
         cwd=ROOT,
@@ -65,6 +81,8 @@ def serving(scratch):
 def scripts(scratch):
     """Yield the shell script of each example; Python code is saved in `scratch`."""
     changes = SMALLER | {"trace.html": str(scratch / "trace.html")}
+    if is_compiled():
+        changes |= COMPILED
     for block in blocks(ROOT / "README.md"):
         text = block.text
         if block.language == "console":
@@ -74,17 +92,35 @@ def scripts(scratch):
         if block.language == "python":
             file = scratch / "example.py"
             file.write_text(text)
-            yield f"pytest {file}" if "def test_" in text else f"python {file}"
+            program = "python -m pytest" if "def test_" in text else "python"
+            if is_compiled() and "trace_memory" in text:
+                program = f"{INTERPRETED_VARIABLE}=1 {program}"
+            yield f"{program} {file}"
         elif block.language in ("sh", "console"):
             yield from re.split(r"\n(?! )", text.strip())
     yield from re.findall(
         r"`(miniet demo .+?)`", (ROOT / "README.md").read_text("utf-8")
     )
+    yield "python miniet/demo/five_structures.py"
+    for command, arguments in INLINE.items():
+        yield f"{command} {arguments.format(scratch=scratch)}"
+
+
+def explore():
+    words = ["miniet", "explore", "--port=0"]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as explorer:
+        try:
+            url = re.search(r"http://\S+", explorer.stdout.readline())[0]
+            with build_opener(ProxyHandler({})).open(url) as page:
+                assert b"tracemalloc measures" in page.read()
+        finally:
+            explorer.terminate()
+    sys.stdout.write("README: ok: miniet explore\n")
 
 
 def main():
     etcdctl = find_binary("etcdctl", "3.6")
-    path = [ROOT / ".venv/bin", *os.get_exec_path()]
+    path = [Path(sys.executable).parent, *os.get_exec_path()]
     path += [Path(etcdctl).parent] if etcdctl else []
     os.environ["PATH"] = os.pathsep.join(map(str, path))
     with TemporaryDirectory() as scratch:
@@ -98,6 +134,7 @@ def main():
                     node.row(entries=2)
             else:
                 run(script)
+    explore()
 
 
 if __name__ == "__main__":

@@ -70,3 +70,19 @@ def test_sources_are_loaded_if_the_environment_says_so(compiled: Path) -> None:
 
 def test_an_empty_variable_says_nothing(compiled: Path) -> None:
     assert run(compiled, IS_COMPILED, **{INTERPRETED_VARIABLE: ""})[1] == "True\n"
+
+
+RESTART = f"""
+from miniet.compiled import restart_interpreted
+print("start", flush=True)
+restart_interpreted()
+{IS_COMPILED}
+"""
+
+
+def test_compiled_program_restarts_once_on_the_sources(compiled):
+    assert run(compiled, RESTART) == (0, "start\nstart\nFalse\n", "")
+
+
+def test_interpreted_program_does_not_restart(directory):
+    assert run(directory, RESTART) == (0, "start\nFalse\n", "")

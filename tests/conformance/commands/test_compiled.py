@@ -1,5 +1,7 @@
 """A compiled miniet does not trace its memory, and says how it would."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -37,3 +39,11 @@ def test_interpreted_it_traces(tmp_path: Path) -> None:
         assert read_capture(served.endpoint).traced is None
         set_tracing(served.endpoint, on=True)
         assert read_capture(served.endpoint).traced is not None
+
+
+def test_command_under_miniet_trace_stays_compiled():
+    miniet = [sys.executable, "-m", "miniet"]
+    trace = [*miniet, "trace", "--listen-client-urls=http://127.0.0.1:0"]
+    printed = subprocess.check_output([*trace, "--", *miniet, "--version"], text=True)
+    assert "(compiled)" in printed
+    assert "Python heap" in printed
