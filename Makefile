@@ -5,7 +5,7 @@
 #   make test-all        also the slower tests, and those with etcds and a browser
 #   make lint     lint and type checks only
 #   make translate       check that mypyc can translate the core to C
-#   make test-compiled   the tests of the core, compiled to C
+#   make test-compiled   the tests of the core and the README's commands, compiled to C
 #   make bench    the benchmarks, compiled; ARGS="puts --rounds 1" for some of them
 #   make bench-large     expensive requests on 50,000 and 500,000 keys, against etcd
 #   make wheel    a compiled wheel in dist/; installing it needs no compiler
@@ -117,6 +117,7 @@ test-compiled: $(COMPILED)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
 		../bin/$(PYTEST) --compiled -m 'not (slow or etcd or traced or patching)' \
 			$(COMPILED_SUITES) $(PYTEST_ARGS)
+	@cd $(COMPILED_TREE) && ../bin/python -m tests.docs.readme
 
 lint: $(INSTALLED)
 	$(BIN)/ruff check .
@@ -207,7 +208,7 @@ lessons: $(INSTALLED)
 
 article: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(LAB_TESTS) \
-		tests/conformance/commands/test_lab.py $(ARGS)
+		tests/conformance/commands/test_lab.py tests/demo/test_toy_experiments.py $(ARGS)
 
 installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)

@@ -1,6 +1,51 @@
 """A toy etcd node that prints its memory. It is an example to copy, not a public API.
 
-Start it with `python -m miniet.demo.toy_node [HOST:PORT]`, and use etcdctl.
+    python -m miniet.demo.toy_node [HOST:PORT]
+
+It prints a row of sizes in MiB whenever one changes. To see each column grow and
+shrink, type these commands into another shell, in order, one line at a time.
+They compact and delete, so make sure that the first one has this node's address.
+
+  setup:  export ETCDCTL_ENDPOINTS=localhost:2379
+  setup:  put_mib() { head -c 1048576 /dev/urandom | etcdctl put "$1"; }
+  setup:  revision() { etcdctl get x -w fields | awk '/"Revision"/ {print $3}'; }
+  setup:  freeze() { sleep "$1"; kill -STOP $!; }
+
+keyIndex: every key, with its revisions. Deleted keys outlive a compaction at the very
+revision of their delete, because a watch from there must still see it. Hence the put.
+  grow:   for n in $(seq 100); do etcdctl put /toy/$n v; done
+  shrink: etcdctl del --prefix /toy/; etcdctl put toy v; etcdctl compact $(revision)
+
+leases: the leases, and the heap that orders them by expiry.
+  grow:   for n in $(seq 100); do etcdctl lease grant 15; done
+  shrink: sleep 15
+
+watchers: the events that wait for a slow watcher, which `kill -STOP` simulates.
+  setup:  etcdctl watch toy >/dev/null & freeze 1
+  grow:   for n in $(seq 30); do put_mib toy; done
+  shrink: kill -KILL $!
+
+file: the backend. Compaction frees its pages, but only defragmentation removes them.
+  grow:   for n in $(seq 30); do put_mib toy; done
+  shrink: etcdctl compact $(revision); etcdctl defrag
+
+mapped: the resident part of the file's mmap. Reads add to it, and so does compaction.
+  setup:  for n in $(seq 30); do put_mib /toy/$n; done
+  grow:   etcdctl get --prefix /toy/ >/dev/null
+  shrink: etcdctl del --prefix /toy/; etcdctl compact $(revision); etcdctl defrag
+
+responses: ranges and watch events that are being sent. This client freezes after it has
+asked, and before it has read everything. If nothing grows in 5 s, vary the 0.2.
+  setup:  for n in $(seq 150); do put_mib /toy/$n; done
+  grow:   etcdctl get --prefix /toy/ --command-timeout=1h >/dev/null & freeze 0.2
+  shrink: kill -CONT $!
+
+entries, raft log, RSS: the log has a copy of each recent write, and none of the above
+has freed it. Only further writes do; a copy with lower CATCHUP_ENTRIES needs fewer.
+RSS is the whole process: Python, its libraries, and every size here except the file.
+  grow:   for n in $(seq 30); do put_mib toy; done
+  shrink: for n in $(seq 5100); do etcdctl put toy v; done
+
 The full server, `miniet serve`, has the same five structures. It adds the WAL, peers,
 txns, auth, a quota and flags, and runs long work in steps. It has its own gRPC server,
 because grpcio is slower and keeps connections in C, where tracemalloc cannot see them.
@@ -8,37 +53,73 @@ because grpcio is slower and keeps connections in C, where tracemalloc cannot se
 
 import asyncio
 import gc
-import os
+import logging
 import socket
 import sys
 import tracemalloc
 from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from random import Random, randrange
 from signal import SIGHUP, SIGINT, SIGTERM, signal
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, Protocol, TypeAlias
 
 import grpc
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
+from grpc import StatusCode
 
-from miniet import backend, clock, compiled, lease, mvcc, raft, releases, units, watch
+from miniet import backend, clock, compiled, lease, mvcc, raft, releases, system, watch
+from miniet.backend.mapped_file import preload
 from miniet.errors import RequestError
+from miniet.memory.process import read_process
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.kv_pb2 import Event, KeyValue
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+from miniet.units import MIB
 
-SNAPSHOT_COUNT = 100  # entries between raft snapshots; 100,000 before etcd 3.6
+# Entries between raft snapshots in memory. etcd 3.6 has no flag for this number. Older
+# releases use --snapshot-count, whose default there is 100,000.
+SNAPSHOT_COUNT = 100
 CATCHUP_ENTRIES = 5_000  # entries that stay after a snapshot, for slow followers
+
+# To add a call, list it here, and add a case to `Node.handle`.
+METHODS: dict[str, type[Message]] = {
+    "Put": pb.PutRequest,
+    "Range": pb.RangeRequest,
+    "DeleteRange": pb.DeleteRangeRequest,
+    "Compact": pb.CompactionRequest,
+    "Watch": pb.WatchRequest,
+    "LeaseGrant": pb.LeaseGrantRequest,
+    "LeaseRevoke": pb.LeaseRevokeRequest,
+    "LeaseKeepAlive": pb.LeaseKeepAliveRequest,
+    "Defragment": pb.DefragmentRequest,
+    "Status": pb.StatusRequest,
+    "MemberList": pb.MemberListRequest,
+    "Alarm": pb.AlarmRequest,
+}
+
+Requests: TypeAlias = AsyncIterator[Message]
+Send: TypeAlias = Callable[[bytes], Awaitable[None]]  # waits while the client is slow
+
+
+class Response(Protocol):
+    """A message with a header, such as `pb.PutResponse`."""
+
+    header: pb.ResponseHeader
+
+    def SerializeToString(self) -> bytes: ...
 
 
 class Node:
     """One member. It runs on one thread, so it needs no locks."""
 
-    def __init__(self, path: Path) -> None:
-        time, release = clock.SystemClock(), releases.release_of("3.6")
+    def __init__(self, path: Path, url: str) -> None:
+        time = clock.SystemClock()
+        release = releases.release_of("3.6")
+        self.url = url
         self.log = raft.MemoryStorage()
         self.backend = backend.Backend(path, quota_bytes=0, durable=False)
         self.backend.open()
@@ -52,30 +133,31 @@ class Node:
         self.handle_ready()
         self.lessor.promote(extend_s=0)  # leases expire only on the leader
 
-    def handle(self, request: Any) -> Any:
+    def handle(self, request: Message) -> Response:
         """1. Request. A write goes through raft; other calls add nothing to the log."""
         match request:
             case pb.PutRequest():
-                return self.propose(put=request)
+                return self.propose(InternalRaftRequest(put=request))
             case pb.DeleteRangeRequest():
-                return self.propose(delete_range=request)
+                return self.propose(InternalRaftRequest(delete_range=request))
             case pb.CompactionRequest():
-                return self.propose(compaction=request)
+                return self.propose(InternalRaftRequest(compaction=request))
             case pb.LeaseGrantRequest():
                 request.ID = request.ID or randrange(1, 2**63)
-                return self.propose(lease_grant=request)
+                return self.propose(InternalRaftRequest(lease_grant=request))
             case pb.LeaseRevokeRequest():
-                return self.propose(lease_revoke=request)
+                return self.propose(InternalRaftRequest(lease_revoke=request))
             case pb.LeaseKeepAliveRequest(ID=id):  # reorders the lease heap
                 with suppress(lease.LeaseNotFoundError):
                     return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
                 return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
             case pb.RangeRequest():  # the whole response is in memory until it is sent
                 found = self.store.read().range(mvcc.RangeQuery(**fields(request)))
-                kvs = [KeyValue.FromString(bytes(kv)) for kv in found.kvs]
+                kvs = (KeyValue.FromString(bytes(kv)) for kv in found.kvs)
                 return pb.RangeResponse(kvs=kvs, count=found.count, more=found.more)
             case pb.DefragmentRequest():  # rewrites the backend without its free pages
                 self.backend.defragment()
+                preload(self.backend.path)  # etcd makes the whole new file resident
                 return pb.DefragmentResponse()
             case pb.StatusRequest():
                 status = pb.StatusResponse(version="3.6.0", leader=1, raftTerm=1)
@@ -83,11 +165,16 @@ class Node:
                 status.dbSize = self.backend.size_bytes
                 status.dbSizeInUse = self.backend.size_in_use_bytes
                 return status
-        raise NotImplementedError(type(request).__name__.removesuffix("Request"))
+            case pb.MemberListRequest():  # `etcdctl --cluster` connects to these URLs
+                member = pb.Member(ID=1, name="toy", clientURLs=[self.url])
+                return pb.MemberListResponse(members=[member])
+            case pb.AlarmRequest(action=pb.AlarmRequest.GET):  # no quota, so no alarms
+                return pb.AlarmResponse()
+        raise NotImplementedError(f"this {type(request).__name__}")
 
-    def propose(self, **request: Any) -> Any:
+    def propose(self, request: InternalRaftRequest) -> Response:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
-        self.raft.propose(InternalRaftRequest(**request).SerializeToString())
+        self.raft.propose(request.SerializeToString())
         (entry,) = self.handle_ready()  # one member is a quorum, so nothing waits
         try:
             return self.apply(entry)
@@ -105,7 +192,7 @@ class Node:
             self.raft.advance()
         return committed
 
-    def apply(self, entry: raft.Entry) -> Any:
+    def apply(self, entry: raft.Entry) -> Response:
         """5. Apply. A committed entry changes the other four structures."""
         request = InternalRaftRequest.FromString(entry.data)
         if request.HasField("put"):
@@ -132,6 +219,7 @@ class Node:
         if request.HasField("lease_revoke"):  # also deletes the lease's keys
             self.lessor.revoke(request.lease_revoke.ID)
             return pb.LeaseRevokeResponse()
+        raise ValueError(f"apply has no branch for {list(fields(request))}")
 
     def truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
@@ -146,126 +234,265 @@ class Node:
     def tick(self) -> None:
         """7. Every 100 ms, free expired leases and the backend's uncommitted pages."""
         for lease_id in self.lessor.take_expired():  # from the top of the heap
-            self.propose(lease_revoke=pb.LeaseRevokeRequest(ID=lease_id))
+            self.handle(pb.LeaseRevokeRequest(ID=lease_id))
         self.backend.commit()  # to the mapped file, which tracemalloc cannot see
         self.watchers.step_victims()  # retry watchers whose stream was full
         self.watchers.step_unsynced()  # read older events from the backend
 
-    async def serve_watch(self, requests: Any, call: Any) -> None:
+    async def serve_watch(self, requests: Requests, send: Send) -> None:
         """8. Watch. A stream queues up to 128 responses until its client reads them."""
         wake = asyncio.Event()
         with closing(self.watchers.new_stream(wake.set)) as stream:  # frees the queue
-            sender = asyncio.create_task(self.send_events(stream, wake, call))
-            call.add_done_callback(lambda _: sender.cancel())
-            async for request in requests:
-                if "create_request" in fields(request):
-                    options = fields(request.create_request)
-                    stream.create(watch.WatchCreate(options.pop("key", b""), **options))
-                elif "cancel_request" in fields(request):
-                    stream.cancel(request.cancel_request.watch_id)
-            await sender
+            reader = asyncio.create_task(self.read_watches(stream, requests))
+            sender = asyncio.create_task(self.send_events(stream, wake, send))
+            try:
+                await asyncio.gather(reader, sender)  # raises the error of either
+            finally:
+                reader.cancel()
+                sender.cancel()
 
-    async def send_events(self, stream: Any, wake: asyncio.Event, call: Any) -> None:
+    async def read_watches(self, stream: watch.WatchStream, requests: Requests) -> None:
+        """Create and cancel watchers; one stream can have many."""
+        async for request in requests:
+            assert isinstance(request, pb.WatchRequest)
+            if request.HasField("create_request"):
+                reject_unsupported(request.create_request)
+                options = {"key": b""} | fields(request.create_request)
+                stream.create(watch.WatchCreate(**options))
+            elif request.HasField("cancel_request"):
+                stream.cancel(request.cancel_request.watch_id)
+
+    async def send_events(
+        self, stream: watch.WatchStream, wake: asyncio.Event, send: Send
+    ) -> None:
         """Empty a stream's queue, no faster than its client reads."""
         while True:
             await wake.wait()
             wake.clear()
             while stream.has_output:
-                await call.write(encode_events(*stream.take(1)))
+                await send(encode_events(stream.take(limit=1)[0]))
 
 
-async def report(node: Node) -> None:
-    """Print a row after a change. Each structure allocates in its own package."""
-    print(" log entries    raft log    keyIndex  lease heap    watchers     backend")
-    shown = None
+# Measuring the node
+
+COLUMNS = {  # each heading, and the decimal places of its values
+    "entries": 0,
+    "raft log": 3,
+    "keyIndex": 3,
+    "leases": 3,
+    "watchers": 3,
+    "responses": 1,
+    "file": 1,
+    "mapped": 1,
+    "RSS": 1,
+}
+Row: TypeAlias = dict[str, float]  # by column; an unknown value is left out
+
+
+def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
+    """Group a tracemalloc snapshot by package: each structure allocates in its own."""
+    sizes: Counter[str] = Counter()
+    for statistic in snapshot.statistics("filename"):
+        file = statistic.traceback[0].filename
+        # `encode` allocates the responses, unless protobuf runs as pure Python.
+        # An arriving request counts here too, for a moment.
+        is_response = file == __file__ or "/google/protobuf/" in file
+        sizes["responses" if is_response else Path(file).parent.name] += statistic.size
+    return {
+        "raft log": sizes["raft"] / MIB,
+        "keyIndex": sizes["mvcc"] / MIB,
+        "leases": sizes["lease"] / MIB,
+        "watchers": sizes["watch"] / MIB,
+        "responses": sizes["responses"] / MIB,
+    }
+
+
+def measure_process(backend_path: Path) -> Row:
+    """Ask the operating system for the sizes that tracemalloc cannot see."""
+    if libc := system.glibc():
+        libc.malloc_trim(0)  # return freed memory now; Go does so within minutes
+    row: Row = {}
+    with suppress(OSError):
+        process = read_process(mapped_path=backend_path)
+        row["RSS"] = process.resident_bytes / MIB
+        if process.mapped_bytes is not None:  # only Linux reports it
+            row["mapped"] = process.mapped_bytes / MIB
+    return row
+
+
+async def measure(node: Node) -> AsyncIterator[Row]:
+    """Yield a row every second. Snapshots are slow, so an idle node takes none."""
+    last_counts = None
+    last_traced_bytes = 0
+    row: Row = {}
     while True:
         began = clock.monotonic()
-        log, file_bytes = node.log.statistics(), node.backend.size_bytes
-        state = log, file_bytes, node.watchers.statistics()
-        if state != shown:
-            shown = state
-            gc.collect()  # measure only what is still in use
-            snapshot = tracemalloc.take_snapshot()
-            heap: Counter[str] = Counter()
-            for file in await asyncio.to_thread(snapshot.statistics, "filename"):
-                heap[Path(file.traceback[0].filename).parent.name] += file.size
-            sizes = heap["raft"], heap["mvcc"], heap["lease"], heap["watch"], file_bytes
-            cells = log.entry_count, *map(units.size, sizes)
-            print("".join(f"{cell:>12}" for cell in cells), flush=True)
-        # Snapshots of a large heap are slow, so they get at most a third of the time.
+        gc.collect()  # measure only what is still in use
+        row["entries"] = node.log.statistics().entry_count
+        row["file"] = node.backend.size_bytes / MIB
+        process = measure_process(node.backend.path)
+        counts = node.log.statistics(), node.watchers.statistics()
+        traced_bytes, _ = tracemalloc.get_traced_memory()
+        if counts != last_counts or abs(traced_bytes - last_traced_bytes) > MIB / 20:
+            last_counts = counts
+            last_traced_bytes = traced_bytes
+            row |= await asyncio.to_thread(measure_heap, tracemalloc.take_snapshot())
+        yield row | process
+        # Measuring a large heap gets at most a third of the time.
         await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))
 
 
-# The rest connects the node to grpcio. A unary call is a stream of one message.
+async def report(node: Node) -> None:
+    """Print each row that differs from the last one."""
+    print("Sizes are in MiB. Run with --help for an experiment on each column.")
+    print("  ".join(f"{name:>6}" for name in COLUMNS))
+    shown: Row = {}
+    async for row in measure(node):
+        # RSS drifts by a few pages even while the node is idle.
+        rss_has_moved = abs(row.get("RSS", 0) - shown.get("RSS", 0)) >= 1
+        others = COLUMNS.keys() - {"RSS"}
+        if rss_has_moved or any(cell(row, n) != cell(shown, n) for n in others):
+            print("  ".join(cell(row, name) for name in COLUMNS), flush=True)
+            shown = row
 
-REVISION = "mvcc: required revision"
-ERRORS = {
-    mvcc.CompactedError: ("OUT_OF_RANGE", f"{REVISION} has been compacted"),
-    mvcc.FutureRevisionError: ("OUT_OF_RANGE", f"{REVISION} is a future revision"),
-    lease.LeaseNotFoundError: ("NOT_FOUND", "requested lease not found"),
-    lease.LeaseExistsError: ("FAILED_PRECONDITION", "lease already exists"),
-    lease.LeaseTtlTooLargeError: ("OUT_OF_RANGE", "too large lease TTL"),
+
+def cell(row: Row, name: str) -> str:
+    text = f"{row[name]:.{COLUMNS[name]}f}" if name in row else "-"
+    return text.rjust(max(len(name), 6))
+
+
+# Connecting the node to grpcio
+
+Call: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
+
+
+class MalformedRequestError(RequestError):
+    """The client has sent bytes that are not a request."""
+
+
+ERRORS = {  # etcd's codes and texts; its clients compare both
+    MalformedRequestError: (StatusCode.INTERNAL, "error unmarshalling request"),
+    mvcc.CompactedError: (
+        StatusCode.OUT_OF_RANGE,
+        "mvcc: required revision has been compacted",
+    ),
+    mvcc.FutureRevisionError: (
+        StatusCode.OUT_OF_RANGE,
+        "mvcc: required revision is a future revision",
+    ),
+    lease.LeaseNotFoundError: (StatusCode.NOT_FOUND, "requested lease not found"),
+    lease.LeaseExistsError: (StatusCode.FAILED_PRECONDITION, "lease already exists"),
+    lease.LeaseTtlTooLargeError: (StatusCode.OUT_OF_RANGE, "too large lease TTL"),
 }
-UNSUPPORTED = {"prev_kv", "ignore_value", "ignore_lease", "sort_order", "sort_target"}
-UNSUPPORTED |= {"filters", "fragment", "progress_notify", "progress_request"}
+UNSUPPORTED = {
+    "prev_kv",
+    "ignore_value",
+    "ignore_lease",
+    "sort_order",
+    "sort_target",
+    "filters",
+    "fragment",
+    "progress_notify",
+    "progress_request",
+}
 
 
-def fields(request: Any) -> dict[str, Any]:
-    """Return the fields that the client has set; reject unsupported options."""
-    values = {field.name: value for field, value in request.ListFields()}
-    if names := UNSUPPORTED & values.keys():
-        raise NotImplementedError(min(names))
-    return values
+def fields(message: Message) -> dict[str, Any]:
+    """Return the fields that are set. The store's arguments have the same names."""
+    return {field.name: value for field, value in message.ListFields()}
 
 
-def encode(response: Any, revision: int) -> Any:
-    response.header.member_id = response.header.raft_term = 1
+def reject_unsupported(request: Message) -> None:
+    for name in fields(request):
+        if name in UNSUPPORTED:
+            raise NotImplementedError(name)
+
+
+def decode(method: str, data: bytes) -> Message:
+    """Parse a request, and check it before it can reach the raft log."""
+    try:
+        request = METHODS[method].FromString(data)
+    except DecodeError:
+        raise MalformedRequestError from None
+    reject_unsupported(request)
+    if getattr(request, "key", None) == b"":
+        raise RequestError("key is not provided")
+    if len(data) > 1.5 * MIB:
+        raise RequestError("request is too large")
+    return request
+
+
+def encode(response: Response, revision: int) -> bytes:
+    """Return the bytes to send. Do not keep the message: it has its own copies.
+
+    Two copies remain until the client has read them: these bytes, which `responses`
+    shows, and grpcio's buffer in C. A value that was read is also in `mapped`. So an
+    unread range adds up to three times its size to RSS.
+    """
+    response.header.member_id = 1
+    response.header.raft_term = 1
     response.header.revision = revision
     return response.SerializeToString()
 
 
-def encode_events(taken: watch.WatchResponse) -> Any:
-    response = pb.WatchResponse(events=map(Event.FromString, taken.events))
-    for name in "watch_id", "created", "canceled", "cancel_reason", "compact_revision":
-        setattr(response, name, getattr(taken, name))
+def encode_events(taken: watch.WatchResponse) -> bytes:
+    response = pb.WatchResponse(
+        watch_id=taken.watch_id,
+        created=taken.created,
+        canceled=taken.canceled,
+        cancel_reason=taken.cancel_reason,
+        compact_revision=taken.compact_revision,
+        events=[Event.FromString(event) for event in taken.events],
+    )
     return encode(response, taken.revision)
 
 
-class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]
+async def serve(
+    node: Node, method: str, messages: AsyncIterator[bytes], call: Call
+) -> None:
+    """Serve one call. grpcio logs any other exception, and fails the call with it."""
+    try:
+        if method not in METHODS:
+            raise NotImplementedError(method)
+        requests = (decode(method, data) async for data in messages)
+        if method == "Watch":
+            await node.serve_watch(requests, call.write)
+        else:
+            async for request in requests:
+                data = encode(node.handle(request), node.store.current_revision)
+                await call.write(data)
+    except NotImplementedError as error:
+        text = f"the toy node does not support {error}; use `miniet serve`"
+        await call.abort(StatusCode.UNIMPLEMENTED, text)
+    except RequestError as error:
+        code, text = ERRORS.get(type(error), (StatusCode.INVALID_ARGUMENT, str(error)))
+        await call.abort(code, f"etcdserver: {text}")
+
+
+class Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]
+    """Passes every call to `serve`. A unary call is a stream of one message."""
+
     def __init__(self, node: Node) -> None:
         self.node = node
 
-    def service(self, details: Any) -> Any:
-        name = details.method.rpartition("/")[2]  # "/etcdserverpb.KV/Put" gives "Put"
-        return grpc.stream_stream_rpc_method_handler(partial(self.serve, name))
-
-    async def serve(self, name: str, messages: Any, call: Any) -> None:
-        try:
-            kind = "CompactionRequest" if name == "Compact" else f"{name}Request"
-            if not hasattr(pb, kind):
-                raise NotImplementedError(name)
-            requests = (getattr(pb, kind).FromString(raw) async for raw in messages)
-            if name == "Watch":
-                return await self.node.serve_watch(requests, call)
-            async for request in requests:
-                fields(request)  # rejects unsupported options
-                if getattr(request, "key", None) == b"":
-                    raise RequestError("key is not provided")
-                if request.ByteSize() > 1.5 * units.MIB:
-                    raise RequestError("request is too large")
-                response = self.node.handle(request)
-                await call.write(encode(response, self.node.store.current_revision))
-        except NotImplementedError as error:
-            text = f"the toy node does not support {error}; use `miniet serve`"
-            await call.abort(grpc.StatusCode.UNIMPLEMENTED, text)
-        except DecodeError:
-            await call.abort(grpc.StatusCode.INTERNAL, "error unmarshalling request")
-        except RequestError as error:
-            code, text = ERRORS.get(type(error), ("INVALID_ARGUMENT", str(error)))
-            await call.abort(grpc.StatusCode[code], f"etcdserver: {text}")
+    def service(
+        self, details: grpc.HandlerCallDetails
+    ) -> "grpc.RpcMethodHandler[bytes, bytes]":
+        method = details.method.rpartition("/")[2]  # "/etcdserverpb.KV/Put" gives "Put"
+        return grpc.stream_stream_rpc_method_handler(partial(serve, self.node, method))
 
 
-async def main(address: str, directory: str, stop: asyncio.Event) -> None:
+# Running the program
+
+
+def is_worth_logging(record: logging.LogRecord) -> bool:
+    """grpcio raises InternalError if a client has disconnected, which is no mistake."""
+    error = record.exc_info[1] if record.exc_info else None
+    return not isinstance(error, grpc.aio.InternalError)
+
+
+def listen(server: grpc.aio.Server, address: str) -> str:
+    """Bind HOST:PORT, or exit. Return the address; port 0 selects a free port."""
     try:  # grpcio would share a port that is in use, or bind only its IPv6 address
         host, port = address.split(":")
         with socket.create_server((host, int(port))) as probe:
@@ -273,26 +500,40 @@ async def main(address: str, directory: str, stop: asyncio.Event) -> None:
     except (OSError, OverflowError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "invalid address"
         sys.exit(f"Cannot listen on {address!r}: {why}. Pass a free IPv4 HOST:PORT.")
-    tracemalloc.start()
-    node = Node(Path(directory, "db"))
-    allow_pings = ("grpc.http2.max_ping_strikes", 0)  # etcdctl pings during a watch
-    server = grpc.aio.server(handlers=[Service(node)], options=[allow_pings])
     bound_port = server.add_insecure_port(f"{host}:{port}")
+    return f"{host}:{bound_port}"
+
+
+async def main(address: str, directory: str, stop: asyncio.Event) -> None:
+    allow_pings = ("grpc.http2.max_ping_strikes", 0)  # etcdctl pings during a watch
+    server = grpc.aio.server(options=[allow_pings])
+    address = listen(server, address)
+    tracemalloc.start()
+    node = Node(Path(directory, "db"), f"http://{address}")
+    server.add_generic_rpc_handlers([Router(node)])
     await server.start()
-    print(f"Serving on {host}:{bound_port}. Ctrl-C stops and deletes the data.")
+    print(f"Serving on {address}. Ctrl-C stops and deletes the data.")
     reporter = asyncio.create_task(report(node))
-    while not stop.is_set() and not reporter.done():
-        node.tick()
-        await asyncio.sleep(0.1)
-    await server.stop(grace=None)
-    canceled_calls = asyncio.all_tasks() - {asyncio.current_task(), reporter}
-    await asyncio.gather(*canceled_calls, return_exceptions=True)
+    try:
+        while not stop.is_set():
+            node.tick()
+            await asyncio.sleep(0.1)
+            if reporter.done():
+                reporter.result()  # raises the error that ended it
+    finally:
+        await server.stop(grace=None)
+        canceled_calls = asyncio.all_tasks() - {asyncio.current_task(), reporter}
+        await asyncio.gather(*canceled_calls, return_exceptions=True)
 
 
 if __name__ == "__main__":
-    if compiled.is_compiled():  # restart with the sources, which tracemalloc needs
-        os.environ[compiled.INTERPRETED_VARIABLE] = "1"
-        os.execv(sys.executable, sys.orig_argv)
+    if "--help" in sys.argv or "-h" in sys.argv:
+        print(__doc__, end="")
+        sys.exit()
+    compiled.restart_interpreted()  # tracemalloc cannot see into compiled code
+    stderr = logging.StreamHandler()  # without a handler, grpcio prints no traceback
+    stderr.addFilter(is_worth_logging)
+    logging.basicConfig(handlers=[stderr])
     stop = asyncio.Event()
     for number in SIGINT, SIGTERM, SIGHUP:
         signal(number, lambda *_: stop.set())

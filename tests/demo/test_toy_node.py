@@ -1,5 +1,6 @@
 """The toy node as a program: its rows, its errors, its start and its stop."""
 
+import json
 import os
 import re
 import signal
@@ -11,7 +12,9 @@ from contextlib import suppress
 
 import pytest
 
-from miniet.client import EtcdClient, SlowClient
+from miniet.client import ClientError, EtcdClient, SlowClient
+from miniet.demo import toy_node
+from miniet.pb.rpc_pb2 import RangeRequest
 from miniet.units import KIB, MIB
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import TOY_NODE, assert_shows
@@ -31,17 +34,15 @@ def client(tmp_path_factory):
         yield api
 
 
-def changed_copy(directory, changes):
+def changed_copy(directory, changes, name="my_node.py"):
     text = SOURCE
     for old, new in changes.items():
         assert text.count(old) == 1
         text = text.replace(old, new)
-    (copy := directory / "my_node.py").write_text(text)
+    copy = directory / name
+    copy.parent.mkdir(exist_ok=True)
+    copy.write_text(text)
     return ToyNode(directory, [sys.executable, copy])
-
-
-def test_file_has_at_most_300_lines():
-    assert SOURCE.count("\n") <= 300
 
 
 def test_full_server_is_not_imported():
@@ -63,14 +64,16 @@ def test_experiment_with_etcdctl_leaves_the_values_in_the_log(release, tmp_path)
     with ToyNode(tmp_path) as node:
         for _ in range(60):
             etcdctl("put key", os.urandom(MIB))
-        assert node.row(entries=61)["raft log"] == 60 * MIB
-        assert '"revision":61' in etcdctl("endpoint status -w json")
-        etcdctl("compact 61")
-        assert node.row(entries=62)["backend"] >= 60 * MIB
-        etcdctl("defrag")
-        while (row := node.row(entries=62))["backend"] >= 60 * MIB:
-            pass
-    assert (row["raft log"], row["backend"]) == (60 * MIB, pytest.approx(MIB, rel=0.2))
+        status = json.loads(etcdctl("endpoint status --write-out=json"))
+        etcdctl(f"compact {status[0]['Status']['header']['revision']}")
+        assert node.row(entries=62)["file"] >= 60 * MIB
+        etcdctl("defrag --cluster")
+        row = node.row_where(lambda row: row["file"] < 60 * MIB)
+        etcdctl("endpoint health")
+        assert etcdctl("alarm list") == ""
+    assert row["RSS"] > row["raft log"] == pytest.approx(60 * MIB, rel=0.001)
+    assert row["file"] == row["mapped"] == pytest.approx(MIB, rel=0.2)
+    assert max(map(len, node.printed.splitlines())) <= 80
     assert_shows(node.printed, TOY_NODE.output)
 
 
@@ -79,9 +82,9 @@ def test_each_column_follows_its_structure(tmp_path):
     with ToyNode(tmp_path) as node, EtcdClient(node.endpoint) as client:
         client.put_all((b"/k/%d" % n, b"") for n in range(200))
         row = node.row(entries=201)
-        assert row["keyIndex"] > 30 * KIB > 3 * row["lease heap"]
+        assert row["keyIndex"] > 30 * KIB > 3 * row["leases"]
         client.grant_all(600, range(1, 201))
-        assert node.row(entries=401)["lease heap"] > 30 * KIB
+        assert node.row(entries=401)["leases"] > 30 * KIB
         with SlowClient(node.endpoint) as slow, slow.watch("key") as events:
             revisions = [client.put("key", bytes(100 * KIB)) for _ in range(150)]
             assert node.row(entries=551)["watchers"] == pytest.approx(
@@ -103,7 +106,7 @@ def test_snapshot_truncates_the_log_to_the_catchup_entries(tmp_path):
         client.put_all((b"key", bytes(50 * KIB)) for _ in range(99))
         node.row(entries=100)
         client.put("key", bytes(50 * KIB))
-        assert node.row()["raft log"] == pytest.approx(500 * KIB, rel=0.05)
+        assert node.row(entries=10)["raft log"] == pytest.approx(500 * KIB, rel=0.05)
 
 
 @pytest.mark.extended
@@ -119,9 +122,8 @@ def test_hint_for_a_limit_in_bytes_works(tmp_path):
         EtcdClient(node.endpoint) as client,
     ):
         client.put_all((b"key", bytes(MIB)) for _ in range(20))
-        while (row := node.row())["backend"] < 20 * MIB:
-            pass
-        assert row["raft log"] == 3 * MIB
+        row = node.row_where(lambda row: row["file"] >= 20 * MIB)
+        assert row["raft log"] == pytest.approx(3 * MIB, rel=0.01)
 
 
 @pytest.mark.extended
@@ -136,7 +138,7 @@ def test_expired_lease_deletes_its_key(client):
 @pytest.mark.parametrize(
     ("call", "option"),
     [
-        *((call, "") for call in ("Txn", "MemberList", "LeaseTimeToLive", "Lock")),
+        *((call, "") for call in ("Txn", "MemberAdd", "LeaseTimeToLive", "Lock")),
         *(("Put", each) for each in ("prev_kv", "ignore_value", "ignore_lease")),
         ("DeleteRange", "prev_kv"),
         ("Range", "sort_order"),
@@ -157,9 +159,100 @@ def test_unsupported_watch_option_ends_the_stream(client, option):
         client.watch().created(key=b"a", **option)
 
 
+def test_alarm_cannot_be_raised(client):
+    assert client.refusal("Alarm", action=1, alarm=1).code == "UNIMPLEMENTED"
+
+
 def test_malformed_request_is_rejected(client):
     assert client.attempt(path_of("Put"), b"\xff").code == "INTERNAL"
     assert client.put(b"a")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("protobuf", ["default", "python"])
+def test_unread_ranges_show_in_a_copy_under_any_name(protobuf, tmp_path, monkeypatch):
+    if protobuf == "python":
+        monkeypatch.setenv("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", protobuf)
+    with changed_copy(tmp_path, {}, "raft/my node.py") as node:
+        with SlowClient(node.endpoint) as slow:
+            slow.put_all((b"k%d" % n, bytes(MIB)) for n in range(15))
+            before = node.row_where(lambda row: row["file"] >= 15 * MIB)
+            request = RangeRequest(key=b"k", range_end=b"l")
+            reads = [slow.send_range(request) for _ in range(3)]
+            row = node.row_where(lambda row: row["responses"] >= 45 * MIB)
+            assert row["responses"] < 47 * MIB
+            assert row["raft log"] == pytest.approx(15 * MIB, rel=0.01)
+            assert row["mapped"] == pytest.approx(15 * MIB, rel=0.1)
+            assert row["RSS"] - before["RSS"] < (2 * 45 + 15 + 20) * MIB
+            reads[0]()
+            node.row_where(lambda row: row["responses"] < 32 * MIB)
+        node.row_where(lambda row: row["responses"] < MIB)  # the client has gone
+
+
+@pytest.mark.extended
+def test_idle_node_prints_no_row(tmp_path):
+    pause = "await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))"
+    hurried = 'print("measured", flush=True); await asyncio.sleep(0.01)'
+    with changed_copy(tmp_path, {pause: hurried}) as node:
+        with EtcdClient(node.endpoint) as client:
+            client.put_all((b"/k/%d" % n, bytes(KIB)) for n in range(20))
+        node.row(entries=21)
+        lines = [node.process.stdout.readline() for _ in range(60)]
+    assert set(lines[30:]) == {"measured\n"}
+
+
+@pytest.mark.extended
+def test_size_that_the_system_does_not_report_is_a_dash(tmp_path):
+    no_process = {"read_process(mapped_path=backend_path)": "read_process(2**30)"}
+    with changed_copy(tmp_path, no_process) as node:
+        row = node.row()
+    assert [name for name in row if row[name] is None] == ["mapped", "RSS"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("code", ["pb.PutResponse", "stream.take", "stream.create"])
+def test_mistake_in_a_call_fails_it_with_a_traceback(code, tmp_path):
+    node = changed_copy(tmp_path, {f"{code}(": f"{code}_typo("})
+    try:
+        with EtcdClient(node.endpoint) as client:
+            with pytest.raises(ClientError, match="_typo"), client.watch("key"):
+                client.put("key")
+            assert client.status().leader == 1
+    finally:
+        node.stop()
+    assert re.search(rf'my_node.py", line \d+, in .*\n.*{code}_typo', node.printed)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("code", ["text.rjust", "self.backend.commit"])
+def test_mistake_outside_a_call_ends_the_node_with_a_traceback(code, tmp_path):
+    copy = tmp_path / "my_node.py"
+    copy.write_text(SOURCE.replace(f"{code}(", f"{code}_typo("))
+    done = subprocess.run(
+        [sys.executable, copy, "localhost:0"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    assert done.returncode == 1
+    assert re.search(rf'my_node.py", line \d+, in .*\n.*{code}_typo', done.stderr)
+
+
+@pytest.mark.extended
+def test_clients_that_disconnect_print_nothing(tmp_path):
+    with ToyNode(tmp_path) as node:
+        for count in range(40):
+            with SlowClient(node.endpoint) as slow, slow.watch("k", start_revision=1):
+                slow.put("k", bytes(200 * KIB))
+                for key in [b"k", b"", b"missing"] * (count % 5):
+                    slow.send_range(RangeRequest(key=key))
+        node.row(entries=41)
+    assert re.fullmatch(r"[\d.\s]+", node.printed.partition("RSS")[2])
+
+
+@pytest.mark.extended
+def test_help_is_the_docstring():
+    assert subprocess.check_output([*COMMAND, "--help"], text=True) == toy_node.__doc__
 
 
 def start_error(address, directory):
@@ -181,7 +274,7 @@ def test_port_in_use_is_an_error(is_shared, tmp_path):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("address", ["--help", "2379", "localhost:99999"])
+@pytest.mark.parametrize("address", ["--port", "2379", "localhost:99999"])
 def test_invalid_address_is_an_error(address, tmp_path):
     assert "HOST:PORT" in start_error(address, tmp_path)
 

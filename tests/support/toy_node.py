@@ -6,8 +6,6 @@ import subprocess
 import sys
 
 COMMAND = (sys.executable, "-m", "miniet.demo.toy_node")
-COLUMNS = ("raft log", "keyIndex", "lease heap", "watchers", "backend")
-UNITS = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20}
 
 
 class ToyNode:
@@ -22,27 +20,37 @@ class ToyNode:
             text=True,
         )
         self.printed = ""
+        self.rows = []
         self.endpoint = self._next(r"Serving on (\S+:\d+)")[1]
+        self.columns = re.split(r"  +", self._next(r"entries .*")[0])
 
     def __enter__(self):
         return self
 
-    def __exit__(self, *error):
+    def __exit__(self, kind, error, traceback):
+        assert self.stop() == 0, self.printed
+        if error:
+            error.add_note(self.printed)
+        assert "Traceback" not in self.printed, self.printed
+
+    def stop(self):
+        """Read the rest of the output, and return the exit status."""
         with self.process:
             self.process.terminate()
             self.printed += self.process.stdout.read()
-        assert self.process.returncode == 0, self.printed
-        assert "Traceback" not in self.printed, self.printed
+        return self.process.returncode
 
     def row(self, entries=None):
-        """Wait for the next row with this many log entries; return its sizes."""
-        cells = self._next(rf" +{entries or '[0-9]+'} (.*)")[1].split()
-        return {
-            column: float(number) * UNITS[unit]
-            for column, number, unit in zip(
-                COLUMNS, cells[::2], cells[1::2], strict=True
-            )
-        }
+        """Wait for the next row with this many log entries; sizes are in bytes."""
+        count, *cells = self._next(rf" *{entries or '[0-9]+'}  .*")[0].split()
+        sizes = [None if cell == "-" else float(cell) * 2**20 for cell in cells]
+        self.rows.append(dict(zip(self.columns, [int(count), *sizes], strict=True)))
+        return self.rows[-1]
+
+    def row_where(self, condition):
+        while not condition(row := self.row()):
+            pass
+        return row
 
     def _next(self, pattern):
         for line in self.process.stdout:
