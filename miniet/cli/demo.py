@@ -1,11 +1,8 @@
 """`miniet demo`: the traced case study, its fix, and a trace of each structure."""
 
-import os
 import shutil
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from math import isnan
 from pathlib import Path
 from textwrap import indent
@@ -19,8 +16,8 @@ from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cluster.member import Member
 from miniet.commands import quote
-from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
-from miniet.demo import five_structures, screens
+from miniet.compiled import restart_interpreted
+from miniet.demo import five_structures, page, screens
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
@@ -28,13 +25,9 @@ from miniet.lab.scenarios import case_study
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report import text
-from miniet.report.html.page import Page
-from miniet.trace.memory_trace import MemoryTrace, result_of
-from miniet.trace.page import page_of
 from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
-_PAUSE_SHARE = 0.12
 _PUTTING = "overwriting one key of 1 MiB"
 
 
@@ -69,8 +62,6 @@ def command(
         raise click.BadParameter("it is not a number.", param_hint="'--scale'")
     if html_path and not html_path.parent.is_dir():
         raise click.BadParameter("its directory does not exist.", param_hint="'--html'")
-    if is_compiled():  # compiled code cannot be traced; the servers inherit this
-        os.environ[INTERPRETED_VARIABLE] = "1"
     try:
         with exit_on_signals():
             if structure:
@@ -89,57 +80,39 @@ def _run_overview(scale: float | None, html_path: Path | None) -> None:
         tracing = pool.submit(five_structures.measure)
         default = Setup("Default flags", is_traced=True, has_timeline=False)
         fixed = Setup("With the fix", case_study.fix_flags(lab), has_timeline=False)
-        traces = {}
         with lab.running:
             for subject in lab.subjects([default, fixed]):
                 if html_path and subject.name == default.name:
-                    traces["case study"] = _trace_case_study(lab, subject)
+                    steps = _trace_case_study(lab, subject)
                 else:
                     case_study.run_workload(lab, subject, text=_PUTTING)
         progress.begin("Tracing the five structures", None)
         results = tracing.result()
+        if html_path:
+            progress.begin("Tracing each step for the charts", None)
+            tabs = page.structure_tabs()
+    answer = case_study.summary(lab.variants)
     click.echo(err=True)
-    click.echo(text.write(case_study.summary(lab.variants)))
+    click.echo(text.write(answer))
     click.echo("Each structure in miniet, measured (the backend by its file size)")
     click.echo(indent(five_structures.table(results), "  "))
     click.echo(f"\nNext, watch it happen: {_program()} explore --open")
     if html_path:
-        traces |= {result.name: result.trace for result in results}
-        save_report(_page(traces), html_path)
+        save_report(page.demo_page(steps, answer, tabs), html_path)
 
 
-def _trace_case_study(lab: Lab, subject: Subject) -> MemoryTrace:
-    """Run the workload with pauses, which keep its stages apart in the chart."""
-
-    def pause(stage: str) -> None:
-        if stage == "loaded":
-            trace.mark(
-                f"{number(lab.scaled(case_study.PUTS))} puts of 1 MiB to one key"
-            )
-        time.sleep(_PAUSE_SHARE * (time.monotonic() - began_s))
-
+def _trace_case_study(lab: Lab, subject: Subject) -> page.Steps:
+    texts = {
+        "loaded": f"{number(lab.scaled(case_study.PUTS))} puts of 1 MiB to one key",
+        "compacted": "Compact",
+        "defragmented": "Defragment",
+    }
     with cast(Member, subject.members[0]).trace_memory() as trace:
-        began_s = time.monotonic()
-        case_study.run_workload(lab, subject, text=_PUTTING, after_stage=pause)
-    return trace
-
-
-def _page(traces: dict[str, MemoryTrace]) -> Page:
-    """Return a page with a chart for each trace."""
-    pages = {name: page_of(result_of(trace)) for name, trace in traces.items()}
-    return replace(
-        next(iter(pages.values())),
-        headline="What frees etcd's memory, and what does not",
-        tracks=[replace(page.tracks[0], name=name) for name, page in pages.items()],
-        flames=[
-            replace(flame, title=f"{name}: {flame.title.lower()}")
-            for name, page in pages.items()
-            for flame in page.flames[:1]
-        ],
-        about=(),
-        summary=(),
-        folds=(),
-    )
+        steps = page.Steps(trace)
+        case_study.run_workload(
+            lab, subject, text=_PUTTING, after_stage=lambda n: steps.finish(texts[n])
+        )
+    return steps
 
 
 def _program() -> str:
@@ -175,4 +148,5 @@ def _fits(scale: float) -> bool:
 main = command  # its name in earlier releases
 
 if __name__ == "__main__":
+    restart_interpreted()
     command(prog_name="make demo")

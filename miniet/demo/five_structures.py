@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from miniet import MemoryTrace, Server
 from miniet.client import SlowClient
+from miniet.compiled import restart_interpreted
 from miniet.pb import rpc_pb2
 
 PUTS = 50
@@ -86,7 +87,7 @@ def lease_heap(etcd: Server) -> Iterator[Step]:
     etcd.client().revoke(3)
     yield Step("Revoke lease 3: its heap element stays")
     etcd.advance(60)
-    yield Step("After 60 s more, all have expired and left the heap", "expiry")
+    yield Step("After 60 s more, all expire: they leave the heap", "expiry")
 
 
 def watchers(etcd: Server) -> Iterator[Step]:
@@ -115,7 +116,8 @@ def range_response(etcd: Server) -> Iterator[Step]:
         slow.wait_for_range()
         return read
 
-    etcd.load({f"a{n}": VALUE for n in range(PUTS)})
+    for n in range(PUTS):
+        etcd.client().put(f"a{n}", VALUE)
     with SlowClient(etcd.endpoint) as slow:
         read_page = ask(limit=5)
         yield Step(
@@ -123,7 +125,7 @@ def range_response(etcd: Server) -> Iterator[Step]:
         )
         read_page()
         read_first = ask()
-        yield Step("Read that page, and ask for all values without a limit")
+        yield Step("Read that page, then ask for all: a range without a limit")
         read_second = ask()
         text = "Ask again meanwhile: each range has its own copy"
         yield Step(text, f"2 ranges of {PUTS:,} values")
@@ -194,4 +196,5 @@ def table(results: list[Result]) -> str:
 
 
 if __name__ == "__main__":
+    restart_interpreted()  # tracemalloc cannot see into a compiled installation
     print(table(measure()))  # noqa: T201

@@ -23,6 +23,7 @@ class Screen:
     source: str
     introduction: str
     note: str
+    legend: str = ""  # how to read `contents`
 
 
 def _raft_log(etcd: Server) -> list[str]:
@@ -78,21 +79,22 @@ SCREENS = {
         Component.MVCC,
         _key_index,
         "miniet/mvcc/key_index.py",
-        "A keyIndex lists the revisions of one key, without the values. Brackets "
-        "enclose a generation: one life of the key, from its creation to its delete.",
+        "A keyIndex lists the revisions of one key, without the values. A generation "
+        "is one life of the key, from its creation to its delete.",
         "A delete costs more than a put, because it also starts an empty generation. "
         "What remains is mostly a Python dict's table, which deletes do not shrink.",
+        "Brackets enclose a generation.",
     ),
     "backend": Screen(
         "backend",
         None,
         _backend,
         "miniet/backend/mapped_file.py",
-        "The backend is a memory-mapped file with one record for each put or delete. "
-        "Each step lists the newest records.",
+        "The backend is a memory-mapped file with one record for each put or delete.",
         "A tombstone at the compacted revision stays until the next compaction. "
         "tracemalloc cannot see the backend: the kernel maps its pages, and Python "
         "does not allocate them. Resident pages count in RSS, even if they are free.",
+        "Each step lists the newest records.",
     ),
     "leases": Screen(
         "lease heap",
@@ -129,7 +131,8 @@ def draw(screen: Screen) -> str:
     """Run the structure's load on a new server, and return the text."""
     _, load, row = next(each for each in STRUCTURES if each[0] == screen.name)
     heading = "total growth, by tracemalloc" if screen.component else "file size"
-    lines = [fill(screen.introduction, _WIDTH), "", heading.rjust(_WIDTH)]
+    introduction = fill(f"{screen.introduction} {screen.legend}", _WIDTH)
+    lines = [introduction, "", heading.rjust(_WIDTH)]
     sizes: list[int] = []
     largest: Line | None = None
     with new_server() as etcd, etcd.trace_memory() as trace:

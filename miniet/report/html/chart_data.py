@@ -6,6 +6,7 @@ from typing import Any
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import EventKind
 from miniet.memory.records import to_json
+from miniet.report.html.blocks import write_blocks
 from miniet.report.html.page import Age, Track
 from miniet.report.palette import LINE_STYLES
 from miniet.report.series import growth_above
@@ -50,8 +51,10 @@ def track_json(track: Track) -> dict[str, Any]:
     return {
         "name": escape(track.name),
         "summary": timeline.summary,
+        "lesson": write_blocks(track.lesson),
+        "focus": track.focus,
         "isRelative": bool(track.milestones or track.lines),
-        "opensAtPeak": bool(track.lines)
+        "opensAtPeak": bool(track.lines and not track.lesson)
         or any(event.kind in _INCIDENTS for event in timeline.events),
         "lines": [
             {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}

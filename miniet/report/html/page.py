@@ -62,6 +62,10 @@ class Track:
     """A trace's sizes that are not part of the stack, with a value for each point."""
     marks: Sequence[Mark] = ()
     """The largest effect comes first."""
+    lesson: Sequence[Block] = ()
+    """What the chart shows; it stands above the chart."""
+    focus: str = ""
+    """The row of a trace that the chart opens on; empty for all rows."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

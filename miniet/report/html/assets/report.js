@@ -25,7 +25,7 @@ function selectPoint(point) {
 
 function selectTrack(index) {
   selection.track = index;
-  selection.part = null;
+  selection.part = report.parts.find(({ label }) => label === selectedTrack().focus) ?? null;
   if (selectedTrack().isRelative) selection.point = selectedTrack().opensAtPeak ? peakOf(selectedTrack().points) : null;
   showReport();
   document.dispatchEvent(new Event("trackchange"));
@@ -93,6 +93,8 @@ function showReport() {
     choose: () => selectTrack(index),
   }));
   showChoices(byId("tracks"), tabs.length > 1 ? tabs : []);
+  showHtml(byId("track-lesson"), track.lesson);
+  byId("memory").classList.toggle("focused", Boolean(track.focus));
   for (const event of track.events) event.point ??= nearest(track.points, event.time);
   byId("memory").hidden = !peakOf(track.points).total;
   byId("memory").classList.toggle("trace", track.lines.length > 0);

@@ -4,7 +4,7 @@
 const MARK_ROWS = 5;
 const MARK_ROW_PIXELS = 19;
 const MARK_FONT_PIXELS = 13;
-const LABEL_LENGTH_MAX = 32;
+const LABEL_LENGTH_MAX = 40;
 // More repeats than this get only ticks, because their lines would hide the curves.
 const MARK_LINES_MAX = 6;
 // Only the marks with the largest effects may lie on the lines of others.
@@ -75,7 +75,8 @@ function endLabel({ marks }, { name, line, fillcolor, meta: sizes }) {
     .filter(({ rows }) => -rows[name] > VISIBLE_SHARE * Math.max(...sizes))
     .sort((a, b) => a.rows[name] - b.rows[name]);
   if (!mark) return label;
-  const effect = `${asPlotText(mark.label)} freed ${size(-mark.rows[name])}`;
+  const cause = mark.label.replace(/^(\d+)\. .*/, "step $1"); // the demo's steps are too long for the margin
+  const effect = `${asPlotText(cause)} freed ${size(-mark.rows[name])}`;
   return `${label}<br><span style="font-size:11px;color:${themed("quiet")}">\u2003 ${effect}</span>`;
 }
 
@@ -160,6 +161,8 @@ function addTracePanels(track, traces, layout) {
   const [unit, ticksuffix] = unitOf(Math.max(...track.lines.flatMap(({ sizes }) => sizes)), true);
   const visible = visibleParts(track.points, peakOf(track.points).total).map(({ label }) => label);
   for (const trace of traces) trace.showlegend = visible.includes(trace.name);
+  const hasHeap = selection.part !== null || !track.lines.some(({ name }) => name === track.focus);
+  if (!hasHeap) traces.length = 0;
   traces.push(...lineTraces(track, unit));
   const { yaxis, xaxis } = layout;
   const shown = byId("chart").layout;
@@ -168,8 +171,8 @@ function addTracePanels(track, traces, layout) {
     height: 520,
     font: { ...layout.font, size: 12 },
     xaxis: { ...xaxis, anchor: "y3" },
-    yaxis: { ...yaxis, domain: [0.42, 1], title: { text: selection.part?.label ?? "Python heap", standoff: 8 } },
-    yaxis3: { ...yaxis, domain: [0, 0.35], nticks: 4, ticksuffix, title: { text: "Backend", standoff: 8 } },
+    yaxis: { ...yaxis, visible: hasHeap, domain: [0.42, 1], title: { text: selection.part?.label ?? "Python heap", standoff: 8 } },
+    yaxis3: { ...yaxis, domain: [0, hasHeap ? 0.35 : 1], nticks: 4, ticksuffix, title: { text: "Backend", standoff: 8 } },
     showlegend: true,
     legend: { orientation: "h", y: -0.1, traceorder: "normal", itemclick: false, itemdoubleclick: false },
   });

@@ -1,0 +1,114 @@
+"""`miniet demo --html`: a tab for the case study, and one for each structure."""
+
+import re
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+
+from miniet.demo.five_structures import STRUCTURES, new_server
+from miniet.demo.screens import SCREENS
+from miniet.memory.components import Component
+from miniet.report.document import BarChart, Block, Document, Paragraph
+from miniet.report.html.page import Mark, Page, Track
+from miniet.report.sheet import Column, Sheet
+from miniet.trace.memory_trace import MemoryTrace, result_of
+from miniet.trace.page import page_of
+from miniet.trace.samples import BACKEND_ROWS
+from miniet.units import signed_size
+
+_PAUSE_S_MIN = 0.25
+_PAUSE_SHARE = 0.25
+"""Of the longest step so far."""
+
+
+class Steps:
+    """Measures both ends of each step of a running trace, and pauses between steps.
+
+    A chart joins samples by straight lines. Without these samples, the effect of a step
+    would seem to begin during the step before.
+    """
+
+    def __init__(self, trace: MemoryTrace) -> None:
+        self.trace = trace
+        self._texts: list[str] = []
+        self._pause_s = _PAUSE_S_MIN
+        self._begin()
+
+    def finish(self, text: str) -> None:
+        """End the current step, which `text` describes, and begin the next."""
+        took_s = time.monotonic() - self._began_s
+        self._pause_s = max(self._pause_s, _PAUSE_SHARE * took_s)
+        self._texts.append(text)
+        self.trace.mark("end")
+        time.sleep(self._pause_s)
+        self._begin()
+
+    def marks(self, rows: Sequence[str]) -> list[Mark]:
+        """Return a mark at the beginning of each step, with its change of `rows`."""
+        samples = result_of(self.trace).samples.all
+        begins = [
+            place
+            for place, sample in enumerate(samples)
+            if any(mark.name == "begin" for mark in sample.marks)
+        ]
+        marks = []
+        for n, text in enumerate(self._texts):
+            before, after = samples[begins[n]].sizes, samples[begins[n + 1]].sizes
+            changes = {row: after[row] - before[row] for row in rows if row in after}
+            numbered = f"{n + 1}. {text}"
+            action = re.split(r":|, but ", numbered)[0]
+            marks.append(Mark(action, numbered, False, [begins[n]], changes))
+        return marks
+
+    def _begin(self) -> None:
+        self.trace.mark("begin")
+        self._began_s = time.monotonic()
+
+
+def structure_tabs() -> list[Track]:
+    """Run each load step by step, and explain it as `miniet demo STRUCTURE` does."""
+    screens = {screen.name: screen for screen in SCREENS.values()}
+    tabs = []
+    with new_server() as etcd:
+        for name, load, row in STRUCTURES:
+            etcd.reset()
+            with etcd.trace_memory() as trace:
+                steps = Steps(trace)
+                for step in load(etcd):
+                    steps.finish(step.text)
+            marks = steps.marks([row, *BACKEND_ROWS])
+            lesson: list[Block] = [
+                Paragraph(screens[name].introduction),
+                Sheet(
+                    title="",
+                    columns=[Column(name="Step", is_text=True), Column(name=row)],
+                    rows=[(mark.text, signed_size(mark.rows[row])) for mark in marks],
+                ),
+                Paragraph(screens[name].note),
+            ]
+            (track,) = page_of(result_of(trace)).tracks
+            tabs.append(
+                replace(track, name=name, marks=marks, lesson=lesson, focus=row)
+            )
+    return tabs
+
+
+def demo_page(case_study: Steps, answer: Document, tabs: Sequence[Track]) -> Page:
+    """Return the page, which opens on the case study's answer and fix."""
+    page = page_of(result_of(case_study.trace))
+    bars = [each for each in answer.blocks if isinstance(each, BarChart)]
+    blocks = [each for each in answer.blocks if each not in bars]
+    first = replace(
+        page.tracks[0],
+        name="case study",
+        marks=case_study.marks([Component.RAFT.label, *BACKEND_ROWS]),
+        lesson=[Paragraph(answer.title), *blocks, Paragraph("Without the fix:")],
+    )
+    peak = page.flames[0]
+    return Page(
+        headline="What frees etcd's memory, and what does not",
+        tracks=[first, *tabs],
+        flames=[replace(peak, title=f"case study: {peak.title.lower()}")],
+        details=bars,
+        part_labels=page.part_labels,
+    )
