@@ -121,7 +121,7 @@ def range_response(etcd: Server) -> Iterator[Step]:
     with SlowClient(etcd.endpoint) as slow:
         read_page = ask(limit=5)
         yield Step(
-            f"Ask for 5 of {PUTS:,} values of {VALUE_KB} kB, but do not read yet"
+            f"Put {PUTS:,} values of {VALUE_KB} kB, and ask for 5, but do not read yet"
         )
         read_page()
         read_first = ask()

@@ -16,8 +16,8 @@ from miniet.trace.page import page_of
 from miniet.trace.samples import BACKEND_ROWS
 from miniet.units import signed_size
 
-_PAUSE_S_MIN = 0.25
-_PAUSE_SHARE = 0.25
+_PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
+_PAUSE_SHARE = 0.6
 """Of the longest step so far."""
 
 
@@ -40,7 +40,7 @@ class Steps:
         self._pause_s = max(self._pause_s, _PAUSE_SHARE * took_s)
         self._texts.append(text)
         self.trace.mark("end")
-        time.sleep(self._pause_s)
+        time.sleep(min(self._pause_s, _PAUSE_S_MAX))
         self._begin()
 
     def marks(self, rows: Sequence[str]) -> list[Mark]:
@@ -102,7 +102,11 @@ def demo_page(case_study: Steps, answer: Document, tabs: Sequence[Track]) -> Pag
         page.tracks[0],
         name="case study",
         marks=case_study.marks([Component.RAFT.label, *BACKEND_ROWS]),
-        lesson=[Paragraph(answer.title), *blocks, Paragraph("Without the fix:")],
+        lesson=[
+            Paragraph(answer.title),
+            *blocks,
+            Paragraph("The chart has default flags; the last table adds the fix."),
+        ],
     )
     peak = page.flames[0]
     return Page(

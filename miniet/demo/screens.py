@@ -71,7 +71,7 @@ SCREENS = {
         "followers that fall behind. The first few entries are from startup.",
         "Only more writes free the log. About every 100 entries, the member marks the "
         f"log as applied (a raft snapshot), and keeps only {CATCHUP_ENTRIES} entries "
-        "before that mark, whatever their size. That number is "
+        "before that mark, whatever their size. The kept number is "
         "--snapshot-catchup-entries; etcd's default is 5,000.",
     ),
     "key-index": Screen(
@@ -81,7 +81,7 @@ SCREENS = {
         "miniet/mvcc/key_index.py",
         "A keyIndex lists the revisions of one key, without the values. A generation "
         "is one life of the key, from its creation to its delete.",
-        "A delete costs more than a put, because it also starts an empty generation. "
+        "A delete costs more than an overwrite: it also starts an empty generation. "
         "What remains is mostly a Python dict's table, which deletes do not shrink.",
         "Brackets enclose a generation.",
     ),
@@ -103,6 +103,7 @@ SCREENS = {
         "miniet/lease/lease_queue.py",
         "The lease heap is a min-heap with one element per lease. The next lease to "
         "expire is at the top, so the leader only has to check there.",
+        "The demo moves the server's clock instead of waiting. "
         "What remains is mostly Python dicts' tables, which deletes do not shrink.",
     ),
     "watchers": Screen(
@@ -113,7 +114,8 @@ SCREENS = {
         "A synced watcher gets each write as an event, with the value. Events wait in "
         "the queue of its gRPC stream until the client reads them.",
         "The connection's buffers take the first few events. A victim gets no new "
-        "events: once its queue has room, it reads them from the backend.",
+        "events: once its queue has room, it reads them from the backend, unless they "
+        "are compacted.",
     ),
     "range": Screen(
         "range",

@@ -11,12 +11,14 @@ They compact and delete, so make sure that the first one has this node's address
   setup:  revision() { etcdctl get x -w fields | awk '/"Revision"/ {print $3}'; }
   setup:  freeze() { sleep "$1"; kill -STOP $!; }
 
-keyIndex: every key, with its revisions. Deleted keys outlive a compaction at the very
-revision of their delete, because a watch from there must still see it. Hence the put.
+keyIndex: every key, with its revisions. Deleted keys can outlive the first compaction:
+a watch may start at the compacted revision, so a delete at exactly that revision stays.
+That is why `put toy v` makes one more revision before the compaction.
   grow:   for n in $(seq 100); do etcdctl put /toy/$n v; done
   shrink: etcdctl del --prefix /toy/; etcdctl put toy v; etcdctl compact $(revision)
 
-leases: the leases, and the heap that orders them by expiry.
+leases: the leases, and the heap that orders them by expiry. A revoked lease stays in
+the heap until it reaches the top.
   grow:   for n in $(seq 100); do etcdctl lease grant 15; done
   shrink: sleep 15
 
@@ -25,30 +27,34 @@ watchers: the events that wait for a slow watcher, which `kill -STOP` simulates.
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: kill -KILL $!
 
-file: the backend. Compaction frees its pages, but only defragmentation removes them.
+file: the backend. Compaction frees the pages of old values, but only defragmentation
+removes them from the file.
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: etcdctl compact $(revision); etcdctl defrag
 
-mapped: the resident part of the file's mmap. Reads add to it, and so does compaction.
+mapped: the resident part of the file's mmap. Reads and compaction add to it, and writes
+add a little. Defragmentation maps the whole new file. The kernel can evict these pages.
   setup:  for n in $(seq 30); do put_mib /toy/$n; done
   grow:   etcdctl get --prefix /toy/ >/dev/null
   shrink: etcdctl del --prefix /toy/; etcdctl compact $(revision); etcdctl defrag
 
 responses: ranges and watch events that are being sent. This client freezes after it has
-asked, and before it has read everything. If nothing grows in 5 s, vary the 0.2.
+asked, and before it has read everything. If nothing grows in 10 s, vary the 0.2.
   setup:  for n in $(seq 150); do put_mib /toy/$n; done
   grow:   etcdctl get --prefix /toy/ --command-timeout=1h >/dev/null & freeze 0.2
   shrink: kill -CONT $!
 
 entries, raft log, RSS: the log has a copy of each recent write, and none of the above
-has freed it. Only further writes do; a copy with lower CATCHUP_ENTRIES needs fewer.
+has freed it. Only further writes do: past 5,100 entries, the oldest are dropped. That
+takes minutes, unless you lower CATCHUP_ENTRIES in your own version of this file.
 RSS is the whole process: Python, its libraries, and every size here except the file.
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: for n in $(seq 5100); do etcdctl put toy v; done
 
-The full server, `miniet serve`, has the same five structures. It adds the WAL, peers,
-txns, auth, a quota and flags, and runs long work in steps. It has its own gRPC server,
-because grpcio is slower and keeps connections in C, where tracemalloc cannot see them.
+The full server, `miniet serve`, has the same five structures: raft log, keyIndex, lease
+heap, watchers and backend. It adds the WAL, peers, txns, auth, a quota and flags, and
+runs long work in steps. It has its own gRPC server, because grpcio is slower and keeps
+connections in C, where tracemalloc cannot see them.
 """
 
 import asyncio
@@ -85,7 +91,7 @@ from miniet.units import MIB
 SNAPSHOT_COUNT = 100
 CATCHUP_ENTRIES = 5_000  # entries that stay after a snapshot, for slow followers
 
-# To add a call, list it here, and add a case to `Node.handle`.
+# To add a call, list it here and in `Node.handle`; a write also needs `Node.apply`.
 METHODS: dict[str, type[Message]] = {
     "Put": pb.PutRequest,
     "Range": pb.RangeRequest,
@@ -170,7 +176,8 @@ class Node:
                 return pb.MemberListResponse(members=[member])
             case pb.AlarmRequest(action=pb.AlarmRequest.GET):  # no quota, so no alarms
                 return pb.AlarmResponse()
-        raise NotImplementedError(f"this {type(request).__name__}")
+            case _:
+                raise NotImplementedError(f"this {type(request).__name__}")
 
     def propose(self, request: InternalRaftRequest) -> Response:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
@@ -219,7 +226,7 @@ class Node:
         if request.HasField("lease_revoke"):  # also deletes the lease's keys
             self.lessor.revoke(request.lease_revoke.ID)
             return pb.LeaseRevokeResponse()
-        raise ValueError(f"apply has no branch for {list(fields(request))}")
+        raise ValueError(f"no branch returned a response for {list(fields(request))}")
 
     def truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
@@ -232,7 +239,7 @@ class Node:
                 self.log.compact(last_dropped)  # unrelated to `etcdctl compact`
 
     def tick(self) -> None:
-        """7. Every 100 ms, free expired leases and the backend's uncommitted pages."""
+        """7. Every 100 ms, revoke expired leases, and write the backend's new pages."""
         for lease_id in self.lessor.take_expired():  # from the top of the heap
             self.handle(pb.LeaseRevokeRequest(ID=lease_id))
         self.backend.commit()  # to the mapped file, which tracemalloc cannot see
@@ -257,7 +264,8 @@ class Node:
             assert isinstance(request, pb.WatchRequest)
             if request.HasField("create_request"):
                 reject_unsupported(request.create_request)
-                options = {"key": b""} | fields(request.create_request)
+                options = fields(request.create_request)
+                options.setdefault("key", b"")  # protobuf omits an empty key
                 stream.create(watch.WatchCreate(**options))
             elif request.HasField("cancel_request"):
                 stream.cancel(request.cancel_request.watch_id)
@@ -345,15 +353,18 @@ async def measure(node: Node) -> AsyncIterator[Row]:
 async def report(node: Node) -> None:
     """Print each row that differs from the last one."""
     print("Sizes are in MiB. Run with --help for an experiment on each column.")
-    print("  ".join(f"{name:>6}" for name in COLUMNS))
     shown: Row = {}
+    count = 0
     async for row in measure(node):
         # RSS drifts by a few pages even while the node is idle.
         rss_has_moved = abs(row.get("RSS", 0) - shown.get("RSS", 0)) >= 1
         others = COLUMNS.keys() - {"RSS"}
         if rss_has_moved or any(cell(row, n) != cell(shown, n) for n in others):
+            if count % 20 == 0:
+                print("  ".join(f"{name:>6}" for name in COLUMNS))
             print("  ".join(cell(row, name) for name in COLUMNS), flush=True)
             shown = row
+            count += 1
 
 
 def cell(row: Row, name: str) -> str:
@@ -366,12 +377,11 @@ def cell(row: Row, name: str) -> str:
 Call: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 
 
-class MalformedRequestError(RequestError):
+class MalformedRequestError(Exception):
     """The client has sent bytes that are not a request."""
 
 
 ERRORS = {  # etcd's codes and texts; its clients compare both
-    MalformedRequestError: (StatusCode.INTERNAL, "error unmarshalling request"),
     mvcc.CompactedError: (
         StatusCode.OUT_OF_RANGE,
         "mvcc: required revision has been compacted",
@@ -464,6 +474,8 @@ async def serve(
     except NotImplementedError as error:
         text = f"the toy node does not support {error}; use `miniet serve`"
         await call.abort(StatusCode.UNIMPLEMENTED, text)
+    except MalformedRequestError:
+        await call.abort(StatusCode.INTERNAL, "error unmarshalling request")
     except RequestError as error:
         code, text = ERRORS.get(type(error), (StatusCode.INVALID_ARGUMENT, str(error)))
         await call.abort(code, f"etcdserver: {text}")
@@ -493,10 +505,12 @@ def is_worth_logging(record: logging.LogRecord) -> bool:
 
 def listen(server: grpc.aio.Server, address: str) -> str:
     """Bind HOST:PORT, or exit. Return the address; port 0 selects a free port."""
-    try:  # grpcio would share a port that is in use, or bind only its IPv6 address
+    # Try a plain socket first. If an etcd has this port, grpcio would share it, or bind
+    # only the IPv6 address of `localhost`, and your commands could reach that etcd.
+    try:
         host, port = address.split(":")
         with socket.create_server((host, int(port))) as probe:
-            host = probe.getsockname()[0]
+            host = probe.getsockname()[0]  # now an IPv4 address
     except (OSError, OverflowError, ValueError) as error:
         why = error.strerror if isinstance(error, OSError) else "invalid address"
         sys.exit(f"Cannot listen on {address!r}: {why}. Pass a free IPv4 HOST:PORT.")
@@ -526,6 +540,12 @@ async def main(address: str, directory: str, stop: asyncio.Event) -> None:
         await asyncio.gather(*canceled_calls, return_exceptions=True)
 
 
+def on_signal(stop: asyncio.Event, number: int, frame: object) -> None:
+    if stop.is_set() and number == SIGINT:
+        raise KeyboardInterrupt  # a second Ctrl-C shows where an endless loop is
+    stop.set()
+
+
 if __name__ == "__main__":
     if "--help" in sys.argv or "-h" in sys.argv:
         print(__doc__, end="")
@@ -536,6 +556,7 @@ if __name__ == "__main__":
     logging.basicConfig(handlers=[stderr])
     stop = asyncio.Event()
     for number in SIGINT, SIGTERM, SIGHUP:
-        signal(number, lambda *_: stop.set())
+        signal(number, partial(on_signal, stop))
+    address = " ".join(sys.argv[1:]) or "localhost:2379"  # `listen` rejects extra words
     with TemporaryDirectory() as directory:
-        asyncio.run(main(" ".join(sys.argv[1:]) or "localhost:2379", directory, stop))
+        asyncio.run(main(address, directory, stop))

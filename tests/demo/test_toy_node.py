@@ -247,7 +247,23 @@ def test_clients_that_disconnect_print_nothing(tmp_path):
                 for key in [b"k", b"", b"missing"] * (count % 5):
                     slow.send_range(RangeRequest(key=key))
         node.row(entries=41)
-    assert re.fullmatch(r"[\d.\s]+", node.printed.partition("RSS")[2])
+    for line in node.printed.splitlines()[2:]:
+        assert re.fullmatch(r"[-\d. ]+|entries .*", line)
+
+
+@pytest.mark.extended
+def test_second_ctrl_c_shows_an_endless_loop(tmp_path):
+    loop = 'print("looping", flush=True)\n            while True: pass'
+    node = changed_copy(tmp_path, {"return pb.PutResponse()": loop})
+    with EtcdClient(node.endpoint) as client, ThreadPoolExecutor() as pool:
+        pool.submit(client.put, "key")
+        assert "looping\n" in node.process.stdout
+        while node.process.poll() is None:
+            node.process.send_signal(signal.SIGINT)
+            with suppress(subprocess.TimeoutExpired):
+                node.process.wait(2)
+    node.stop()
+    assert "while True: pass" in node.printed
 
 
 @pytest.mark.extended

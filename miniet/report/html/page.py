@@ -61,7 +61,7 @@ class Track:
     lines: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """A trace's sizes that are not part of the stack, with a value for each point."""
     marks: Sequence[Mark] = ()
-    """The largest effect comes first."""
+    """The largest effect comes first; with a `lesson`, they are its steps in order."""
     lesson: Sequence[Block] = ()
     """What the chart shows; it stands above the chart."""
     focus: str = ""

@@ -4,7 +4,7 @@
 const MARK_ROWS = 5;
 const MARK_ROW_PIXELS = 19;
 const MARK_FONT_PIXELS = 13;
-const LABEL_LENGTH_MAX = 40;
+const LABEL_LENGTH_MAX = 32;
 // More repeats than this get only ticks, because their lines would hide the curves.
 const MARK_LINES_MAX = 6;
 // Only the marks with the largest effects may lie on the lines of others.
@@ -19,11 +19,18 @@ const textRuler = document.createElement("canvas").getContext("2d");
 const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
 const endMargin = () => END_MARGINS[byId("chart").clientWidth < WIDE_PIXELS_MIN ? "narrow" : "wide"];
 
+/** Drop a step's last words until it fits: above the next step, it would seem to name that one. */
+function stepLabel(label, pixels) {
+  const words = label.split(" ");
+  while (words.length > 2 && textRuler.measureText(words.join(" ")).width + 32 > pixels) words.pop();
+  return words.join(" ") === label ? label : `${words.join(" ")}…`;
+}
+
 /**
  * Give the marks between two times a row each; leave out those that do not fit.
  * Those that changed the selected part come first, and then those with the largest effect.
  */
-function placeMarks({ marks, points }, [start, end]) {
+function placeMarks({ marks, points, lesson }, [start, end]) {
   const chart = byId("chart");
   const width = chart.clientWidth - AXIS_PIXELS - endMargin().width;
   const pixelOf = (time) => (width * (time - start)) / (end - start);
@@ -33,7 +40,11 @@ function placeMarks({ marks, points }, [start, end]) {
   for (const mark of [...marks].sort((a, b) => changesSelected(b) - changesSelected(a))) {
     const times = mark.points.map((place) => points[place].time).filter((time) => start <= time && time <= end);
     if (!times.length) continue;
-    const text = mark.label.length > LABEL_LENGTH_MAX ? `${mark.label.slice(0, LABEL_LENGTH_MAX - 1)}…` : mark.label;
+    let text = mark.label.length > LABEL_LENGTH_MAX ? `${mark.label.slice(0, LABEL_LENGTH_MAX - 1)}…` : mark.label;
+    if (lesson) {
+      const next = marks[marks.indexOf(mark) + 1];
+      text = next ? stepLabel(mark.label, pixelOf(points[next.points[0]].time) - pixelOf(times[0])) : mark.label;
+    }
     const length = textRuler.measureText(text).width + 6;
     const [first, last] = [pixelOf(times[0]), pixelOf(times.at(-1))];
     // A mark of the user names the stage before it, and one of the server names what follows.
@@ -101,7 +112,7 @@ function endLayout(track, traces) {
   const note = { xref: "paper", x: 1, xanchor: "left", xshift: curve + 4, yref: "paper", align: "left" };
   const annotations = [
     { text: `<b>At the end</b><br>${list(largest.slice(0, END_LABELS_MAX))}`, y: 0.99, yanchor: "top" },
-    { text: list(lines.reverse()), y: 0.01, yanchor: "bottom" },
+    { text: list(lines.reverse()), y: stack.length ? 0.01 : 0.93, yanchor: stack.length ? "bottom" : "top" },
   ].map((each) => ({ ...note, ...each, showarrow: false, font: { color: themed("ink") } }));
   return { shapes, annotations };
 }
