@@ -8,11 +8,12 @@ allocations count for no component.
     block                 measures each `end`, and installs the observers
     ├── sampler           each row's size over time: `samples`, `marks` and the `peak`
     │   └── counters      the server's events and levels, at every checkpoint
-    └── activity          what the clients do, as a `Usage`; `key_tally` names the keys
+    └── activity          what the clients do, as a `Usage`; `key_tally` counts by key
         ├── responses     the bytes that are sent to readers and watchers
         ├── stored        whether the written values are live data or history
         └── etcd_reads    what etcd would load for a read
 
-Reading needs no server. `summary` chooses among the `causes`, and adds the estimate of
-`etcd_growth`; `layout` fits the text to a terminal.
+Reading needs no server. `key_tree` finds the prefixes, `key_rows` selects the large
+ones, and `key_table` formats them. `summary` describes the `causes`, and adds the
+estimate of `etcd_growth`. `layout` fits the text to a terminal.
 """

@@ -1,6 +1,6 @@
 """`Activity`: observe what the clients of a traced member write and watch."""
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from random import Random
@@ -15,7 +15,7 @@ from miniet.engine.requests import (
 from miniet.memory.counts import Counts
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
-from miniet.trace.key_tally import KeyTally, range_name
+from miniet.trace.key_tally import KeyTally, Name, range_name
 from miniet.trace.responses import Responses
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
@@ -34,9 +34,6 @@ _RECORDED = (
     "held_event_bytes",
 )
 _WATCHERS_MAX = 1000
-_SAMPLED_SHARE = 0.1
-_KEY_BYTES = 200
-"""About what the keyIndex needs for a key, besides its name."""
 
 
 class Activity:
@@ -51,10 +48,6 @@ class Activity:
         self.on_result, self.on_events = responses.on_result, responses.on_events
         self.on_history = responses.on_history
         self._stored, self._random = StoredPuts(member), Random(0)
-        # The writes of each stretch of the raft log, with the index before its first.
-        self._writes = KeyTally()
-        self._stretches = deque([(start.raft_last_index, self._writes)])
-        self._largest_log = [*self._stretches]
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
 
@@ -62,17 +55,12 @@ class Activity:
         """Return what the clients did."""
         usage = self._usage
         self._responses.find_peak()
-        usage.live, usage.history = self._stored.split()
-        for _, writes in self._stretches:
-            usage.written.update(writes)
-        for _, writes in self._largest_log:
-            usage.logged.update(writes)
+        usage.stored = self._stored.split()
         return usage
 
     def on_apply(self, request: Request) -> None:
         """Count a request that is about to be applied."""
         self._stored.confirm()
-        self._follow_log()
         if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
             self._count_writes(request)
         else:
@@ -82,11 +70,6 @@ class Activity:
         """Note the counts of a sample, and look at the watchers after a large rise."""
         self._responses.on_counts(counts)
         usage = self._usage
-        if (
-            counts.raft_payload_bytes
-            > usage.records["raft_payload_bytes"].raft_payload_bytes
-        ):
-            self._largest_log = [*self._stretches]
         for count, record in usage.records.items():
             if getattr(counts, count) >= getattr(record, count):
                 usage.records[count] = counts
@@ -102,47 +85,33 @@ class Activity:
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
 
-    def _follow_log(self) -> None:
-        """Tally writes per stretch of the log, to tell which ones it still holds."""
-        stretches, index = self._stretches, self._engine.applied_index
-        first = self._engine.raft_storage.first_index()
-        if index - stretches[-1][0] > max((index - first) // 2, 16):
-            self._writes = KeyTally()
-            stretches.append((index, self._writes))
-        while len(stretches) > 1 and stretches[1][0] < first:
-            self._usage.written.update(stretches.popleft()[1])
-
     def _count_put(self, key: bytes, size_bytes: int, lease: int) -> None:
         usage = self._usage
         usage.put_bytes += size_bytes
         if size_bytes > KIB:
             usage.put_squares += size_bytes**2
-        self._writes.add(key, size_bytes)
+        usage.written.add(name := range_name(key), size_bytes)
         self._stored.add(key, size_bytes)
-        if self._random.random() < _SAMPLED_SHARE:
-            if self._engine.store.index.entry(key) is None:
-                usage.created.add(key, _KEY_BYTES + len(key))
-            else:
-                usage.rewritten.add(key)
         if lease and self._engine.lessor.lease_of(key) != lease:
-            usage.leased.add(key)
+            usage.leased.add(name)
 
     def _count_writes(self, request: TxnOp) -> None:
         if isinstance(request, PutRequest):
             key = request.key
             self._count_put(key, len(key) + len(request.value), request.lease)
         elif isinstance(request, DeleteRangeRequest):
-            key = range_name(request.key, request.range_end)
-            self._writes.add(key, len(request.key) + len(request.range_end))
+            name = range_name(request.key, request.range_end)
+            self._usage.written.add(name, len(request.key) + len(request.range_end))
         elif isinstance(request, TxnRequest):
             for each in request.compare:
                 if isinstance(each.operand, bytes) and each.operand:
-                    self._writes.add(each.key, len(each.operand), count=0)
+                    name = range_name(each.key, each.range_end)
+                    self._usage.written.add(name, len(each.operand), count=0)
                     self._usage.compared_bytes += len(each.operand)
             for operation in (*request.success, *request.failure):
                 self._count_writes(operation)
 
-    def _backlogs(self) -> Iterator[tuple[bytes, int]]:
+    def _backlogs(self) -> Iterator[tuple[Name, int]]:
         """Yield the queued bytes of each watcher, beginning with the longest queues."""
         for stream in sorted(
             self._engine.watch.streams(), key=lambda s: -len(s.outbox)

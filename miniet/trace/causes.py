@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import accumulate
 
-from miniet.keys import key_text
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.trace.etcd_growth import BY_VALUE, RECORD_BYTES, Burst, Read
+from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
+from miniet.trace.key_rows import key_rows
+from miniet.trace.key_table import labels
 from miniet.trace.key_tally import KeyTally
 from miniet.trace.result import Result
-from miniet.trace.samples import FILE
 from miniet.units import KIB, MIB, counted, rough_size, size
 
 NOTICED_BYTES = 2 * MIB
@@ -20,16 +20,11 @@ _MANY = 200
 """This many new watchers, leases or connections are notable."""
 _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
 """What miniet holds for a request in progress, and for each pair that it reads."""
-_NAME_LENGTH_MAX = 56
+_NAMES_MAX = 3
 _RAFT, _INDEX = Component.RAFT.label, Component.MVCC.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
 _WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
 _LEASES = Component.LEASE.label
-_FREED_BY = {
-    "live data": "Compaction frees live data only after you delete its keys.",
-    "history": "Compaction frees history; defragmentation then shrinks the file.",
-    "free pages": "Later writes reuse free pages; defragmentation removes them.",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +38,15 @@ class Cause:
     is_notable: bool = False
     """Whether the summary reports this cause even if another component grew more."""
 
+    def __str__(self) -> str:
+        return f"{self.text} {self.remedy}".strip()
+
 
 class Causes:
-    """Each method returns None if its cause did not occur.
+    """Each method returns None if its cause did not occur."""
 
-    Args:
-        name_count: the most keys or prefixes in one sentence.
-    """
-
-    def __init__(self, result: Result, name_count: int) -> None:
-        self._result, self._usage, self._name_count = result, result.usage, name_count
+    def __init__(self, result: Result) -> None:
+        self._result, self._usage = result, result.usage
         self._start, self._end = result.start.sizes.counts, result.end.sizes.counts
 
     def all(self) -> list[Cause]:
@@ -63,44 +57,6 @@ class Causes:
             *(self._watchers(), self._leases(), self._connections()),
         )
         return sorted(filter(None, causes), key=lambda c: -max(c.rows.values()))
-
-    def totals(self) -> str:
-        """Return the counts that stand in for a cause."""
-        written, sent = self._usage.written, self._usage.sent
-        names = f", {self._mostly(sent, 'of')}" if sent.total >= NOTICED_BYTES else ""
-        return (
-            f"Clients made {counted(written.count, 'write')} ({size(written.total)}), "
-            f"and got {counted(sent.count, 'response')} to reads and watches "
-            f"({size(sent.total)}{names})."
-        )
-
-    def backend(self) -> Cause:
-        """Divide the backend's growth by what its pages hold at the end."""
-        grown, usage = self._result.count_growth, self._usage
-        rise_bytes = self._result.rises[FILE]
-        file_bytes = max(grown("backend_size_bytes"), 0)
-        used_bytes = min(max(grown("backend_in_use_bytes"), 0), file_bytes)
-        tombstones = max(grown("index_generation_count") - grown("index_key_count"), 0)
-        key_bytes = self._end.index_key_bytes // max(self._end.index_key_count, 1)
-        history = usage.history.total + tombstones * (RECORD_BYTES + key_bytes)
-        # Records can leave half of their pages empty. More than that is something else.
-        factor = min(used_bytes / max(usage.live.total + history, 1), 2.5)
-        parts = {
-            "live data": factor * usage.live.total,
-            "history": factor * history,
-            "uncounted data": used_bytes - factor * (usage.live.total + history),
-            "free pages": file_bytes - used_bytes,
-            "removed by defragmentation": rise_bytes - file_bytes,
-        }
-        tallies, texts = {"live data": usage.live, "history": usage.history}, []
-        kinds = sorted(parts, key=parts.__getitem__, reverse=True)
-        for kind in (kind for kind in kinds if parts[kind] > 0.1 * rise_bytes):
-            tally = tallies.get(kind, KeyTally())
-            names = self._names(tally) * (2 * factor * tally.total > parts[kind])
-            share = 5 * round(20 * parts[kind] / rise_bytes)
-            texts.append(f"{share}% {kind}" + f" ({names})" * bool(names))
-        text = f"About {', '.join(texts)}." if texts else ""
-        return Cause(text, _FREED_BY.get(kinds[0], ""), {FILE: rise_bytes})
 
     def ranges(self) -> Cause | None:
         """Describe the overlapping ranges that would cost etcd most."""
@@ -175,22 +131,19 @@ class Causes:
 
     def _log(self) -> Cause:
         usage, rule = self._usage, self._result.truncation
-        text = self._writes(usage.written, "the written bytes")
-        if self._names(usage.logged) != self._names(usage.written):
-            text = self._writes(usage.logged, "the bytes around its peak")
-        elif 3 * usage.compared_bytes > usage.written.total:
-            compared = size(usage.compared_bytes)
-            text += f" This includes {compared} of values that txns compared."
+        text = ""
+        if 3 * usage.compared_bytes > usage.written.total:
+            text = f"It got {size(usage.compared_bytes)} of values that txns compared."
         elif 3 * self._result.count_growth("put_bytes_total") < usage.put_bytes:
-            text += " Most were not stored, because of failed comparisons or errors."
-        interval = min(filter(None, (rule.memory_snapshot_count, rule.snapshot_count)))
+            text = "Most puts were not stored, because of failed comparisons or errors."
         remedy = (
             f"Compaction does not free the log; etcd {self._result.end.sizes.profile} "
-            f"truncates it every {interval:,} entries, and keeps the last "
-            f"{rule.catchup_entries:,}."
+            f"truncates it every {rule.interval - 1:,} entries, and keeps the last "
+            f"{rule.catchup_entries:,}. Smaller requests keep it smaller."
         )
         count = self._rise("raft_entry_count") - self._keyless_count()
-        rows = _sizes(raft_entry_count=count, raft_payload_bytes=usage.logged.total)
+        payload_bytes = min(self._rise("raft_payload_bytes"), usage.written.total)
+        rows = _sizes(raft_entry_count=count, raft_payload_bytes=payload_bytes)
         return Cause(text, remedy, rows)
 
     def _keyless_entries(self) -> Cause:
@@ -205,8 +158,8 @@ class Causes:
         return self._rise("raft_entry_count") * self._usage.keyless_count // count
 
     def _keys(self) -> Cause:
-        count, names = self._new("keys"), self._mostly(self._usage.created, "under")
-        text = f"The number of indexed keys rose by {count:,}, {names}."
+        count = self._new("keys")
+        text = f"The number of indexed keys rose by {count:,}."
         grown = self._result.count_growth
         if 2 * (deleted := grown("index_key_count") - grown("key_count")) > count:
             text += f" {deleted:,} are deleted, but not compacted."
@@ -228,10 +181,9 @@ class Causes:
 
     def _revisions(self) -> Cause:
         count, keys = self._new("revisions"), self._new("keys")
-        names = self._mostly(self._usage.rewritten, "of")
         closed = max(self._rise("index_generation_count") - 2 * keys, 0)
-        names = "mostly from deletes" if 3 * closed > 2 * count else names
-        text = f"It gained {count:,} revisions, {names}."
+        source = ", mostly from deletes" if 3 * closed > 2 * count else ""
+        text = f"It gained {count:,} revisions{source}."
         rows = _sizes(index_revision_count=count - keys, index_generation_count=closed)
         return Cause(text, "Compaction frees old revisions.", rows)
 
@@ -276,26 +228,6 @@ class Causes:
             count >= _MANY,
         )
 
-    def _writes(self, tally: KeyTally, what: str) -> str:
-        if not self._names(tally):
-            mean = rough_size(tally.total / max(tally.count, 1))
-            return (
-                f"No key or prefix got half of {what} "
-                f"({tally.count:,} writes, mean {mean})."
-            )
-        parts = list[str]()
-        for each in tally.sources(self._name_count):
-            verb = "to" if parts else f"of {what} went to"
-            parts.append(
-                f"{100 * each.amount // tally.total}% {verb} {_text(each.label)}"
-            )
-            if each.count:
-                count = "at least " * (not each.is_complete) + counted(
-                    each.count, "write"
-                )
-                parts[-1] += f" ({count}, mean {rough_size(each.amount / each.count)})"
-        return f"{', '.join(parts)}."
-
     def _describe(
         self, reads: list[Read], mixed: str = "watcher"
     ) -> tuple[int, str, str]:
@@ -310,9 +242,10 @@ class Causes:
 
     def _names(self, tally: KeyTally, share: float = 0.5) -> str:
         """Return the keys or prefixes that have this share of a tally, if a few do."""
-        sources = tally.sources(self._name_count)
-        is_enough = sum(each.amount for each in sources) >= share * tally.total
-        return " and ".join(_text(s.label) for s in sources) if is_enough else ""
+        rows = [row for row in key_rows([tally.amounts()]) if row.name][:_NAMES_MAX]
+        if sum(row.amounts[0] for row in rows) < share * tally.total:
+            return ""
+        return " and ".join(labels([row.name for row in rows if row.name]))
 
     def _mostly(self, tally: KeyTally, preposition: str) -> str:
         names = self._names(tally)
@@ -353,12 +286,3 @@ def _remaining(count: int) -> str:
 
 def _sizes(**counts: int) -> dict[str, int]:
     return {c.label: n for c, n in estimated_bytes(Counts(**counts)).items()}
-
-
-def _text(name: bytes) -> str:
-    text = {b"*": "all keys", b"": "various keys"}.get(name) or key_text(name)
-    if text.isalnum():  # a bare word would read as part of the sentence
-        text = f'"{text}"'
-    if len(text) <= _NAME_LENGTH_MAX:
-        return text
-    return f"{text[: _NAME_LENGTH_MAX - 23]}...{text[-20:]}"

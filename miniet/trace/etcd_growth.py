@@ -8,14 +8,13 @@ from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.process import stacks
+from miniet.trace.key_tally import Name
 from miniet.units import MIB
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
 BY_VALUE = "value-sorted range"
 """The only kind of read for which miniet, too, loads more than it sends."""
-RECORD_BYTES = 40
-"""What the backend stores for a revision, besides its key and its value."""
 _CALL_BYTES, _PAIR_BYTES = 8192, 200
 """The stack and the stream of a call; the decoded form of a pair, besides its data."""
 _WARM_UP_BYTES = 4 * MIB
@@ -31,7 +30,7 @@ _JSON_COPIES = 5
 class Read:
     """A range, or a response to a watcher, as etcd would serve it."""
 
-    name: bytes
+    name: Name
     loaded_bytes: int
     sent_bytes: int
     kind: str = "range"

@@ -1,137 +1,147 @@
-"""`KeyTally`: find the keys or prefixes behind an amount, in bounded memory."""
+"""`KeyTally`: add up amounts by key, in bounded memory."""
 
-import re
-from collections import defaultdict
-from dataclasses import dataclass
-from itertools import groupby
-from operator import itemgetter
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from itertools import accumulate, takewhile
+from operator import eq, itemgetter
 
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 
-_ROWS_MAX = 512
-_KEY, _PREFIX = b".", b"*"
-"""The last byte of a row's name."""
-_PARENT = re.compile(rb"(?s).*(?:[/:.|#](?=[^/:.|#])|[A-Za-z]{3}(?:[-_](?=.)|(?=\d)))")
-"""A prefix ends with a separator, or with a word: `/a/`, `job-`, `key` of `key7`."""
-_NAMED_SHARE = 0.15
-"""A key or prefix with less of the total is not named."""
+_RECENT_MAX = 512
+_GROUP_COUNT = 96
+_HEAVY_SHARE = 0.04
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
-    """A key, or all keys with a prefix, and what was added for it."""
+class Kind(IntEnum):
+    """What the bytes of a `Name` stand for."""
 
-    name: bytes
-    is_prefix: bool
-    count: int
-    amount: int
-    is_complete: bool = True
-    """False if some additions may have been counted only for a shorter prefix."""
+    KEY = 0
+    PREFIX = 1
+    """All keys with this prefix, as one request has selected them."""
+    MERGED = 2
+    """Some keys with this prefix, whose names were dropped to save memory."""
 
-    @property
-    def label(self) -> bytes:
-        """The key, or the prefix and `*`."""
-        return self.name + _PREFIX * self.is_prefix
+
+Name = tuple[bytes, Kind]
 
 
 class KeyTally:
-    """Counts single keys. When it is full, it merges the smallest into their prefixes.
-
-    It keeps only its own copies of keys, so it is in no row of a trace.
-    """
+    """Counts single keys. When it is full, it merges similar ones into their prefix."""
 
     def __init__(self) -> None:
-        # The amount, the count, and whether the row is older than the first merge.
-        self._rows: dict[bytes, tuple[int, int, bool]] = {}
-        self._new_row = 0, 0, True
+        # The amount and the count of each name, before and since the last merge.
+        self._older: dict[Name, tuple[int, int]] = {}
+        self._recent: dict[Name, tuple[int, int]] = {}
 
     @property
     def total(self) -> int:
         """The sum of all amounts."""
-        return sum(map(itemgetter(0), self._rows.values()))
+        return sum(amount for _, amount in self.amounts())
 
-    @property
-    def count(self) -> int:
-        """The sum of all uses."""
-        return sum(map(itemgetter(1), self._rows.values()))
+    def amounts(self) -> list[tuple[Name, int]]:
+        """Return the amounts. A name can appear twice."""
+        return [(name, amount) for name, (amount, _) in self._items()]
 
-    def add(self, key: bytes, amount: int = 1, count: int = 1) -> None:
-        """Add to the amount and the number of uses of a key."""
-        suffix = _PREFIX if len(key) > PREFIX_BYTES_MAX else _KEY
-        self._add_row(key[:PREFIX_BYTES_MAX] + suffix, amount, count)
-        if len(self._rows) > _ROWS_MAX:
+    def counts(self) -> list[tuple[Name, int]]:
+        """Like `amounts`, for the number of uses."""
+        return [(name, count) for name, (_, count) in self._items()]
+
+    def add(self, name: Name, amount: int = 1, count: int = 1) -> None:
+        """Add to the amount and the number of uses of a name."""
+        total, uses = self._recent.get(name, (0, 0))
+        self._recent[name] = total + amount, uses + count
+        if len(self._recent) >= _RECENT_MAX:
             self._merge()
 
-    def update(self, other: "KeyTally") -> None:
-        """Add all counts of another tally."""
-        for name, (amount, count, _) in other._rows.items():
-            self._add_row(name, amount, count)
-        for name, (amount, count, is_old) in self._rows.items():
-            is_old &= other._rows.get(name, other._new_row)[2]
-            self._rows[name] = amount, count, is_old
-        self._new_row = min(self._new_row, other._new_row)
-        if len(self._rows) > _ROWS_MAX:
-            self._merge()
-
-    def sources(self, count: int = 3) -> list[Source]:
-        """Return the few longest names that have most of the total, largest first."""
-        below = defaultdict[bytes, set[bytes]](set)
-        for name in self._rows:
-            while name != _PREFIX and name not in below[_parent(name)]:
-                below[_parent(name)].add(name)
-                name = _parent(name)
-        return self._narrow(_PREFIX, below, count, self.total, is_complete=True)[1]
-
-    def _narrow(
-        self,
-        name: bytes,
-        below: dict[bytes, set[bytes]],
-        most: int,
-        total: int,
-        is_complete: bool,
-    ) -> tuple[Source, list[Source]]:
-        """Return all that is under a name, and the `most` names that stand for it."""
-        amount, count, is_old = self._rows.get(name, (0, 0, False))
-        is_unmerged, parts = is_complete and name not in self._rows, list[Source]()
-        for each in below[name]:
-            whole, named = self._narrow(each, below, most, total, is_unmerged)
-            amount, count = amount + whole.amount, count + whole.count
-            parts += named
-        is_prefix = name.endswith(_PREFIX)
-        whole = Source(name[:-1], is_prefix, count, amount, is_complete or is_old)
-        if amount < max(_NAMED_SHARE * total, 1):
-            return whole, []
-        parts = sorted(parts, key=lambda part: (-part.amount, part.name))[:most]
-        amounts = [part.amount for part in parts] or [0]
-        stand_out = sum(amounts) >= 0.9 * amount or 2 * amounts[0] >= total
-        return whole, parts if stand_out or name in (b"*", b"/*") else [whole]
-
-    def _add_row(self, name: bytes, amount: int, count: int) -> None:
-        total, uses, is_old = self._rows.get(name, self._new_row)
-        self._rows[name] = total + amount, uses + count, is_old
+    def _items(self) -> list[tuple[Name, tuple[int, int]]]:
+        return [*self._older.items(), *self._recent.items()]
 
     def _merge(self) -> None:
-        rows, self._new_row = self._rows, (0, 0, False)
-        while len(rows) > _ROWS_MAX * 3 // 4:
-            smallest = sorted(rows, key=rows.__getitem__)[: -_ROWS_MAX // 8]
-            # Skip the shortest names: merging a prefix loses its exact count.
-            names = sorted(smallest, key=len)[_ROWS_MAX // 8 :]
-            for parent, group in groupby(names, _parent):
-                amounts, counts, _ = zip(*map(rows.pop, group), strict=True)
-                self._add_row(parent, sum(amounts), sum(counts))
+        names = sorted(self._older | self._recent)
+        keys = [key for key, _ in names]
+        # Recent uses are weighed apart, or a key that becomes hot late would be merged.
+        weights = [
+            [rows.get(name, (0, 0))[field] for name in names]
+            for field in (0, 1)
+            for rows in (self._older, self._recent)
+        ]
+        self._older, self._recent = {}, {}
+        for group in similar_keys(keys, weights, _GROUP_COUNT):
+            first, last = keys[group[0]], keys[group[-1]]
+            # A key and a range over it stay apart.
+            for places in [[n] for n in group] if first == last else [group]:
+                name = names[places[0]]
+                if first != last:
+                    name = shared_prefix(first, last), Kind.MERGED
+                sums = [sum(map(each.__getitem__, places)) for each in weights]
+                amount, count = self._older.get(name, (0, 0))
+                self._older[name] = amount + sum(sums[:2]), count + sum(sums[2:])
 
 
-def range_name(key: bytes, range_end: bytes) -> bytes:
-    """Return a key, or a prefix and `*`; a later page of a prefix has the same name."""
-    if not range_end:
-        return bytes(memoryview(key)[: PREFIX_BYTES_MAX + 1])  # a copy
-    last = (range_end[:-1] + bytes([max(range_end[-1] - 1, 0)])).rstrip(b"\0")
-    prefix = last[:PREFIX_BYTES_MAX]
-    while not key.startswith(prefix):
-        prefix = prefix[:-1]
-    return prefix + _PREFIX
+def similar_keys(
+    keys: Sequence[bytes], weights: Iterable[Iterable[int]], count: int
+) -> Iterator[Sequence[int]]:
+    """Divide sorted keys into about `count` groups; yield the positions of each.
+
+    The branches of a prefix get equal numbers of groups, whatever their size, so a rare
+    prefix stays apart from a busy one. The groups run out where keys branch widely, as
+    IDs do. A branch with a large share of any of the `weights` always stays apart.
+    """
+    totals = [[0, *accumulate(each)] for each in weights]
+
+    def is_heavy(part: range) -> bool:
+        return any(t[part.stop] - t[part.start] > _HEAVY_SHARE * t[-1] for t in totals)
+
+    pending = [(range(len(keys)), count)] if keys else []
+    while pending:
+        whole, count = pending.pop()
+        if keys[whole[0]] == keys[whole[-1]] or not (count > 1 or is_heavy(whole)):
+            yield whole
+            continue
+        parts = sorted(branches(keys, whole), key=len, reverse=True)
+        if len(parts) > count:
+            light: list[int] = []
+            for part in parts:
+                if is_heavy(part):
+                    pending.append((part, 1))
+                else:
+                    light += part
+            if light:
+                yield sorted(light)
+            continue
+        while parts:  # the smallest first, so that the others get what it does not need
+            share = min(count // len(parts), len(parts[-1]))
+            pending.append((parts.pop(), share))
+            count -= share
 
 
-def _parent(name: bytes) -> bytes:
-    found = _PARENT.match(name, 0, len(name) - 1)
-    return found[0] + _PREFIX if found else _PREFIX
+def branches(keys: Sequence[bytes], whole: range) -> Iterator[range]:
+    """Split a run of sorted keys by the first byte that they do not all share."""
+    length = len(shared_prefix(keys[whole[0]], keys[whole[-1]]))
+    next_byte = itemgetter(slice(length, length + 1))
+    start = whole.start
+    while start < whole.stop:
+        byte = next_byte(keys[start])
+        stop = bisect_right(keys, byte, start, whole.stop, key=next_byte)
+        yield range(start, stop)
+        start = stop
+
+
+def shared_prefix(first: bytes, second: bytes) -> bytes:
+    """Return the longest prefix of both keys."""
+    return first[: sum(takewhile(bool, map(eq, first, second)))]
+
+
+def own_copy(key: bytes) -> bytes:
+    """Copy a key; keeping the server's object would count for one of its components."""
+    return b"".join((key, b""))
+
+
+def range_name(key: bytes, range_end: bytes = b"") -> Name:
+    """Return the name of a key or range; a later page of a prefix has the same name."""
+    start = own_copy(key[:PREFIX_BYTES_MAX])
+    if not range_end or range_end == key + b"\0":
+        return start, Kind.KEY if len(key) <= PREFIX_BYTES_MAX else Kind.PREFIX
+    last = range_end[:-1] + bytes([range_end[-1] - 1] if range_end[-1] else [])
+    return shared_prefix(start, last), Kind.PREFIX

@@ -5,8 +5,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
+from unicodedata import east_asian_width
 
 from miniet.terminal import escape
+from miniet.trace.key_table import COSTS, HEADER
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample, Samples
 
@@ -53,24 +55,45 @@ def legend(marks: Sequence[Mark]) -> list[str]:
 
 
 def write(
-    table: Sequence[Sequence[str]], notes: Sequence[str], summary: Sequence[str]
+    table: Sequence[Sequence[str]],
+    notes: Sequence[str],
+    keys: Sequence[Sequence[str]],
+    summary: Sequence[str],
 ) -> str:
-    """Return the table, the notes below it and the summary, within 80 columns."""
+    """Return the table, its notes, the keys and the summary, within 80 columns."""
     lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
-    lines += [*_wrapped(notes), "", *_wrapped(summary)]
+    lines += _wrapped(notes)
+    if keys:
+        lines += ["", *_key_lines([HEADER, *keys]), COSTS]
+    lines += ["", *_wrapped(summary)]
     return "\n".join(line.rstrip() for line in lines)
 
 
-def line_count(paragraphs: Sequence[str]) -> int:
-    """Return how many lines `write` needs for these paragraphs."""
-    return len([*_wrapped(paragraphs)])
+def _key_lines(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Align the columns. A long name gets a line of its own, above its figures."""
+    _, *widths = (2 + max(map(len, column)) for column in zip(*rows, strict=True))
+    names = [_printable(row[0]) for row in rows]
+    room = min(max(map(_screen_width, names)), _WIDTH - sum(widths))
+    for name, (_, *figures) in zip(names, rows, strict=True):
+        if _screen_width(name) > room:
+            yield from _wrapped([name])
+            name = ""
+        padding = " " * (room - _screen_width(name))
+        yield name + padding + "".join(map(str.rjust, figures, widths))
+
+
+def _screen_width(text: str) -> int:
+    return len(text) + sum(east_asian_width(char) in "WF" for char in text)
 
 
 def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
-    for text in map(escape, paragraphs):
-        if needs_ascii():
-            text = text.encode("ascii", "backslashreplace").decode()
+    for text in map(_printable, paragraphs):
         yield from wrap(text, _WIDTH, subsequent_indent="  ", break_on_hyphens=False)
+
+
+def _printable(text: str) -> str:
+    text = escape(text)
+    return text.encode("ascii", "backslashreplace").decode() if needs_ascii() else text
 
 
 def needs_ascii() -> bool:

@@ -18,6 +18,7 @@ from miniet.report.html.memory import diff_page
 from miniet.report.html.page import Fold, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
+from miniet.trace.key_table import COSTS, HEADER, key_cells
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
 from miniet.trace.result import Result
@@ -37,8 +38,10 @@ def page_of(result: Result, command: str | None = None) -> Page:
     diff = diff_page(result.start.capture, after, _peak_flame(result.peak))
     # The chart replaces the shapes and the row of marks.
     header, *rows = (row[:-1] for row in cells_of(result) if row[1])
-    columns = [Column(name=name, is_text=name == header[0]) for name in header]
-    sheet = Sheet(title="Trace", columns=columns, rows=rows)
+    sheet = Sheet(title="Trace", columns=_columns(header), rows=rows)
+    keys = Sheet(
+        title="", columns=_columns(HEADER), rows=key_cells(result.usage), note=COSTS
+    )
     notes = notes_of(result, is_from_python=command is None)
     program = Path(sys.argv[0]).name if command is None else command
     is_named = program not in ("", "-", "-c", "__main__.py")
@@ -47,7 +50,7 @@ def page_of(result: Result, command: str | None = None) -> Page:
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
-        summary=[*map(Paragraph, summarize(result))],
+        summary=[keys, *map(Paragraph, summarize(result))],
         tracks=[_track(result)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[
@@ -56,6 +59,10 @@ def page_of(result: Result, command: str | None = None) -> Page:
         ],
         details=(),
     )
+
+
+def _columns(header: Sequence[str]) -> list[Column]:
+    return [Column(name=name, is_text=name == header[0]) for name in header]
 
 
 def _track(result: Result) -> Track:

@@ -22,7 +22,7 @@ from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.transport.unary_call import UnaryCall
 from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
-from miniet.trace.key_tally import KeyTally, range_name
+from miniet.trace.key_tally import Kind, Name, range_name, shared_prefix
 from miniet.trace.usage import Usage
 from miniet.units import KIB
 from miniet.watch import WatchStream
@@ -57,7 +57,7 @@ class Responses:
         self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
         # The history that is being read, and the names of its watchers.
         self._history_bytes, self._is_asked = 0, False
-        self._replaying = Counter[bytes]()
+        self._replaying = Counter[Name]()
         self._middle_revision = 0
 
     def on_result(
@@ -69,7 +69,8 @@ class Responses:
         read = parts[0] if len(parts) == 1 else _combined(parts)
         if isinstance(call, GatewayCall):
             read = replace(read, is_json=True)
-        self._usage.sent.add(read.name, read.sent_bytes)
+        for part in parts:
+            self._usage.sent.add(part.name, part.sent_bytes)
         self._unpolled_count += 1
         if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
             self._poll()
@@ -134,7 +135,7 @@ class Responses:
                 if each.start_revision <= self._middle_revision
                 and (each.start_revision or not self._is_asked)
             )
-            self._note_replay(Read(b"", 0, 0))
+            self._note_replay(Read((b"", Kind.MERGED), 0, 0))
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and release the connections that have closed."""
@@ -204,13 +205,13 @@ class Responses:
 
 
 def _combined(parts: list[Read]) -> Read:
-    """Return the reads of a txn as one, under the name that has most of their bytes."""
-    tally = KeyTally()
-    for part in parts:
-        tally.add(part.name, part.loaded_bytes)
-    names = [s.label for s in tally.sources(1) if 2 * s.amount >= tally.total]
-    sent_bytes = sum(part.sent_bytes for part in parts)
-    return Read(names[0] if names else b"", tally.total, sent_bytes, "txn")
+    """Return the reads of a txn as one, named after all but the smallest."""
+    loaded_bytes = sum(part.loaded_bytes for part in parts)
+    names = {p.name for p in parts if 4 * len(parts) * p.loaded_bytes >= loaded_bytes}
+    name = min(names)
+    if len(names) > 1:
+        name = shared_prefix(name[0], max(names)[0]), Kind.MERGED
+    return Read(name, loaded_bytes, sum(part.sent_bytes for part in parts), "txn")
 
 
 def _kind(request: RangeQuery) -> str:

@@ -1,20 +1,31 @@
-"""`StoredPuts`: split the backend's growth into current values and old revisions.
+"""`StoredPuts`: split what the puts have added to the backend into live and history.
 
-It keeps a priority sample of the puts, in which a larger put is likelier. At the end,
-the keyIndex shows what became of each. Up to 256 puts, the sample has them all.
+It lists every put. When the list is full, it asks the keyIndex what became of each, and
+drops the compacted ones. If too many remain, a few puts stand for each group of similar
+keys. Live values are grouped apart from history, so no busy key can displace a leak.
 """
 
-from heapq import heappush, heappushpop
+from bisect import bisect_right
+from collections.abc import Iterator
+from itertools import accumulate
 from random import Random
 
 from miniet.inspection.live_store import record_size
+from miniet.memory.prefixes import PREFIX_BYTES_MAX
+from miniet.mvcc.key_index import CREATE_REVISION, MOD_REVISION
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.etcd_growth import RECORD_BYTES
-from miniet.trace.key_tally import KeyTally
+from miniet.trace.key_tally import own_copy, range_name, similar_keys
+from miniet.trace.usage import Stored
 
-_SAMPLED_PUTS = 256
+_RECENT_MAX = 768
+_GROUP_COUNT = 64
+_SAMPLED_PUTS = 128
+"""About this many puts are kept in proportion to size, and one more for each group."""
+
+_Put = tuple[bytes, int, int, int]
+"""The key, the revision, the size, and the bytes that this put stands for."""
 
 
 class StoredPuts:
@@ -23,45 +34,81 @@ class StoredPuts:
     def __init__(self, member: BuiltMember) -> None:
         self._store, self._backend = member.engine.store, member.backend
         self._start_revision, self._random = self._store.current_revision, Random(0)
-        # A heap of (priority, revision, size, key). Its first is only the threshold.
-        self._sample = [(0.0, 0, 0, bytearray())]
-        self._unconfirmed: list[tuple[float, int, int, bytearray]] = []
+        self._puts: list[_Put] = []
+        self._count_max, self._is_sampled = _RECENT_MAX, False
+        self._unconfirmed: dict[bytes, _Put] = {}
+        self._revision = self._start_revision + 1
 
     def add(self, key: bytes, size_bytes: int) -> None:
         """Note a put of the request that is about to be applied."""
-        size_bytes += RECORD_BYTES
-        priority = size_bytes / (1 - self._random.random())
-        if priority > self._sample[0][0]:
-            revision = self._store.current_revision + 1
-            self._unconfirmed.append((priority, revision, size_bytes, bytearray(key)))
+        key = own_copy(key)
+        # Both branches of a txn can put the same key, but only one of them runs.
+        self._unconfirmed.setdefault(key, (key, self._revision, size_bytes, size_bytes))
 
     def confirm(self) -> None:
-        """Keep the puts of the last request, if it has created a revision."""
-        while self._unconfirmed:
-            if (put := self._unconfirmed.pop())[1] <= self._store.current_revision:
-                push = heappushpop if len(self._sample) > _SAMPLED_PUTS else heappush
-                push(self._sample, put)
+        """Before each request, keep the last one's puts if it has made a revision."""
+        if self._revision <= self._store.current_revision:
+            self._puts += self._unconfirmed.values()
+        self._unconfirmed.clear()
+        self._revision = self._store.current_revision + 1
+        if len(self._puts) >= self._count_max:
+            self._puts = [put for puts in self._by_fate() for put in self._thin(puts)]
+            self._count_max = len(self._puts) + _RECENT_MAX
 
-    def split(self) -> tuple[KeyTally, KeyTally]:
-        """Return the bytes added to the backend, by key: (live data, history)."""
+    def split(self) -> Stored:
+        """Return the bytes that remain, by key."""
         self.confirm()
-        live, history, index = KeyTally(), KeyTally(), self._store.index
-        for _, revision, size_bytes, name in self._sample[1:]:
-            key, weight = bytes(name), max(size_bytes, self._sample[0][0])
+        current, replaced = self._by_fate()
+        stored, index = Stored(is_estimate=self._is_sampled), self._store.index
+        stored.history = [(range_name(key), weight) for key, _, _, weight in replaced]
+        for key, revision, size_bytes, weight in current:
             found = index.get(key, revision)
-            if found is None or found[0] != revision:
-                continue  # compacted, or in the branch that its txn did not take
-            if found != index.get(key, self._store.current_revision):
-                old_share = 1.0
-            elif old := index.get(key, self._start_revision):
+            if old := index.get(key, self._start_revision):
                 # This put is live, but a value from before the trace became history.
                 extents, at = self._backend.extents(KEY_BUCKET), revision_key(*old[:2])
-                old_bytes = RECORD_BYTES + record_size(self._backend, extents, at)
-                old_share = min(old_bytes / size_bytes, 1.0)
-            elif found[2] > self._start_revision:
-                old_share = 0.0
-            else:
-                continue  # it has replaced a value that was compacted since
-            history.add(key, round(weight * old_share))
-            live.add(key, round(weight * (1 - old_share)))
-        return live, history
+                old_bytes = record_size(self._backend, extents, at)
+                moved = round(weight * min(old_bytes / size_bytes, 1.0))
+                stored.history.append((range_name(key), moved))
+                stored.live.append((range_name(key), weight - moved))
+                stored.is_estimate = True
+            elif found and found[CREATE_REVISION] > self._start_revision:
+                stored.live.append((range_name(key), weight))
+            # Otherwise, it has only replaced an older value, which is compacted.
+        return stored
+
+    def _by_fate(self) -> tuple[list[_Put], list[_Put]]:
+        """Return the puts that are current, and those that are history."""
+        current, replaced = list[_Put](), list[_Put]()
+        get, now = self._store.index.get, self._store.current_revision
+        for put in self._puts:
+            key, revision, _, _ = put
+            if (found := get(key, now)) and found[MOD_REVISION] == revision:
+                current.append(put)
+            elif (found := get(key, revision)) and found[MOD_REVISION] == revision:
+                replaced.append(put)
+            # Otherwise, it is compacted, or in the branch that its txn did not take.
+        return current, replaced
+
+    def _thin(self, puts: list[_Put]) -> Iterator[_Put]:
+        if len(puts) <= _SAMPLED_PUTS + _GROUP_COUNT:
+            yield from puts
+            return
+        self._is_sampled = True
+        puts.sort()
+        keys = [key[:PREFIX_BYTES_MAX] for key, _, _, _ in puts]
+        weights = [weight for _, _, _, weight in puts]
+        step = sum(weights) / _SAMPLED_PUTS
+        for group in similar_keys(keys, [weights], _GROUP_COUNT):
+            yield from self._sample([puts[n] for n in group], step)
+
+    def _sample(self, puts: list[_Put], step: float) -> Iterator[_Put]:
+        """Replace each run of about `step` bytes by one put; a larger is likelier."""
+        totals = [0, *accumulate(weight for _, _, _, weight in puts)]
+        start = 0
+        while start < len(puts):
+            stop = max(bisect_right(totals, totals[start] + 2 * step) - 1, start + 1)
+            weight = totals[stop] - totals[start]
+            byte = totals[start] + self._random.randrange(weight)
+            key, revision, size_bytes, _ = puts[bisect_right(totals, byte) - 1]
+            yield key, revision, size_bytes, weight
+            start = stop

@@ -1,92 +1,110 @@
-"""The summary of a trace: what the clients did, and what that would cost etcd.
+"""The summary of a trace: what frees its memory, and what that would cost etcd.
 
 It blames a component's growth on a cause only if that cause accounts for at least half.
 """
 
-from dataclasses import replace
+from collections.abc import Iterator
 
 from miniet.memory.components import Component
-from miniet.trace.causes import NOTICED_BYTES, Cause, Causes
+from miniet.trace.causes import NOTICED_BYTES, Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
-from miniet.trace.layout import line_count
-from miniet.trace.marks import NOSPACE
+from miniet.trace.marks import COMPACTION, NOSPACE
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE, HEAP_ROWS, MAPPED
-from miniet.units import MIB, rough_size, size
+from miniet.units import MIB, counted, rough_size, size
 
-_LINES_MAX = 8
-_LOG = Component.RAFT.label
-_SUBJECTS = {Component.SERVER.label: "Connections and requests", FILE: "The backend"}
-_ALARM = "Puts fail until the alarm is disarmed."
+_SUBJECTS = {Component.SERVER.label: "Connections and requests"}
 _SMALL_BYTES = 10 * MIB
 _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
     "old events": Causes.history,
 }
-_LENGTHS = ((3, 4), (2, 4), (2, 3), (1, 3), (1, 2), (1, 1))
-"""The most names in a sentence, and the most causes, from the fullest summary down."""
 
 
 def summarize(result: Result) -> list[str]:
-    """Return the paragraphs of the fullest summary that fits into eight lines."""
+    """Return the paragraphs of the summary."""
     estimate, costliest = _estimate(result)
-    for name_count, cause_count in _LENGTHS:
-        causes = _ranked(result, Causes(result, name_count), costliest)[:cause_count]
-        text = [*(cause.text for cause in causes), _levels(result), estimate]
-        # A remedy is worth more than a third name.
-        if line_count(text) + (name_count > 2) <= _LINES_MAX:
-            break
-    for at, cause in sorted(enumerate(causes), key=lambda c: not c[1].is_notable):
-        text[at] = f"{cause.text} {cause.remedy}".strip()
-        if line_count(text) > _LINES_MAX:
-            text[at] = cause.text
-    return [*filter(None, text)]
+    text = [*_heap(result, costliest)]
+    text.insert(0 if _count(result, NOSPACE) else len(text), _backend(result))
+    if not any(text):
+        amount = size(max(result.rises[row] for row in (*HEAP_ROWS, FILE)))
+        text = [f"miniet's memory grew little: no component by more than {amount}."]
+    return [*filter(None, (*text, *_outlook(result), _levels(result), estimate))]
 
 
-def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
-    """Return what to report, beginning with what matters most."""
-    rises, found = result.rises, causes.all()
-    row = max(HEAP_ROWS, key=rises.__getitem__)
-    rows = dict.fromkeys([row, _LOG] if 2 * rises[_LOG] > rises[row] else [row])
-    ranked, reported = [], []
-    for each in rows:
-        cause = max(found, key=lambda cause: cause.rows.get(each, 0))
-        if 2 * cause.rows.get(each, 0) < rises[each]:
-            cause = Cause(f"No single cause stands out. {causes.totals()}", "", {})
-        if rises[each] >= NOTICED_BYTES or cause.is_notable:
-            ranked.append(_after_opening(result, each, cause))
-            reported.append(cause)
-    ranked += [cause for cause in found if cause.is_notable and cause not in reported]
+def _heap(result: Result, costliest: str) -> Iterator[str]:
+    """Yield the cause of the largest row, and each other notable cause."""
+    causes, rises = Causes(result), result.rises
+    found, row = causes.all(), max(HEAP_ROWS, key=rises.__getitem__)
+    largest = max(found, key=lambda cause: cause.rows.get(row, 0))
     lead = _LEADS[costliest](causes) if costliest else None
-    if lead and lead not in reported:  # it costs etcd more than miniet's largest row
-        ranked = [lead, *(cause for cause in ranked if cause != lead)]
-    backend = causes.backend()
-    if any(mark.name == NOSPACE and not mark.is_own for mark in result.marks):
-        opening = (
-            f"The backend grew by {size(rises[FILE])} and raised the NOSPACE alarm."
+    others = [cause for cause in found if cause.is_notable or cause == lead]
+    if rises[row] >= NOTICED_BYTES:
+        verb = "grew most:" if rises[row] > rises[FILE] else "grew by"
+        amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
+        text = "No single cause stands out."
+        if 2 * largest.rows.get(row, 0) >= rises[row]:
+            text, others = str(largest), [each for each in others if each != largest]
+        yield f"{_SUBJECTS.get(row, f'The {row}')} {verb} {amount}. {text}"
+    yield from map(str, others)
+
+
+def _backend(result: Result) -> str:
+    rise_bytes, grown = result.rises[FILE], result.count_growth
+    text = f"The backend grew by {size(rise_bytes)}."
+    if _count(result, NOSPACE):
+        text = f"{text[:-1]} and raised the NOSPACE alarm."
+        if rise_bytes < result.start.sizes.counts.backend_size_bytes:
+            text += " Most of the file is older than the trace."
+        text += " Puts fail until space is freed and the alarm is disarmed."
+    elif rise_bytes < NOTICED_BYTES:
+        return ""
+    file_bytes = max(grown("backend_size_bytes"), 0)
+    free_bytes = file_bytes - max(grown("backend_in_use_bytes"), 0)
+    if 4 * (rise_bytes - file_bytes) > rise_bytes:
+        text += f" Defragmentation then removed {size(rise_bytes - file_bytes)}."
+    if 4 * free_bytes > rise_bytes:
+        text += (
+            f" At the end, {size(free_bytes)} is free pages: later writes reuse them, "
+            "and defragmentation removes them."
         )
-        if rises[FILE] < result.start.sizes.counts.backend_size_bytes:
-            backend = Cause("Most of the file is older than the trace.", "", {})
-        text = opening, backend.text, backend.remedy, _ALARM
-        return [Cause(" ".join(filter(None, text)), "", {}), *ranked]
-    if rises[FILE] >= max(rises[_LOG] / 2, NOTICED_BYTES):
-        is_first = rises[FILE] > 2 * rises[row] and not lead
-        ranked.insert(0 if is_first else 2, _after_opening(result, FILE, backend))
-    elif not (reported or lead):
-        amount = size(max(rises[row], rises[FILE]))
-        opening = f"miniet's memory grew little: no component by more than {amount}."
-        ranked.append(Cause(opening, "", {}))
-    return ranked
+    return text
 
 
-def _after_opening(result: Result, row: str, cause: Cause) -> Cause:
-    rises = result.rises
-    rivals = (rises[each] for each in (*HEAP_ROWS, FILE) if each != row)
-    verb = "grew most:" if row != FILE and rises[row] > max(rivals) else "grew by"
-    amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
-    subject = _SUBJECTS.get(row, f"The {row}")
-    return replace(cause, text=f"{subject} {verb} {amount}. {cause.text}")
+def _outlook(result: Result) -> Iterator[str]:
+    """Yield what would keep growing, however small: a short test stands for months."""
+    grown, rule = result.count_growth, result.truncation
+    if written_bytes := result.usage.written.total:
+        count = rule.longest
+        level = rough_size(count * written_bytes / max(grown("raft_last_index"), 1))
+        yield (
+            f"If the program went on, the raft log would stop growing at {count:,} "
+            f"entries (about {level} of such writes)."
+        )
+    if (keys := grown("key_count")) > 0:
+        leased = min(grown("attached_key_count"), keys)
+        leases = f", {leased:,} with a lease" if leased > 0 else ""
+        yield (
+            f"Live data keeps growing if keys are added: {counted(keys, 'new key')} "
+            f"remained{leases}. To free a key, delete it or let its lease expire, and "
+            "then compact."
+        )
+    if (revisions := grown("index_revision_count") - keys) > 0:
+        count = _count(result, COMPACTION)
+        how = (
+            "grows between compactions" if count else "keeps growing without compaction"
+        )
+        after = f" after {counted(count, 'compaction')}" if count else ""
+        yield (
+            f"History {how}: "
+            f"{counted(revisions, 'old revision')} remained{after}. Compaction frees "
+            "history; defragmentation then shrinks the file."
+        )
+
+
+def _count(result: Result, event: str) -> int:
+    return sum(m.count for m in result.marks if m.name == event and not m.is_own)
 
 
 def _levels(result: Result) -> str:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace import layout
+from miniet.trace.key_table import key_cells
 from miniet.trace.layout import Row
 from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
@@ -39,7 +40,10 @@ def text_of(result: Result, *, is_from_python: bool = True) -> str:
     table = cells_of(result, is_ascii=layout.needs_ascii())
     notes = notes_of(result, is_from_python=is_from_python)
     return layout.write(
-        table, [*layout.legend(result.marks), *notes], summarize(result)
+        table,
+        [*layout.legend(result.marks), *notes],
+        key_cells(result.usage),
+        summarize(result),
     )
 
 

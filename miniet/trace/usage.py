@@ -4,7 +4,16 @@ from dataclasses import dataclass, field
 
 from miniet.memory.counts import Counts
 from miniet.trace.etcd_growth import Burst
-from miniet.trace.key_tally import KeyTally
+from miniet.trace.key_tally import KeyTally, Name
+
+
+@dataclass(slots=True)
+class Stored:
+    """The bytes of keys and values that puts have added to the backend, at the end."""
+
+    live: list[tuple[Name, int]] = field(default_factory=list)
+    history: list[tuple[Name, int]] = field(default_factory=list)
+    is_estimate: bool = False
 
 
 @dataclass(slots=True)
@@ -15,21 +24,14 @@ class Usage:
     """For some fields of `Counts`, the sample in which they were highest."""
     written: KeyTally = field(default_factory=KeyTally)
     """Each put, delete and compared value in the raft log, even of a failed txn."""
-    logged: KeyTally = field(default_factory=KeyTally)
-    """About the part of `written` that the log held when it was largest."""
     compared_bytes: int = 0
     put_bytes: int = 0
     put_squares: int = 0
     """The sum of large puts' squared sizes, for a mean that is weighted by bytes."""
     keyless_count: int = 0
     """Requests in the raft log that write no key."""
-    created: KeyTally = field(default_factory=KeyTally)
-    rewritten: KeyTally = field(default_factory=KeyTally)
-    """Samples of the puts whose key was new to the keyIndex, and of the others."""
     leased: KeyTally = field(default_factory=KeyTally)
-    live: KeyTally = field(default_factory=KeyTally)
-    history: KeyTally = field(default_factory=KeyTally)
-    """Estimates of what the puts have added to the backend, at the end."""
+    stored: Stored = field(default_factory=Stored)
     watched: KeyTally = field(default_factory=KeyTally)
     """A sample of the watchers, from about when there were the most."""
     unread: KeyTally = field(default_factory=KeyTally)

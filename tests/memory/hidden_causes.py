@@ -1,9 +1,9 @@
-"""Hide one cause, or none, in ordinary traffic, and check the summary of the trace.
+"""Hide causes, or none, in ordinary traffic, and check the trace's keys and summary.
 
     python -m tests.memory.hidden_causes FIRST_SEED LAST_SEED
 
 The seed draws the cause, its sizes and the shape of the keys. Each cause returns the
-sentences that the summary must have. `{}` stands for a number or a size.
+rows and the sentences that the trace must have. `{}` stands for a number or a size.
 """
 
 import json
@@ -23,14 +23,15 @@ from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest, WatchCreateRequest
 from miniet.quantities import parse_size
 from miniet.units import MIB
+from tests.memory.key_loads import COLUMNS, KeyLoad, table_of, value_of
 from tests.memory.loads import TIMEOUT_S, Loads
 
 LAYOUTS = ("/%s/", "/registry/apps/%s/", "shop:prod:%s:", "s3.gateway.%s.", "app_%s-")
 ACCUSATIONS = (
-    *("went to", "returned up to", "received up to", "fell behind", "an old rev"),
+    *("returned up to", "received up to", "fell behind", "an old rev"),
     *("were open", "server held up to", "indexed keys", "It gained"),
     *("not stored", "compared", "had no key", "No single cause"),
-    *("% live data", "% history", "% free pages", "% uncounted data", "NOSPACE"),
+    *("free pages", "NOSPACE"),
 )
 """A summary may have one of these only if an expected sentence does."""
 FIGURE = r"(?:at least |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
@@ -40,12 +41,13 @@ def about(amount, share=0.06):
     return pytest.approx(amount, rel=share)
 
 
-def percent(amount):
-    return pytest.approx(amount, abs=10)
+def row(name, **cells):
+    """Return a row of the table of keys. A cell that is left out must be 0."""
+    return {name: dict.fromkeys(COLUMNS, 0) | cells}
 
 
 class HiddenCauses(Loads):
-    """Each cause yields `(sentence, *figures)`, and calls `start` after its setup."""
+    """Each cause yields rows and `(sentence, *figures)`; `start` follows its setup."""
 
     def __init__(self, etcd, seed, stack):
         own = etcd.client().sibling(etcd.endpoint, timeout_s=TIMEOUT_S)
@@ -58,6 +60,7 @@ class HiddenCauses(Loads):
         ).encode()
         self.noise_count = self.rng.randint(3, 10)
         self.also_true = ""
+        self.key_load = None
         self.has_uuids = self.rng.random() < 0.5
         self.count = self.rng.randint(25, 45)
         self.size = self.rng.randint(120_000, 200_000)
@@ -80,12 +83,32 @@ class HiddenCauses(Loads):
                 self.client.put(key, bytes(self.rng.randrange(3000)))
             self.client.get(key)
 
-    def write(self, key=None):
+    def write(self, key=None, **cells):
         for _ in range(self.count):
             self.client.put(key or self.key(), bytes(self.size))
-        name = key or f"{self.prefix}*"
-        text = f"{{}}% of the written bytes went to {name} ({{}} writes, mean {{}})"
-        return text, percent(100), self.count, about(self.size)
+        total = self.count * self.size
+        live = self.size if key else total
+        cells = {"Written": total, "Live": live, "History": total - live} | cells
+        return row(key or f"{self.prefix}*", Writes=self.count, **cells)
+
+    def two_causes(self, shape="paths"):
+        """Without noise, so that the truth of every cell is known."""
+        self.also_true = "free pages returned up to"
+        self.trace = self.stack.enter_context(self.etcd.trace_memory())
+        self.put_together, self.delete = self.client.put_together, self.client.delete
+        self.compact_all = self.etcd.compact
+        self.key_load = KeyLoad(self.rng, shape, self)
+        self.key_load.run(4 * self.count)
+        yield "{} new keys remained", sum(map(bool, self.key_load.sizes.values()))
+
+    def two_causes_without_separators(self):
+        return self.two_causes("unseparated")
+
+    def two_causes_with_binary_keys(self):
+        return self.two_causes("binary")
+
+    def list_bytes(self, prefix):
+        return sum(kv.ByteSize() for kv in self.client.range(prefix, prefix=True).kvs)
 
     def watches(self, count, **options):
         create = WatchCreateRequest(**self.interval, **options)
@@ -101,52 +124,56 @@ class HiddenCauses(Loads):
             self.client.get(key)
             self.client.revoke(self.client.lease(60))
         yield ("grew little",)
+        yield row(key.decode(), Sent=self.count * self.size)
 
     def hot_key(self):
         self.start()
-        yield self.write(key := f"{self.prefix}state")
+        yield self.write(f"{self.prefix}state")
         yield "The raft log grew by {}.", about(self.count * self.size)
-        yield f"About {{}}% history ({key}). Compaction frees history", percent(100)
+        text = "without compaction: {} old revisions remained. Compaction frees history"
+        yield text, self.count - 1
+        mean = self.count * self.size / (self.count + 2 * self.noise_count)
+        yield "stop growing at 5,100 entries (about {}", about(5100 * mean)
 
     def live_keys(self):
         self.start()
         yield self.write()
-        yield f"About {{}}% live data ({self.prefix}*)", percent(100)
-        yield ("after you delete its keys",)
+        count = self.count + 2 * self.noise_count
+        yield "{} new keys remained. To free a key, delete it", count
 
     def live_keys_and_history(self):
         self.start()
         for _ in range(self.count * 5):
             self.client.put(self.key(), bytes(10_000))
             self.client.put("/state", bytes(22_000))
-        yield "{}% of the written bytes went to /state", percent(68)
-        yield (
-            f"{{}}% history (/state), {{}}% live data ({self.prefix}*)",
-            percent(67),
-            percent(33),
-        )
+        count, total = 5 * self.count, 5 * self.count * 22_000
+        yield row("/state", Writes=count, Written=total, Live=22_000, History=total)
+        total = count * 10_000
+        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
 
     def rewritten_old_keys(self):
         pairs = [(self.key(), bytes(self.size)) for _ in range(self.count)]
         self.client.put_all(pairs)
         self.start()
         self.client.put_all(pairs, in_flight=1)
-        yield (f"went to {self.prefix}*",)
-        yield f"About {{}}% history ({self.prefix}*)", percent(100)
+        total = self.count * self.size
+        yield row(f"{self.prefix}*", Writes=self.count, Written=total, History=total)
 
     def free_pages(self):
         self.start()
-        yield self.write(f"{self.prefix}state")
+        yield self.write(f"{self.prefix}state", History=0)
         self.client.compact(self.client.put("tick"))
-        yield "About {}% free pages.", percent(100)
+        yield "{} is free pages", about(self.count * self.size, 0.1)
 
     def full_backend(self):
         self.start()
         with suppress(ClientError):
             while True:
                 self.write()
-        yield f"NOSPACE alarm. About {{}}% live data ({self.prefix}*)", percent(100)
-        yield (f"went to {self.prefix}*",)
+        yield ("NOSPACE alarm. Puts fail",)
+        count = self.client.range(self.prefix, prefix=True, count_only=True).count
+        total = count * self.size
+        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
 
     def failed_txns(self):
         self.start()
@@ -157,28 +184,32 @@ class HiddenCauses(Loads):
             )
             self.client.put("/state")
             self.client.put(self.key(), bytes(self.size * 3 // 2))
-        yield (f"went to {self.prefix}*",)
-        yield "{}% to /state", percent(40)
-        yield f"About {{}}% live data ({self.prefix}*)", percent(100)
+        count, total = self.count, self.count * self.size
+        yield row(
+            f"{self.prefix}*", Writes=count, Written=1.5 * total, Live=1.5 * total
+        )
+        yield row(
+            "/state", Writes=2 * count, Written=total, Live=6, History=6 * count - 6
+        )
 
     def compared_values(self):
         self.client.put(key := f"{self.prefix}state", bytes(self.size))
         self.start()
         for _ in range(self.count):
             self.client.txn(compare={key: bytes(self.size)}, success={"/done": ""})
-        text = f"went to {key}. This includes {{}} of values that txns compared."
+        yield row(key, Written=self.count * self.size)
+        text = "It got {} of values that txns compared."
         yield text, about(self.count * self.size)
 
     def late_large_values(self):
         """The log has dropped the earlier writes, although they had more bytes."""
-        self.also_true = "% free pages"
+        self.also_true = "free pages"
         self.start()
         for _ in range(10):
             self.client.put_all([(b"/early", bytes(30_000))] * 40, in_flight=1)
             self.client.compact(self.client.put("tick"))
-        self.write()
-        yield (f"% of the bytes around its peak went to {self.prefix}*",)
-        yield (f"% live data ({self.prefix}*)",)
+        yield self.write()
+        yield row("/early", Writes=400, Written=400 * 30_000, Live=30_000)
 
     def periodic_keys(self):
         """A sample of every tenth or eleventh key would see only the noise."""
@@ -191,12 +222,13 @@ class HiddenCauses(Loads):
             ]
             self.client.put_together((self.key(p) + padding, b"") for p in prefixes)
         yield (
-            f"indexed keys rose by {{}}, mostly under {self.prefix}*",
+            "indexed keys rose by {}.",
             about(110 * self.count, 0.01),
         )
         yield "Their mean length is {}.", about(len(self.key() + padding))
-        yield (f"went to {self.prefix}*",)
-        yield (f"% live data ({self.prefix}*)",)
+        count = self.count * prefixes.count(None)
+        total = count * len(self.key() + padding)
+        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
 
     def many_gets(self):
         """The gets wait for a held write, so they overlap at any pace of the client."""
@@ -249,7 +281,6 @@ class HiddenCauses(Loads):
     def deleted_prefix(self):
         count = 700 * self.count
         self.etcd.load({self.key(): "" for _ in range(count)})
-        self.also_true = "% history"
         self.start()
         self.client.delete(self.prefix, prefix=True)
         yield "It gained {} revisions, mostly from deletes.", about(count, 0.01)
@@ -261,6 +292,7 @@ class HiddenCauses(Loads):
         for _ in range(3):
             with urlopen(f"{self.etcd.url}/v3/kv/range", body.encode()) as response:
                 response.read()
+        yield row(f"{self.prefix}*", Sent=3 * self.count * self.size)
         text = f"A range of {self.prefix}* over HTTP returned up to {{}}."
         yield text, about(self.count * self.size)
         yield (
@@ -277,6 +309,14 @@ class HiddenCauses(Loads):
                 next(watch)
         text = f"{{}} watchers of {self.prefix}* received up to {{}} each"
         yield text, self.count, about(3 * self.size)
+        total = 6 * self.size
+        yield row(
+            f"{self.prefix}*",
+            Writes=2,
+            Written=total,
+            Sent=self.count * total,
+            Live=total,
+        )
         yield "{} watchers at once.", self.count + 1
 
     def previous_values(self):
@@ -305,10 +345,9 @@ class HiddenCauses(Loads):
     def slow_watcher(self):
         self.start()
         with self.slow_client() as slow, slow.watch(self.prefix, prefix=True):
-            yield self.write()
+            yield self.write(Sent=None)  # as much as the buffers take
         text = f"Watchers of {self.prefix}* fell behind: the server queued up to {{}}"
         yield text + " of events. Events are freed", about(self.count * self.size, 0.15)
-        yield ("% live data",)
 
     def leaked_watchers(self):
         self.start()
@@ -341,7 +380,7 @@ class HiddenCauses(Loads):
         self.start()
         compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
         self.client.txn(TxnRequest(compare=[compare]))
-        yield ("No single cause stands out. Clients made",)
+        yield ("No single cause stands out.",)
 
 
 CAUSES = (
@@ -351,6 +390,7 @@ CAUSES = (
     *("gateway_lists", "fan_out", "previous_values", "leaked_watchers"),
     *("leaked_leases", "revoked_leases", "old_revision", "slow_watcher", "uncounted"),
     *("sorted_by_value", "deleted_prefix", "deleted_values"),
+    *("two_causes", "two_causes_without_separators", "two_causes_with_binary_keys"),
 )
 SETTINGS = {
     "full_backend": {"quota_backend_bytes": 4 * MIB},
@@ -359,14 +399,27 @@ SETTINGS = {
 }
 
 
+def row_errors(expected, table):
+    for name, cells in expected.items():
+        for column, truth in cells.items():
+            cell = table.get(name, {}).get(column)
+            if not cell or (truth is not None and value_of(cell) != about(truth)):
+                yield f"{name} {column}: {cell} instead of {truth}"
+
+
 def errors_of(seed):
-    """Return a seed's summary, and what is wrong with it."""
+    """Return a seed's keys and summary, and what is wrong with them."""
     cause = CAUSES[seed % len(CAUSES)]
     with miniet.Server(**SETTINGS.get(cause, {})) as etcd, ExitStack() as stack:
         load = HiddenCauses(etcd, seed, stack)
         expected = [*getattr(load, cause)()]
     summary = str(load.trace).rpartition("\n\n")[2]
     text, errors = " ".join(summary.split()), []
+    table = table_of(load.trace)
+    errors += load.key_load.errors(table) if load.key_load else []
+    for each in expected:
+        errors += row_errors(each, table) if isinstance(each, dict) else []
+    expected = [each for each in expected if isinstance(each, tuple)]
     for sentence, *figures in expected:
         found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), text)
         if (
@@ -378,9 +431,7 @@ def errors_of(seed):
     errors += [
         f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
     ]
-    if len(summary.splitlines()) > 8:
-        errors.append("has more than eight lines")
-    return summary, errors
+    return str(load.trace).partition("\n\n")[2], errors
 
 
 def main(first, last):
@@ -390,7 +441,7 @@ def main(first, last):
         wrong += bool(errors)
         details = [*errors, summary] if errors else []
         print(f"seed {seed}", *details, sep="\n", flush=True)  # noqa: T201
-    print(f"{len(seeds) - wrong} of {len(seeds)} summaries are right")  # noqa: T201
+    print(f"{len(seeds) - wrong} of {len(seeds)} traces are right")  # noqa: T201
     return bool(wrong)
 
 

@@ -1,10 +1,11 @@
-"""trace: the sentences of the summary, and the rules of the sampler."""
+"""trace: the table of keys, the summary, and the rules of the sampler."""
 
 from functools import partial
 
 from tests.mutations.mutation import Mutation
 
 _summary = partial(Mutation, tests=("tests/memory/test_hidden_causes.py",))
+_table = partial(Mutation, tests=("tests/unit/trace/test_key_table.py",))
 _sampler = partial(
     Mutation,
     file="miniet/trace/sampler.py",
@@ -16,22 +17,22 @@ MUTATIONS = (
         name="trace/summary-half",
         breaks="a cause wins by default",
         file="miniet/trace/summary.py",
-        old="if 2 * cause.rows.get(each, 0) < rises[each]:",
-        new="if False:",
+        old="if 2 * largest.rows.get(row, 0) >= rises[row]:",
+        new="if True:",
     ),
     _summary(
         name="trace/summary-levels",
         breaks='the line "At most" is missing',
         file="miniet/trace/summary.py",
-        old="_levels(result), estimate]",
-        new="estimate]",
+        old="_levels(result), estimate)",
+        new="estimate)",
     ),
     _summary(
         name="trace/summary-grew-most",
         breaks='a row "grew most" below a larger backend',
         file="miniet/trace/summary.py",
-        old="(*HEAP_ROWS, FILE)",
-        new="HEAP_ROWS",
+        old="rises[row] > rises[FILE]",
+        new="True",
     ),
     _summary(
         name="trace/summary-sequential",
@@ -65,8 +66,8 @@ MUTATIONS = (
         name="trace/summary-failed",
         breaks="the puts of failed txns count as stored",
         file="miniet/trace/stored.py",
-        old="[1] <= self._store.current_revision:",
-        new="[1]:",
+        old="if self._revision <= self._store.current_revision:",
+        new="if True:",
     ),
     _summary(
         name="trace/summary-old-values",
@@ -75,12 +76,54 @@ MUTATIONS = (
         old="min(old_bytes / size_bytes, 1.0)",
         new="0.0",
     ),
-    _summary(
-        name="trace/summary-truncated",
-        breaks="truncated writes explain the log",
-        file="miniet/trace/activity.py",
-        old="stretches[1][0] < first:",
-        new="False:",
+    _table(
+        name="trace/table-any-column",
+        breaks="only the written bytes earn a row",
+        file="miniet/trace/key_rows.py",
+        old="max(self._shares(self._sums(entries)))",
+        new="self._shares(self._sums(entries))[1]",
+    ),
+    _table(
+        name="trace/table-groups",
+        breaks="a busy prefix displaces a leak from the sample",
+        file="miniet/trace/stored.py",
+        old="similar_keys(keys, [weights], _GROUP_COUNT)",
+        new="[range(len(keys))]",
+    ),
+    _table(
+        name="trace/table-estimate",
+        breaks="a sampled figure has no ~",
+        file="miniet/trace/stored.py",
+        old="self._is_sampled = True",
+        new="pass",
+    ),
+    _table(
+        name="trace/table-heavy",
+        breaks="a hot key is merged into its prefix",
+        file="miniet/trace/key_tally.py",
+        old="_HEAVY_SHARE = 0.04",
+        new="_HEAVY_SHARE = 0.9",
+    ),
+    _table(
+        name="trace/table-bounded",
+        breaks="the tally keeps every key",
+        file="miniet/trace/key_tally.py",
+        old="if len(self._recent) >= _RECENT_MAX:",
+        new="if False:",
+    ),
+    _table(
+        name="trace/table-repeats",
+        breaks="a prefix has one row for reads and one for writes",
+        file="miniet/trace/key_rows.py",
+        old="not _repeats(node, child)",
+        new="True",
+    ),
+    _table(
+        name="trace/table-long-names",
+        breaks="a long name loses the part that differs",
+        file="miniet/trace/key_table.py",
+        old="max(shared, default=0)",
+        new="0",
     ),
     _summary(
         name="trace/summary-revoked",

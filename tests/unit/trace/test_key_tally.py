@@ -1,63 +1,52 @@
-"""`KeyTally` finds what stands out, in memory that does not grow with the keys."""
+"""`KeyTally` merges keys to save memory, and the rows say where that matters."""
 
-import pickle
 import random
+from collections import Counter
 
 import pytest
 
-from miniet.trace.key_tally import KeyTally, Source
+from miniet.trace.key_rows import key_rows
+from miniet.trace.key_tally import KeyTally, Kind, range_name
 
-LAYOUTS = [b"/jobs/%016x", b"/jobs/%016x/state", b"%016x", b"%016x/state", b"job:%016x"]
-
-
-def add_noise(tally, layout, count):
-    rng = random.Random(count)
-    for _ in range(count):
-        tally.add(layout % rng.getrandbits(64), 10)
-
-
-@pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("is_late", [False, True])
-def test_hot_key_is_found_among_many(layout, is_late):
-    tally = KeyTally()
-    add_noise(tally, layout, 3000 * is_late)
-    for count in range(100):
-        tally.add(layout % 7, 10_000)
-        add_noise(tally, layout, count)
-    assert tally.sources() == [Source(layout % 7, False, 100, 1_000_000, not is_late)]
-
-
-@pytest.mark.parametrize(
-    ("layout", "names"),
-    [*zip(LAYOUTS, [[b"/jobs/"], [b"/jobs/"], [], [], [b"job:"]], strict=True)],
+LAYOUTS = (
+    *(b"/jobs/%016x", b"/jobs/%016x/state", b"%016x", b"%016x/state", b"job:%016x"),
+    *(b"a.b.%d", b"/" * 300 + b"%d", b"key%d"),
 )
-def test_even_keys_have_only_their_common_prefix(layout, names):
-    add_noise(tally := KeyTally(), layout, 3000)
-    assert [source.name for source in tally.sources()] == names
-
-
-@pytest.mark.parametrize("layout", LAYOUTS)
-def test_memory_is_bounded(layout):
-    add_noise(tally := KeyTally(), layout, 20_000)
-    assert len(pickle.dumps(tally)) < 30_000
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_counts_are_exact_or_marked_as_incomplete(seed):
+def test_each_amount_is_in_one_row_which_is_exact_or_marked(seed):
     rng, tally, added = random.Random(seed), KeyTally(), []
-    layouts = rng.sample([*LAYOUTS, b"a.b.%d", b"/" * 300 + b"%d", b"key%d"], 3)
-    for number in range(3):
-        part, key_count = KeyTally(), rng.choice([2, 300, 2**64])
+    layouts = rng.sample(LAYOUTS, 3)
+    for _ in range(3):
+        key_count = rng.choice([2, 300, 2**64])
         for _ in range(rng.randrange(1500)):
             key = rng.choice(layouts) % rng.randrange(key_count)
             added.append((key, rng.randrange(1000)))
-            part.add(*added[-1])
-        added.append((layouts[0] % 0, 10**7 if number == 2 and seed % 2 else 1))
-        part.add(*added[-1])  # a key that becomes hot only at the end
-        tally.update(part)
-    assert tally.sources()
-    for each in tally.sources():
-        matches = bytes.startswith if each.is_prefix else bytes.__eq__
-        amounts = [amount for key, amount in added if matches(key, each.name)]
-        assert 0.8 * sum(amounts) <= each.amount <= sum(amounts)
-        assert each.count == len(amounts) or not each.is_complete
+    added.append((layouts[0] % 0, 10**7 if seed % 2 else 1))  # hot only at the end
+    for key, amount in added:
+        tally.add(range_name(key), amount)
+    rows, truth = key_rows([tally.amounts()]), Counter()
+    names = [row.name for row in rows if row.name]
+    for key, amount in added:
+        prefixes = [n for n in names if n[1] == Kind.PREFIX and key.startswith(n[0])]
+        own = key, Kind.KEY
+        truth[own if own in names else max(prefixes, default=None)] += amount
+    assert sum(row.amounts[0] for row in rows) == truth.total()
+    for row in rows:
+        error = 0.15 if row.uncertain else 0
+        assert row.amounts == [pytest.approx(truth[row.name], rel=error)]
+
+
+@pytest.mark.parametrize(
+    ("key", "range_end", "name"),
+    [
+        (b"/a/", b"/a0", (b"/a/", Kind.PREFIX)),
+        (b"/a/later-page\0", b"/a0", (b"/a/", Kind.PREFIX)),
+        (b"a\0", b"a\1", (b"a\0", Kind.PREFIX)),
+        (b"a", b"a\0", (b"a", Kind.KEY)),
+        (b"\0", b"\0", (b"", Kind.PREFIX)),
+    ],
+)
+def test_name_of_a_range(key, range_end, name):
+    assert range_name(key, range_end) == name

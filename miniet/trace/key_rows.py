@@ -1,0 +1,148 @@
+"""Divide amounts by key among a few names, as the rows of a table.
+
+The keys form a tree of the prefixes that they share. From the leaves up, a name gets a
+row if it has a large part of any column; otherwise its amounts go to its parent.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+from statistics import median
+
+from miniet.trace.key_tally import Kind, Name
+from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
+
+_LARGE_SHARE = 0.05
+_OUTLIER_SHARE, _OUTLIER_FACTOR = 0.15, 4
+"""One of a series, like `node-7`, needs this share, and this multiple of the rest."""
+_SERIES_KEYS = 6
+"""This many keys with one prefix are a series, even without numbers."""
+_ID = re.compile(rb"[a-fA-F]*\d[\da-fA-F]*|[^ -~]+")
+
+
+@dataclass(slots=True)
+class KeyRow:
+    """A key or a prefix, without what a longer name has."""
+
+    name: Name | None
+    """None for all that has no other row."""
+    amounts: list[int]
+    uncertain: set[int] = field(default_factory=set)
+    """The columns in which merged keys may have counted for the wrong row."""
+
+
+def key_rows(
+    columns: Sequence[Iterable[tuple[Name, int]]], sampled: Collection[int] = ()
+) -> list[KeyRow]:
+    """Return the rows, those with the largest shares first; each amount is in one.
+
+    Args:
+        sampled: the columns in which a key can stand for others of its series.
+    """
+    entries = [
+        (name, column, amount)
+        for column, amounts in enumerate(columns)
+        for name, amount in amounts
+        if amount
+    ]
+    return _Table(entries, len(columns), sampled).rows(key_tree(entries))
+
+
+class _Table:
+    """Chooses the nodes of a tree that get a row."""
+
+    def __init__(
+        self, entries: list[Entry], width: int, sampled: Collection[int]
+    ) -> None:
+        self._width, self._sampled = width, sampled
+        self._totals = [total or 1 for total in self._sums(entries)]
+        self._chosen: dict[Name | None, list[Entry]] = {}
+
+    def rows(self, root: Node) -> list[KeyRow]:
+        """Return the rows of a tree."""
+        rest = self._choose_below(root, has_keys=True)
+        if self._is_large(everything := [e for e in rest if e[0] == root.name]):
+            self._chosen[root.name] = everything
+            rest = [entry for entry in rest if entry[0] != root.name]
+        if rest:
+            self._chosen[None] = rest
+        rows = [KeyRow(name, self._sums(found)) for name, found in self._chosen.items()]
+        for row in rows:
+            self._mark_merged(row, [other for other in rows if other is not row])
+        return sorted(rows, key=lambda r: (not r.name, -sum(self._shares(r.amounts))))
+
+    def _mark_merged(self, row: KeyRow, others: list[KeyRow]) -> None:
+        """Mark the cells between which a row's merged keys cannot be divided."""
+        for (prefix, kind), column, _ in self._chosen[row.name]:
+            for other in others if kind == Kind.MERGED else ():
+                if other.name and other.name[0].startswith(prefix):
+                    row.uncertain.add(column)
+                    other.uncertain.add(column)
+
+    def _choose_below(self, node: Node, has_keys: bool) -> list[Entry]:
+        """Give rows to a node's descendants, and return the entries that remain.
+
+        Args:
+            has_keys: False inside a member of a series, whose single keys get no row.
+        """
+        rest = [*node.own]
+        for series in _series(node):
+            shares = [self._shares(self._sums(each.entries())) for each in series]
+            for place, child in enumerate(series):
+                is_key = child.name[1] == Kind.KEY
+                is_apart = len(series) == 1 or self._is_outlier(shares, place, is_key)
+                found = self._choose_below(child, has_keys and is_apart)
+                is_named = has_keys if is_key else not _repeats(node, child)
+                if is_apart and is_named and self._is_large(found):
+                    self._chosen[child.name] = found
+                else:
+                    rest += found
+        return rest
+
+    def _is_outlier(self, shares: list[list[float]], place: int, is_key: bool) -> bool:
+        for column, share in enumerate(shares[place]):
+            if share >= _OUTLIER_SHARE and not (is_key and column in self._sampled):
+                others = [each[column] for each in shares if each[column]]
+                others.remove(share)
+                if share >= _OUTLIER_FACTOR * median(others or [0]):
+                    return True
+        return False
+
+    def _is_large(self, entries: list[Entry]) -> bool:
+        return max(self._shares(self._sums(entries))) >= _LARGE_SHARE
+
+    def _shares(self, amounts: list[int]) -> list[float]:
+        return [n / total for n, total in zip(amounts, self._totals, strict=True)]
+
+    def _sums(self, entries: list[Entry]) -> list[int]:
+        sums = [0] * self._width
+        for _, column, amount in entries:
+            sums[column] += amount
+        return sums
+
+
+def _series(node: Node) -> Iterable[list[Node]]:
+    """Group the children whose names differ only in their IDs."""
+    prefix, children = node.name[0], node.children
+    if not prefix:  # no name could stand for a series
+        return [[child] for child in children]
+    has_many_keys = sum(c.name[1] == Kind.KEY for c in children) >= _SERIES_KEYS
+    series = defaultdict[Name, list[Node]](list)
+    for child in children:
+        name, kind = child.name
+        is_one_of_many = has_many_keys and kind == Kind.KEY
+        pattern = b"" if is_one_of_many else _ID.sub(b"0", name[len(prefix) :])
+        series[pattern, kind].append(child)
+    return series.values()
+
+
+def _repeats(parent: Node, child: Node) -> bool:
+    """Return whether a child, such as `/pods/pod-`, is just its parent `/pods/`."""
+    prefix = parent.name[0]
+    is_directory = len(prefix) > 1 and prefix[-1] in SEPARATORS
+    return (
+        is_directory
+        and len(parent.children) == 1
+        and prefix[-1] not in child.name[0][len(prefix) :]
+    )

@@ -1,0 +1,151 @@
+"""The table of keys, from the tracer's tallies and a keyIndex, without a server."""
+
+import pickle
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from miniet.keys import prefix_range
+from miniet.mvcc import TreeIndex
+from miniet.trace import layout
+from miniet.trace.key_table import key_cells, labels
+from miniet.trace.key_tally import range_name
+from miniet.trace.stored import StoredPuts
+from miniet.trace.usage import Usage
+from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, by_name, is_close
+
+
+class Recorder:
+    def __init__(self):
+        self.index, self.current_revision, self.usage = TreeIndex(), 1, Usage({})
+        engine = SimpleNamespace(store=self)
+        self.stored = StoredPuts(SimpleNamespace(engine=engine, backend=None))
+
+    def put_together(self, pairs):
+        self.stored.confirm()
+        self.current_revision += 1
+        for sub, (key, value) in enumerate(pairs):
+            self.usage.written.add(range_name(key), len(key) + len(value))
+            self.stored.add(key, len(key) + len(value))
+            self.index.put(key, self.current_revision, sub)
+
+    def put_each(self, keys, size=100):
+        for key in keys:
+            self.put_together([(key, bytes(size))])
+        return self
+
+    def delete(self, key, prefix):
+        self.stored.confirm()
+        self.current_revision += 1
+        self.usage.written.add(range_name(*prefix_range(key)), 2 * len(key))
+        live = [e for e in self.index.walk(*prefix_range(key)) if e.revisions]
+        self.index.tombstone_all(live, self.current_revision, 0)
+
+    def compact_all(self):
+        self.index.compact(self.current_revision, set())
+
+    def list_bytes(self, prefix):
+        self.usage.sent.add(range_name(*prefix_range(prefix)), 5000)
+        return 5000
+
+    def table(self):
+        self.usage.stored = self.stored.split()
+        return by_name(key_cells(self.usage))
+
+
+def errors_of(seed):
+    rng, recorder = Random(seed), Recorder()
+    load = KeyLoad(rng, [*LAYOUTS][seed % 3], recorder)
+    load.run(rng.choice([20, 100, 700]))
+    return [*load.errors(table := recorder.table())], table
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_each_cell_is_true(seed):
+    errors, table = errors_of(seed)
+    assert errors == [], table
+
+
+def series(pattern, count=300):
+    return [pattern % n for n in range(count)]
+
+
+def random_keys(prefix, count=300):
+    rng = Random(prefix)
+    return [prefix + rng.randbytes(12) for _ in range(count)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "names"),
+    [
+        ([], []),
+        (series(b"k%d"), ["k*"]),
+        (series(b"/a/node-%d/status", 5) * 9, ["/a/node-*"]),
+        (series(b"/hosts/10.0.0.%d", 200), ["/hosts/10.0.0.*"]),
+        (series(b"/t/%d/x") + series(b"/t/7/%d"), ["/t/*", "/t/7/*"]),
+        (series(b"/jobs/%d") + [b"/jobs/1"] * 300, ["/jobs/*", "/jobs/1"]),
+        (series(b"/app/%d") + [b"/app/"] * 300, ["/app/*", "/app/"]),
+        (random_keys(b"\1") + random_keys(b"\2"), [r"\x01*", r"\x02*"]),
+        (random_keys(b"", 2000) + series(b"job%d"), ["job*", "other"]),
+        (random_keys(b""), ["no common prefix"]),
+        (series("/用户/名%d".encode()), ["/用户/名*"]),
+        ([f"/用户{chr(0x4E00 + n)}".encode() for n in range(60)], ["/用户*"]),
+        (series(b"/a/%d") + [b"/a/*", b"other"] * 200, ["/a/*", r"/a/\x2a", '"other"']),
+    ],
+)
+def test_names_of_the_rows(keys, names):
+    assert sorted(Recorder().put_each(keys).table()) == sorted(names)
+
+
+def test_prefix_that_is_read_and_written_has_one_row():
+    recorder = Recorder().put_each(series(b"/pods/pod-%d"))
+    recorder.list_bytes(b"/pods/")
+    recorder.list_bytes(b"")
+    table = recorder.table()
+    assert [*table] == ["/pods/*", "all keys"]
+    assert (table["/pods/*"]["Writes"], table["/pods/*"]["Sent"]) == ("300", "4.9 KiB")
+
+
+@pytest.mark.parametrize("new_id", IDS)
+def test_key_that_becomes_hot_late_is_found_among_many(new_id):
+    rng = Random(0)
+    hot, *keys = (b"/jobs/" + new_id(rng, n) for n in range(6001))
+    recorder = Recorder().put_each(keys[:4000])
+    recorder.put_each(each for key in keys[4000:] for each in (key, hot))
+    table = recorder.table()
+    assert is_close(table.pop("/jobs/*")["Writes"], 6000)
+    assert is_close(table.pop(*labels([range_name(hot)]))["Writes"], 2000)
+    assert table == {}
+
+
+def test_rare_leak_is_found_beside_keys_that_are_deleted_last():
+    recorder = Recorder()
+    for n in range(10):
+        recorder.put_each(random_keys(b"/queue/%d" % n, 500))
+        recorder.put_each([b"/done/%d" % n], size=3)
+    recorder.delete(b"/queue/", prefix=True)
+    assert recorder.table()["/done/*"]["Live"] == "~ 100 B"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("alphabet", [b"01", b"abc/", range(256)])
+def test_memory_is_bounded_for_100_000_random_keys(alphabet):
+    rng, recorder = Random(0), Recorder()
+    for _ in range(100):
+        recorder.put_each(bytes(rng.choices(alphabet, k=32)) for _ in range(1000))
+        assert len(pickle.dumps((recorder.usage, recorder.stored._puts))) < 120_000
+    assert recorder.usage.written.total == 100_000 * 132
+    assert len(recorder.table()) <= 20
+
+
+@pytest.mark.parametrize("place", [0, 25, 31, 100, 165, 200])
+def test_long_names_keep_the_part_that_differs(place):
+    words = b"orders", b"users"
+    keys = [b"/" * place + word + b"/" * (200 - place) for word in words]
+    text = layout.write(
+        [], [], [[n, *"12345"] for n in Recorder().put_each(keys).table()], []
+    )
+    assert text.count("/") < 2 * 64
+    assert all(word.decode() in text for word in words)
+    assert max(map(len, text.splitlines())) <= 80
