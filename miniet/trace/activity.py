@@ -91,7 +91,7 @@ class Activity:
         if size_bytes > KIB:
             usage.put_squares += size_bytes**2
         usage.written.add(name := range_name(key), size_bytes)
-        self._stored.add(key, size_bytes)
+        self._stored.add(name, key, size_bytes)
         if lease and self._engine.lessor.lease_of(key) != lease:
             usage.leased.add(name)
 

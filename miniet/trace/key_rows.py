@@ -18,7 +18,7 @@ _OUTLIER_SHARE, _OUTLIER_FACTOR = 0.15, 4
 """One of a series, like `node-7`, needs this share, and this multiple of the rest."""
 _SERIES_KEYS = 6
 """This many keys with one prefix are a series, even without numbers."""
-_ID = re.compile(rb"[a-fA-F]*\d[\da-fA-F]*|[^ -~]+")
+_ID = re.compile(rb"[-a-fA-F]*\d[-\da-fA-F]*|[^ -~]+")
 
 
 @dataclass(slots=True)
@@ -30,15 +30,18 @@ class KeyRow:
     amounts: list[int]
     uncertain: set[int] = field(default_factory=set)
     """The columns in which merged keys may have counted for the wrong row."""
+    is_rest: bool = False
+    """Whether some keys with this prefix are in other rows."""
 
 
 def key_rows(
-    columns: Sequence[Iterable[tuple[Name, int]]], sampled: Collection[int] = ()
+    columns: Sequence[Iterable[tuple[Name, int]]], stored: Collection[int] = ()
 ) -> list[KeyRow]:
     """Return the rows, those with the largest shares first; each amount is in one.
 
     Args:
-        sampled: the columns in which a key can stand for others of its series.
+        stored: the columns of what remains. In them, one key does not stand out from
+            its series, or the last item of a queue would get a row.
     """
     entries = [
         (name, column, amount)
@@ -46,16 +49,16 @@ def key_rows(
         for name, amount in amounts
         if amount
     ]
-    return _Table(entries, len(columns), sampled).rows(key_tree(entries))
+    return _Table(entries, len(columns), stored).rows(key_tree(entries))
 
 
 class _Table:
     """Chooses the nodes of a tree that get a row."""
 
     def __init__(
-        self, entries: list[Entry], width: int, sampled: Collection[int]
+        self, entries: list[Entry], width: int, stored: Collection[int]
     ) -> None:
-        self._width, self._sampled = width, sampled
+        self._width, self._stored = width, stored
         self._totals = [total or 1 for total in self._sums(entries)]
         self._chosen: dict[Name | None, list[Entry]] = {}
 
@@ -69,14 +72,17 @@ class _Table:
             self._chosen[None] = rest
         rows = [KeyRow(name, self._sums(found)) for name, found in self._chosen.items()]
         for row in rows:
-            self._mark_merged(row, [other for other in rows if other is not row])
+            others = [other for other in rows if other is not row]
+            self._mark_merged(row, others)
+            if row.name and row.name != root.name and row.name[1] == Kind.PREFIX:
+                row.is_rest = bool(_under(row.name[0], others))
         return sorted(rows, key=lambda r: (not r.name, -sum(self._shares(r.amounts))))
 
     def _mark_merged(self, row: KeyRow, others: list[KeyRow]) -> None:
         """Mark the cells between which a row's merged keys cannot be divided."""
         for (prefix, kind), column, _ in self._chosen[row.name]:
-            for other in others if kind == Kind.MERGED else ():
-                if other.name and other.name[0].startswith(prefix):
+            if kind == Kind.MERGED:
+                for other in _under(prefix, others):
                     row.uncertain.add(column)
                     other.uncertain.add(column)
 
@@ -102,7 +108,7 @@ class _Table:
 
     def _is_outlier(self, shares: list[list[float]], place: int, is_key: bool) -> bool:
         for column, share in enumerate(shares[place]):
-            if share >= _OUTLIER_SHARE and not (is_key and column in self._sampled):
+            if share >= _OUTLIER_SHARE and not (is_key and column in self._stored):
                 others = [each[column] for each in shares if each[column]]
                 others.remove(share)
                 if share >= _OUTLIER_FACTOR * median(others or [0]):
@@ -120,6 +126,10 @@ class _Table:
         for _, column, amount in entries:
             sums[column] += amount
         return sums
+
+
+def _under(prefix: bytes, rows: list[KeyRow]) -> list[KeyRow]:
+    return [row for row in rows if row.name and row.name[0].startswith(prefix)]
 
 
 def _series(node: Node) -> Iterable[list[Node]]:

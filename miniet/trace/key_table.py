@@ -5,13 +5,14 @@ from itertools import takewhile
 from operator import eq
 
 from miniet.keys import key_text
-from miniet.trace.key_rows import key_rows
+from miniet.trace.key_rows import KeyRow, key_rows
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.usage import Usage
 from miniet.units import rough_size, size
 
 HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History")
 COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
+_WRITTEN_COLUMN = 1
 _STORED_COLUMNS = (3, 4)
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
@@ -23,20 +24,24 @@ def key_cells(usage: Usage) -> list[list[str]]:
     columns = written.counts(), written.amounts(), usage.sent.amounts()
     rows = key_rows([*columns, stored.live, stored.history], _STORED_COLUMNS)
     names = labels([row.name for row in rows if row.name])
-    names.append("other" if names else "no common prefix")
-    table = []
-    for name, row in zip(names, rows, strict=False):
-        rough = row.uncertain.union(_STORED_COLUMNS if stored.is_estimate else ())
-        count, *sizes = row.amounts
-        cells = [
-            name,
-            f"~ {float(f'{count:.2g}'):,.0f}" if 0 in rough else f"{count:,}",
-        ]
-        for column, amount in enumerate(sizes, 1):
-            is_rough = amount and column in rough
-            cells.append(f"~ {rough_size(amount)}" if is_rough else size(amount))
-        table.append(cells)
-    return table
+    names.append("other" if names else "all keys")
+    return [
+        [f"{name} (rest)" if row.is_rest else name, *_figures(row, stored.is_estimate)]
+        for name, row in zip(names, rows, strict=False)
+    ]
+
+
+def _figures(row: KeyRow, is_sampled: bool) -> list[str]:
+    count, written, _, live, history = row.amounts
+    cells = [f"{count:,}", *map(size, row.amounts[1:])]
+    rough = [f"{float(f'{count:.2g}'):,.0f}", *map(rough_size, row.amounts[1:])]
+    for column, amount in enumerate(row.amounts):
+        is_stored = column in _STORED_COLUMNS and amount > 0
+        if column in row.uncertain or (is_stored and is_sampled):
+            cells[column] = f"~ {rough[column]}"
+    if _WRITTEN_COLUMN in row.uncertain and written < 0.8 * (live + history):
+        cells[:2] = "?", "?"  # many of its writes were merged into a shorter prefix
+    return cells
 
 
 def labels(names: Sequence[Name]) -> list[str]:

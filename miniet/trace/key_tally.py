@@ -68,12 +68,10 @@ class KeyTally:
         ]
         self._older, self._recent = {}, {}
         for group in similar_keys(keys, weights, _GROUP_COUNT):
-            first, last = keys[group[0]], keys[group[-1]]
             # A key and a range over it stay apart.
-            for places in [[n] for n in group] if first == last else [group]:
-                name = names[places[0]]
-                if first != last:
-                    name = shared_prefix(first, last), Kind.MERGED
+            is_one_key = keys[group[0]] == keys[group[-1]]
+            for places in [[n] for n in group] if is_one_key else [group]:
+                name = common_name(names[places[0]], names[places[-1]])
                 sums = [sum(map(each.__getitem__, places)) for each in weights]
                 amount, count = self._older.get(name, (0, 0))
                 self._older[name] = amount + sum(sums[:2]), count + sum(sums[2:])
@@ -131,6 +129,11 @@ def branches(keys: Sequence[bytes], whole: range) -> Iterator[range]:
 def shared_prefix(first: bytes, second: bytes) -> bytes:
     """Return the longest prefix of both keys."""
     return first[: sum(takewhile(bool, map(eq, first, second)))]
+
+
+def common_name(first: Name, last: Name) -> Name:
+    """Return a name that covers the sorted names from `first` to `last`."""
+    return first if first == last else (shared_prefix(first[0], last[0]), Kind.MERGED)
 
 
 def own_copy(key: bytes) -> bytes:

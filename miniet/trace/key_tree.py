@@ -24,6 +24,8 @@ _PARTIAL_ID = re.compile(
       | \0\0+.{0,3}                  # a binary number
     )\Z"""
 )
+_TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
+"""Branches without digits or random bytes: a type of key each, and not an ID."""
 
 Entry = tuple[Name, int, int]
 """A name, a column, and an amount."""
@@ -78,7 +80,8 @@ def key_tree(entries: list[Entry]) -> Node:
         node.own += [entry for entry in own if entry[0] != key]
         if Kind.KEY in kinds:
             node.children.append(Node(key, [each for each in own if each[0] == key]))
-        fork = _Fork(len(prefix), next_bytes, is_wide or (fork.is_in_id and not name))
+        is_id = is_wide and not _TAGS.fullmatch(next_bytes)
+        fork = _Fork(len(prefix), next_bytes, is_id or (fork.is_in_id and not name))
         pending += [(node, part, fork) for part in reversed(parts)]
     return root
 

@@ -22,7 +22,7 @@ from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.transport.unary_call import UnaryCall
 from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
-from miniet.trace.key_tally import Kind, Name, range_name, shared_prefix
+from miniet.trace.key_tally import Kind, Name, common_name, range_name
 from miniet.trace.usage import Usage
 from miniet.units import KIB
 from miniet.watch import WatchStream
@@ -208,9 +208,7 @@ def _combined(parts: list[Read]) -> Read:
     """Return the reads of a txn as one, named after all but the smallest."""
     loaded_bytes = sum(part.loaded_bytes for part in parts)
     names = {p.name for p in parts if 4 * len(parts) * p.loaded_bytes >= loaded_bytes}
-    name = min(names)
-    if len(names) > 1:
-        name = shared_prefix(name[0], max(names)[0]), Kind.MERGED
+    name = common_name(min(names), max(names))
     return Read(name, loaded_bytes, sum(part.sent_bytes for part in parts), "txn")
 
 

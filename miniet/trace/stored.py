@@ -11,12 +11,11 @@ from itertools import accumulate
 from random import Random
 
 from miniet.inspection.live_store import record_size
-from miniet.memory.prefixes import PREFIX_BYTES_MAX
 from miniet.mvcc.key_index import CREATE_REVISION, MOD_REVISION
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.key_tally import own_copy, range_name, similar_keys
+from miniet.trace.key_tally import Name, common_name, own_copy, similar_keys
 from miniet.trace.usage import Stored
 
 _RECENT_MAX = 768
@@ -24,8 +23,11 @@ _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
 """About this many puts are kept in proportion to size, and one more for each group."""
 
-_Put = tuple[bytes, int, int, int]
-"""The key, the revision, the size, and the bytes that this put stands for."""
+_Put = tuple[Name, int, bytes, int, int]
+"""A put's name, revision, key, size and weight.
+
+The name and the weight in bytes cover all puts that this one stands for.
+"""
 
 
 class StoredPuts:
@@ -39,11 +41,13 @@ class StoredPuts:
         self._unconfirmed: dict[bytes, _Put] = {}
         self._revision = self._start_revision + 1
 
-    def add(self, key: bytes, size_bytes: int) -> None:
+    def add(self, name: Name, key: bytes, size_bytes: int) -> None:
         """Note a put of the request that is about to be applied."""
-        key = own_copy(key)
+        key = name[0] if name[0] == key else own_copy(key)
         # Both branches of a txn can put the same key, but only one of them runs.
-        self._unconfirmed.setdefault(key, (key, self._revision, size_bytes, size_bytes))
+        self._unconfirmed.setdefault(
+            key, (name, self._revision, key, size_bytes, size_bytes)
+        )
 
     def confirm(self) -> None:
         """Before each request, keep the last one's puts if it has made a revision."""
@@ -60,19 +64,19 @@ class StoredPuts:
         self.confirm()
         current, replaced = self._by_fate()
         stored, index = Stored(is_estimate=self._is_sampled), self._store.index
-        stored.history = [(range_name(key), weight) for key, _, _, weight in replaced]
-        for key, revision, size_bytes, weight in current:
+        stored.history = [(name, weight) for name, _, _, _, weight in replaced]
+        for name, revision, key, size_bytes, weight in current:
             found = index.get(key, revision)
             if old := index.get(key, self._start_revision):
                 # This put is live, but a value from before the trace became history.
                 extents, at = self._backend.extents(KEY_BUCKET), revision_key(*old[:2])
                 old_bytes = record_size(self._backend, extents, at)
                 moved = round(weight * min(old_bytes / size_bytes, 1.0))
-                stored.history.append((range_name(key), moved))
-                stored.live.append((range_name(key), weight - moved))
+                stored.history.append((name, moved))
+                stored.live.append((name, weight - moved))
                 stored.is_estimate = True
             elif found and found[CREATE_REVISION] > self._start_revision:
-                stored.live.append((range_name(key), weight))
+                stored.live.append((name, weight))
             # Otherwise, it has only replaced an older value, which is compacted.
         return stored
 
@@ -81,7 +85,7 @@ class StoredPuts:
         current, replaced = list[_Put](), list[_Put]()
         get, now = self._store.index.get, self._store.current_revision
         for put in self._puts:
-            key, revision, _, _ = put
+            _, revision, key, _, _ = put
             if (found := get(key, now)) and found[MOD_REVISION] == revision:
                 current.append(put)
             elif (found := get(key, revision)) and found[MOD_REVISION] == revision:
@@ -95,20 +99,21 @@ class StoredPuts:
             return
         self._is_sampled = True
         puts.sort()
-        keys = [key[:PREFIX_BYTES_MAX] for key, _, _, _ in puts]
-        weights = [weight for _, _, _, weight in puts]
+        keys = [name[0] for name, _, _, _, _ in puts]
+        weights = [weight for _, _, _, _, weight in puts]
         step = sum(weights) / _SAMPLED_PUTS
         for group in similar_keys(keys, [weights], _GROUP_COUNT):
             yield from self._sample([puts[n] for n in group], step)
 
     def _sample(self, puts: list[_Put], step: float) -> Iterator[_Put]:
         """Replace each run of about `step` bytes by one put; a larger is likelier."""
-        totals = [0, *accumulate(weight for _, _, _, weight in puts)]
+        totals = [0, *accumulate(weight for _, _, _, _, weight in puts)]
         start = 0
         while start < len(puts):
             stop = max(bisect_right(totals, totals[start] + 2 * step) - 1, start + 1)
             weight = totals[stop] - totals[start]
             byte = totals[start] + self._random.randrange(weight)
-            key, revision, size_bytes, _ = puts[bisect_right(totals, byte) - 1]
-            yield key, revision, size_bytes, weight
+            _, revision, key, size_bytes, _ = puts[bisect_right(totals, byte) - 1]
+            name = common_name(puts[start][0], puts[stop - 1][0])
+            yield name, revision, key, size_bytes, weight
             start = stop

@@ -6,6 +6,8 @@ It blames a component's growth on a cause only if that cause accounts for at lea
 from collections.abc import Iterator
 
 from miniet.memory.components import Component
+from miniet.memory.counts import Counts
+from miniet.memory.estimate import estimated_bytes
 from miniet.trace.causes import NOTICED_BYTES, Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
 from miniet.trace.marks import COMPACTION, NOSPACE
@@ -74,10 +76,13 @@ def _backend(result: Result) -> str:
 
 def _outlook(result: Result) -> Iterator[str]:
     """Yield what would keep growing, however small: a short test stands for months."""
-    grown, rule = result.count_growth, result.truncation
+    grown = result.count_growth
     if written_bytes := result.usage.written.total:
-        count = rule.longest
-        level = rough_size(count * written_bytes / max(grown("raft_last_index"), 1))
+        count = result.truncation.longest
+        payload_bytes = max(written_bytes, grown("raft_payload_bytes"))
+        mean_bytes = payload_bytes // max(grown("raft_last_index"), 1)
+        full = Counts(raft_entry_count=count, raft_payload_bytes=count * mean_bytes)
+        level = rough_size(estimated_bytes(full)[Component.RAFT])
         yield (
             f"If the program went on, the raft log would stop growing at {count:,} "
             f"entries (about {level} of such writes)."

@@ -227,3 +227,10 @@ def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
                 next(events)
 
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
+
+
+def test_log_of_small_entries_levels_off_above_its_present_size():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().put_all([(b"k", b"")] * 510)
+    level_kib = int(re.search(r"\(about\s+(\d+)\s+KiB", str(trace))[1])
+    assert level_kib * KIB == pytest.approx(10 * trace["raft log"], rel=0.2)

@@ -27,7 +27,7 @@ class Recorder:
         self.current_revision += 1
         for sub, (key, value) in enumerate(pairs):
             self.usage.written.add(range_name(key), len(key) + len(value))
-            self.stored.add(key, len(key) + len(value))
+            self.stored.add(range_name(key), key, len(key) + len(value))
             self.index.put(key, self.current_revision, sub)
 
     def put_each(self, keys, size=100):
@@ -83,15 +83,22 @@ def random_keys(prefix, count=300):
         (series(b"k%d"), ["k*"]),
         (series(b"/a/node-%d/status", 5) * 9, ["/a/node-*"]),
         (series(b"/hosts/10.0.0.%d", 200), ["/hosts/10.0.0.*"]),
-        (series(b"/t/%d/x") + series(b"/t/7/%d"), ["/t/*", "/t/7/*"]),
-        (series(b"/jobs/%d") + [b"/jobs/1"] * 300, ["/jobs/*", "/jobs/1"]),
-        (series(b"/app/%d") + [b"/app/"] * 300, ["/app/*", "/app/"]),
+        (series(b"/t/%d/x") + series(b"/t/7/%d"), ["/t/* (rest)", "/t/7/*"]),
+        (series(b"/jobs/%d") + [b"/jobs/1"] * 300, ["/jobs/* (rest)", "/jobs/1"]),
+        (series(b"/app/%d") + [b"/app/"] * 300, ["/app/* (rest)", "/app/"]),
         (random_keys(b"\1") + random_keys(b"\2"), [r"\x01*", r"\x02*"]),
         (random_keys(b"", 2000) + series(b"job%d"), ["job*", "other"]),
-        (random_keys(b""), ["no common prefix"]),
+        (random_keys(b""), ["all keys"]),
+        (
+            [k for tag in b"ABCDEFGHIJ" for k in random_keys(bytes([tag]))],
+            [f"{tag}*" for tag in "ABCDEFGHIJ"],
+        ),
         (series("/用户/名%d".encode()), ["/用户/名*"]),
         ([f"/用户{chr(0x4E00 + n)}".encode() for n in range(60)], ["/用户*"]),
-        (series(b"/a/%d") + [b"/a/*", b"other"] * 200, ["/a/*", r"/a/\x2a", '"other"']),
+        (
+            series(b"/a/%d") + [b"/a/*", b"other"] * 200,
+            ["/a/* (rest)", r"/a/\x2a", '"other"'],
+        ),
     ],
 )
 def test_names_of_the_rows(keys, names):
@@ -114,7 +121,7 @@ def test_key_that_becomes_hot_late_is_found_among_many(new_id):
     recorder = Recorder().put_each(keys[:4000])
     recorder.put_each(each for key in keys[4000:] for each in (key, hot))
     table = recorder.table()
-    assert is_close(table.pop("/jobs/*")["Writes"], 6000)
+    assert is_close(table.pop("/jobs/* (rest)")["Writes"], 6000)
     assert is_close(table.pop(*labels([range_name(hot)]))["Writes"], 2000)
     assert table == {}
 
@@ -126,6 +133,27 @@ def test_rare_leak_is_found_beside_keys_that_are_deleted_last():
         recorder.put_each([b"/done/%d" % n], size=3)
     recorder.delete(b"/queue/", prefix=True)
     assert recorder.table()["/done/*"]["Live"] == "~ 100 B"
+
+
+def test_leak_of_one_among_many_busy_tenants_gets_a_row():
+    recorder = Recorder()
+    for n in range(3000):
+        recorder.put_each([b"/t/%d/job/%d" % (n % 300, n)])
+        recorder.delete(b"/t/%d/job/" % (n % 300), prefix=True)
+        if n % 100 == 0:
+            recorder.put_each([b"/t/7/log/%04d" % n])
+    row = recorder.table()["/t/7/log/*"]
+    assert is_close(row["Live"], 30 * 113)
+    assert row["Writes"] == "?" or is_close(row["Writes"], 30)
+
+
+def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
+    rng, words = Random(1), [b"web", b"db", b"api", b"cache", b"mail", b"search"]
+    paths = (b"/".join(rng.choices(words, k=3)) for _ in range(8000))
+    table = (
+        Recorder().put_each(p + b"/%08x" % rng.getrandbits(32) for p in paths).table()
+    )
+    assert sorted(table) == sorted(f"{word.decode()}/*" for word in words)
 
 
 @pytest.mark.extended
