@@ -1,12 +1,16 @@
 """Measures what the embedded server and tracing cost beside the alternative.
 
 python benchmarks/uses.py [ETCD_BINARY]
+python benchmarks/uses.py --against OTHER_PYTHON
 
 Without a binary, it measures only tracing. To compare releases, run this file with the
-Python of each.
+Python of each. --against compares `miniet trace` with that of another installation.
 """
 
+import argparse
 import re
+import resource
+import signal
 import statistics
 import subprocess
 import sys
@@ -14,12 +18,14 @@ import time
 import tracemalloc
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from xml.etree import ElementTree
 
 import miniet
+from miniet.client import EtcdClient, SlowClient
+from miniet.client.watch import watcher_of
 
 ROUNDS = 5
 MANUAL = Path(__file__).parents[1] / "docs/testing.md"
@@ -126,9 +132,81 @@ def compare_tracing() -> None:
         print(f"| {name} | {' | '.join(cells)} | {ratio:.2f} |", flush=True)
 
 
+def connections(client) -> None:
+    with ExitStack() as stack:
+        for _ in range(500):
+            stack.enter_context(EtcdClient(client.endpoint.address)).get("key")
+
+
+def leases_and_watchers(client) -> None:
+    client.grant_all(600, range(1, 6001))
+    with client.watch([watcher_of(b"/w/%d" % n, b"") for n in range(4000)]) as stream:
+        stream.wait_created()
+
+
+def slow_watcher_and_list(client) -> None:
+    with SlowClient(client.endpoint.address) as slow, slow.watch("/", prefix=True):
+        puts(client, 300, 100_000)
+        client.range("/app/", prefix=True)
+
+
+COMMAND_LOADS = {
+    "6,000 puts of 1 kB": lambda client: puts(client, 6000, 1000),
+    "50,000 keys in txns": lambda client: txns(client, 50_000),
+    "6,000 leases and 4,000 watchers": leases_and_watchers,
+    "300 puts of 100 kB, a slow watcher and a list": slow_watcher_and_list,
+    "500 connections": connections,
+}
+
+
+def run_command(python: str, load) -> tuple[float, dict[str, float]]:
+    """Return the CPU time of `miniet trace` alone, and each heap row's maximum MiB."""
+    before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    words = [python, "-m", "miniet", "trace", "--listen-client-urls=http://127.0.0.1:0"]
+    with subprocess.Popen(
+        words, cwd="/", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as command:
+        try:
+            address = re.search(r"http://(\S+)", command.stdout.readline())[1]
+            with EtcdClient(address, timeout_s=60) as client:
+                load(client)
+        finally:
+            command.send_signal(signal.SIGINT)
+        heap = command.stdout.read().partition("backend size")[0]
+    rows = re.findall(r"(?m)^(.+?)  .*B +~? \+([\d.]+) MiB", heap)
+    cpu_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
+    return cpu_s, {name: float(mib) for name, mib in rows}
+
+
+def compare_command(other: str) -> None:
+    print("| Load | Other | This | This / other | Rows above 1 MiB: this / other |")
+    print("|---|---|---|---|---|")
+    for name, load in COMMAND_LOADS.items():
+        old, new = [], []
+        for _ in range(ROUNDS):
+            old.append(run_command(other, load))
+            new.append(run_command(sys.executable, load))
+        pairs = [*zip(old, new, strict=True)]
+        cells = [
+            f"{statistics.median(s for s, _ in runs):.1f} s" for runs in (old, new)
+        ]
+        ratio = statistics.median(b / a for (a, _), (b, _) in pairs)
+        sizes = []
+        for row in old[0][1]:
+            shares = (b.get(row, 0) / a[row] for (_, a), (_, b) in pairs if row in a)
+            sizes.append(f"{row} {statistics.median(shares):.2f}")
+        cells += [f"{ratio:.2f}", "; ".join(sizes)]
+        print(f"| {name} | {' | '.join(cells)} |", flush=True)
+
+
 if __name__ == "__main__":
-    if len(sys.argv) > 2:
-        sys.exit(__doc__)
-    if len(sys.argv) == 2:
-        compare_recipes(sys.argv[1])
-    compare_tracing()
+    parser = argparse.ArgumentParser(usage=__doc__)
+    parser.add_argument("etcd", nargs="?")
+    parser.add_argument("--against", type=lambda path: str(Path(path).absolute()))
+    arguments = parser.parse_args()
+    if arguments.etcd:
+        compare_recipes(arguments.etcd)
+    if arguments.against:
+        compare_command(arguments.against)
+    else:
+        compare_tracing()

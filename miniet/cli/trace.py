@@ -105,6 +105,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         ):
             if program:
                 _redirect_etcdctl(environment, etcd)
+            etcd._link().call("use_one_frame")
             result, status = _trace(etcd, program, environment)
             if not etcd._link().call("had_clients"):
                 _report(f"no client connected to {etcd.url}")

@@ -37,6 +37,7 @@ mapped backend:
 """
 
 import os
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -71,6 +72,16 @@ _FOLDERS: dict[str, Component | None] = {
         for sep in ("/", "\\")
     },
 }
+_LIBRARIES = {
+    Component.MVCC: ("sortedcontainers/",),
+    Component.SERVER: (
+        *("google/protobuf/", "hpack/", "json/", "websockets/"),
+        *("asyncio/locks.py", "asyncio/tasks.py", "socket.py", "ssl.py", "weakref.py"),
+        *("miniet/mvcc/", "miniet/protowire.py", "miniet/steps.py"),
+    ),
+}
+"""The skipped modules that allocate much, by their main user; in mvcc, the codecs."""
+_claimed: dict[Component, tuple[str, ...]] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,8 +135,19 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
         if component is not None:
             return component, frame
         if frame[0].startswith(_MEASURING):
-            break
+            return None
+    for user, paths in _claimed.items():
+        if shown_path(frames[0][0]).startswith(paths):
+            return user, frames[0]
     return None
+
+
+def claim_libraries() -> None:
+    """Attribute a library's blocks to its main user, if no frame names a component.
+
+    That is right only in a process that runs nothing but a server.
+    """
+    _claimed.update(_LIBRARIES)
 
 
 def is_measurement(frames: Sequence[Frame]) -> bool:
@@ -146,5 +168,8 @@ def component_of(file: str) -> Component | None:
 
 @lru_cache(maxsize=4096)
 def shown_path(file: str) -> str:
-    """Return the path of a project file as reports show it: `miniet/raft/log.py`."""
-    return Path(file).relative_to(ROOT).as_posix()
+    """Return a path as reports show it: `miniet/raft/log.py`, `hpack/table.py`."""
+    path = Path(file)
+    roots = [ROOT] if path.is_relative_to(ROOT / "miniet") else map(Path, sys.path)
+    inside = (path.relative_to(root) for root in roots if path.is_relative_to(root))
+    return min(inside, key=lambda each: len(each.parts), default=path).as_posix()

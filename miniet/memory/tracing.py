@@ -26,7 +26,7 @@ from typing import NoReturn
 from miniet.clock import monotonic, time
 from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
 from miniet.memory import stacks
-from miniet.memory.attribution import is_measurement
+from miniet.memory.attribution import claim_libraries, is_measurement
 from miniet.memory.components import Component
 from miniet.memory.traced import Line, Traced
 
@@ -52,17 +52,25 @@ _LMDB_KEYS = (
 # When tracing began in this process. If Python was started with `-X tracemalloc`, this
 # is the time of this module's import.
 _since_s = time()
+_default_frame_count = FRAME_COUNT
 
 
 class TracingError(RuntimeError):
     """Tracing is off, or the process that reads the traces has failed."""
 
 
-def start(frame_count: int = FRAME_COUNT) -> None:
+def use_one_frame() -> None:
+    """Make tracing cheaper in a process that runs only a server; call this first."""
+    global _default_frame_count
+    _default_frame_count = 1
+    claim_libraries()
+
+
+def start(frame_count: int = 0) -> None:
     """Trace every block that is allocated from now on, unless tracing is on already.
 
     Args:
-        frame_count: frames to keep per block, 1 or more. With fewer than
+        frame_count: frames to keep per block; 0 for the default. With fewer than
             `FRAME_COUNT`, many blocks are attributed to no component.
     Raises:
         CompiledError: miniet runs compiled, so blocks have no frames to book them by.
@@ -74,7 +82,7 @@ def start(frame_count: int = FRAME_COUNT) -> None:
                 "memory tracing does not work in compiled code; restart miniet with "
                 f"{INTERPRETED_VARIABLE}=1"
             )
-        tracemalloc.start(frame_count)
+        tracemalloc.start(frame_count or _default_frame_count)
         _since_s = time()
 
 

@@ -19,6 +19,7 @@ from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.results import Live
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
+from miniet.memory import tracing
 from miniet.server.errors import NotRunningError, StartError
 
 if TYPE_CHECKING:
@@ -152,6 +153,10 @@ class HostedServer(AsyncServer):
     def forget_block(self, block: int) -> None:
         """Drop the value of a block that has ended."""
         self._blocks.pop(block, None)
+
+    def use_one_frame(self) -> None:
+        """Prepare a server's own process for a trace whose snapshots nobody reads."""
+        tracing.use_one_frame()
 
     def trace_memory(self) -> Any:
         """Give the block a `Handle` as its value; the caller builds the trace."""

@@ -82,7 +82,7 @@ class TracingSwitch:
                 for module in LATE_IMPORTS:
                     import_module(module)
                 baseline = read_memory(path)
-                tracing.start(frame_count or tracing.FRAME_COUNT)
+                tracing.start(frame_count)
                 self.baseline, self.untraced_bytes = baseline, held_bytes or {}
                 logger.info("memory tracing enabled; requests are much slower")
             elif not _users:
