@@ -61,20 +61,20 @@ class KeyTally:
         names = sorted(self._older | self._recent)
         keys = [key for key, _ in names]
         # Recent uses are weighed apart, or a key that becomes hot late would be merged.
-        weights = [
-            [rows.get(name, (0, 0))[field] for name in names]
-            for field in (0, 1)
-            for rows in (self._older, self._recent)
-        ]
+        older = [self._older.get(name, (0, 0)) for name in names]
+        recent = [self._recent.get(name, (0, 0)) for name in names]
+        weights = [[row[n] for row in rows] for n in (0, 1) for rows in (older, recent)]
         self._older, self._recent = {}, {}
         for group in similar_keys(keys, weights, _GROUP_COUNT):
             # A key and a range over it stay apart.
             is_one_key = keys[group[0]] == keys[group[-1]]
             for places in [[n] for n in group] if is_one_key else [group]:
                 name = common_name(names[places[0]], names[places[-1]])
-                sums = [sum(map(each.__getitem__, places)) for each in weights]
                 amount, count = self._older.get(name, (0, 0))
-                self._older[name] = amount + sum(sums[:2]), count + sum(sums[2:])
+                for n in places:
+                    amount += older[n][0] + recent[n][0]
+                    count += older[n][1] + recent[n][1]
+                self._older[name] = amount, count
 
 
 def similar_keys(

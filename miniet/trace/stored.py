@@ -8,6 +8,7 @@ keys. Live values are grouped apart from history, so no busy key can displace a 
 from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import accumulate
+from operator import itemgetter
 from random import Random
 
 from miniet.inspection.live_store import record_size
@@ -40,6 +41,7 @@ class StoredPuts:
         self._count_max, self._is_sampled = _RECENT_MAX, False
         self._unconfirmed: dict[bytes, _Put] = {}
         self._revision = self._start_revision + 1
+        self._put_total = self._store.put_total
 
     def add(self, name: Name, key: bytes, size_bytes: int) -> None:
         """Note a put of the request that is about to be applied."""
@@ -50,11 +52,16 @@ class StoredPuts:
         )
 
     def confirm(self) -> None:
-        """Before each request, keep the last one's puts if it has made a revision."""
-        if self._revision <= self._store.current_revision:
-            self._puts += self._unconfirmed.values()
-        self._unconfirmed.clear()
-        self._revision = self._store.current_revision + 1
+        """Before each request, keep those puts of the last one that were stored."""
+        store, puts = self._store, self._unconfirmed
+        if store.current_revision < self._revision - 1:  # a test has reset the server
+            self._puts, self._start_revision = [], store.current_revision
+        elif store.put_total - self._put_total == len(puts):
+            self._puts += puts.values()
+        else:  # an error, or the branch that a txn did not take
+            self._puts += (puts[k] for k in puts if self._has(k, self._revision))
+        puts.clear()
+        self._revision, self._put_total = store.current_revision + 1, store.put_total
         if len(self._puts) >= self._count_max:
             self._puts = [put for puts in self._by_fate() for put in self._thin(puts)]
             self._count_max = len(self._puts) + _RECENT_MAX
@@ -81,17 +88,25 @@ class StoredPuts:
         return stored
 
     def _by_fate(self) -> tuple[list[_Put], list[_Put]]:
-        """Return the puts that are current, and those that are history."""
+        """Return the puts that are current, and those that are uncompacted history."""
         current, replaced = list[_Put](), list[_Put]()
-        get, now = self._store.index.get, self._store.current_revision
+        store = self._store
+        self._puts.sort(key=itemgetter(1))  # by revision
+        newest = {key: revision for _, revision, key, _, _ in self._puts}
         for put in self._puts:
             _, revision, key, _, _ = put
-            if (found := get(key, now)) and found[MOD_REVISION] == revision:
+            if revision == newest[key] and self._has(
+                key, revision, store.current_revision
+            ):
                 current.append(put)
-            elif (found := get(key, revision)) and found[MOD_REVISION] == revision:
+            elif revision > store.compact_revision or self._has(key, revision):
                 replaced.append(put)
-            # Otherwise, it is compacted, or in the branch that its txn did not take.
         return current, replaced
+
+    def _has(self, key: bytes, revision: int, at: int = 0) -> bool:
+        """Return whether a read sees a put, by default at its own revision."""
+        found = self._store.index.get(key, at or revision)
+        return found is not None and found[MOD_REVISION] == revision
 
     def _thin(self, puts: list[_Put]) -> Iterator[_Put]:
         if len(puts) <= _SAMPLED_PUTS + _GROUP_COUNT:

@@ -234,3 +234,14 @@ def test_log_of_small_entries_levels_off_above_its_present_size():
         etcd.client().put_all([(b"k", b"")] * 510)
     level_kib = int(re.search(r"\(about\s+(\d+)\s+KiB", str(trace))[1])
     assert level_kib * KIB == pytest.approx(10 * trace["raft log"], rel=0.2)
+
+
+def test_reset_leaves_no_history_of_earlier_puts():
+    def load(etcd, client):
+        hot_key(etcd, client)
+        etcd.reset()
+        etcd.client().put("/new", bytes(KIB))
+
+    summary = summary_of(load)
+    assert "/users/3/state 30 2.9 MiB 0 B 0 B 0 B" in summary
+    assert "/new 1 1.0 KiB 0 B 1.0 KiB 0 B" in summary

@@ -66,7 +66,7 @@ MUTATIONS = (
         name="trace/summary-failed",
         breaks="the puts of failed txns count as stored",
         file="miniet/trace/stored.py",
-        old="if self._revision <= self._store.current_revision:",
+        old="if store.put_total - self._put_total == len(puts):",
         new="if True:",
     ),
     _summary(

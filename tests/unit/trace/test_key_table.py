@@ -19,6 +19,7 @@ from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, by_name, is_close
 class Recorder:
     def __init__(self):
         self.index, self.current_revision, self.usage = TreeIndex(), 1, Usage({})
+        self.put_total = self.compact_revision = 0
         engine = SimpleNamespace(store=self)
         self.stored = StoredPuts(SimpleNamespace(engine=engine, backend=None))
 
@@ -29,6 +30,7 @@ class Recorder:
             self.usage.written.add(range_name(key), len(key) + len(value))
             self.stored.add(range_name(key), key, len(key) + len(value))
             self.index.put(key, self.current_revision, sub)
+            self.put_total += 1
 
     def put_each(self, keys, size=100):
         for key in keys:
@@ -43,6 +45,7 @@ class Recorder:
         self.index.tombstone_all(live, self.current_revision, 0)
 
     def compact_all(self):
+        self.compact_revision = self.current_revision
         self.index.compact(self.current_revision, set())
 
     def list_bytes(self, prefix):
