@@ -85,20 +85,20 @@ class Activity:
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
 
-    def _count_put(self, key: bytes, size_bytes: int, lease: int) -> None:
-        usage = self._usage
+    def _count_put(self, request: PutRequest) -> None:
+        usage, key, lease = self._usage, request.key, request.lease
+        size_bytes = len(key) + len(request.value)
         usage.put_bytes += size_bytes
         if size_bytes > KIB:
             usage.put_squares += size_bytes**2
         usage.written.add(name := range_name(key), size_bytes)
-        self._stored.add(name, key, size_bytes)
+        self._stored.add(name, key, 0 if request.ignore_value else size_bytes)
         if lease and self._engine.lessor.lease_of(key) != lease:
             usage.leased.add(name)
 
     def _count_writes(self, request: TxnOp) -> None:
         if isinstance(request, PutRequest):
-            key = request.key
-            self._count_put(key, len(key) + len(request.value), request.lease)
+            self._count_put(request)
         elif isinstance(request, DeleteRangeRequest):
             name = range_name(request.key, request.range_end)
             self._usage.written.add(name, len(request.key) + len(request.range_end))

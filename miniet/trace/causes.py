@@ -11,7 +11,7 @@ from miniet.memory.estimate import estimated_bytes
 from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
 from miniet.trace.key_rows import key_rows
 from miniet.trace.key_table import labels
-from miniet.trace.key_tally import KeyTally
+from miniet.trace.key_tally import KeyTally, common_name
 from miniet.trace.result import Result
 from miniet.units import KIB, MIB, counted, rough_size, size
 
@@ -135,7 +135,7 @@ class Causes:
         if 3 * usage.compared_bytes > usage.written.total:
             text = f"It got {size(usage.compared_bytes)} of values that txns compared."
         elif 3 * self._result.count_growth("put_bytes_total") < usage.put_bytes:
-            text = "Most puts were not stored, because of failed comparisons or errors."
+            text = "Most written bytes were not stored: comparisons or puts failed."
         remedy = (
             f"Compaction does not free the log; etcd {self._result.end.sizes.profile} "
             f"truncates it every {rule.interval - 1:,} entries, and keeps the last "
@@ -242,10 +242,14 @@ class Causes:
 
     def _names(self, tally: KeyTally, share: float = 0.5) -> str:
         """Return the keys or prefixes that have this share of a tally, if a few do."""
-        rows = [row for row in key_rows([tally.amounts()]) if row.name][:_NAMES_MAX]
-        if sum(row.amounts[0] for row in rows) < share * tally.total:
+        amounts = {r.name: r.amounts[0] for r in key_rows([tally.amounts()]) if r.name}
+        names, least = [*amounts][:_NAMES_MAX], share * tally.total
+        if sum(amounts.values()) < least:
             return ""
-        return " and ".join(labels([row.name for row in rows if row.name]))
+        if sum(amounts[name] for name in names) < least:
+            (common,) = key_rows([[(common_name(min(amounts), max(amounts)), 1)]])
+            names = [common.name] if common.name else []
+        return " and ".join(labels(names))
 
     def _mostly(self, tally: KeyTally, preposition: str) -> str:
         names = self._names(tally)

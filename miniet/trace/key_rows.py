@@ -40,8 +40,8 @@ def key_rows(
     """Return the rows, those with the largest shares first; each amount is in one.
 
     Args:
-        stored: the columns of what remains. In them, one key does not stand out from
-            its series, or the last item of a queue would get a row.
+        stored: the columns of what remains. In them, a key stands out from its series
+            only if several others remain, too.
     """
     entries = [
         (name, column, amount)
@@ -108,9 +108,11 @@ class _Table:
 
     def _is_outlier(self, shares: list[list[float]], place: int, is_key: bool) -> bool:
         for column, share in enumerate(shares[place]):
-            if share >= _OUTLIER_SHARE and not (is_key and column in self._stored):
+            if share >= _OUTLIER_SHARE:
                 others = [each[column] for each in shares if each[column]]
                 others.remove(share)
+                if is_key and column in self._stored and len(others) < _SERIES_KEYS:
+                    continue  # such as the last item of a queue
                 if share >= _OUTLIER_FACTOR * median(others or [0]):
                     return True
         return False

@@ -24,7 +24,7 @@ def key_cells(usage: Usage) -> list[list[str]]:
     columns = written.counts(), written.amounts(), usage.sent.amounts()
     rows = key_rows([*columns, stored.live, stored.history], _STORED_COLUMNS)
     names = labels([row.name for row in rows if row.name])
-    names.append("other" if names else "all keys")
+    names.append("other" if names else "various keys")
     return [
         [f"{name} (rest)" if row.is_rest else name, *_figures(row, stored.is_estimate)]
         for name, row in zip(names, rows, strict=False)
@@ -39,7 +39,7 @@ def _figures(row: KeyRow, is_sampled: bool) -> list[str]:
         is_stored = column in _STORED_COLUMNS and amount > 0
         if column in row.uncertain or (is_stored and is_sampled):
             cells[column] = f"~ {rough[column]}"
-    if _WRITTEN_COLUMN in row.uncertain and written < 0.8 * (live + history):
+    if _WRITTEN_COLUMN in row.uncertain and written < 0.8 * max(live, history):
         cells[:2] = "?", "?"  # many of its writes were merged into a shorter prefix
     return cells
 

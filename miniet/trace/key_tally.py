@@ -20,7 +20,7 @@ class Kind(IntEnum):
     PREFIX = 1
     """All keys with this prefix, as one request has selected them."""
     MERGED = 2
-    """Some keys with this prefix, whose names were dropped to save memory."""
+    """Some keys with this prefix, which are not listed by name."""
 
 
 Name = tuple[bytes, Kind]
@@ -147,4 +147,5 @@ def range_name(key: bytes, range_end: bytes = b"") -> Name:
     if not range_end or range_end == key + b"\0":
         return start, Kind.KEY if len(key) <= PREFIX_BYTES_MAX else Kind.PREFIX
     last = range_end[:-1] + bytes([range_end[-1] - 1] if range_end[-1] else [])
-    return shared_prefix(start, last), Kind.PREFIX
+    prefix = shared_prefix(start, last)
+    return prefix, Kind.PREFIX if prefix or not last else Kind.MERGED

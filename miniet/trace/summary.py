@@ -87,16 +87,18 @@ def _outlook(result: Result) -> Iterator[str]:
             f"If the program went on, the raft log would stop growing at {count:,} "
             f"entries (about {level} of such writes)."
         )
-    if (keys := grown("key_count")) > 0:
-        leased = min(grown("attached_key_count"), keys)
-        leases = f", {leased:,} with a lease" if leased > 0 else ""
+    stored, keys = result.usage.stored, grown("key_count")
+    if stored.live or keys > 0:
+        fact = f": {counted(keys, 'new key')} remained" if keys > 0 else ""
+        if fact and (leased := grown("attached_key_count")) > 0:
+            fact += f", and {counted(leased, 'key')} gained a lease"
         yield (
-            f"Live data keeps growing if keys are added: {counted(keys, 'new key')} "
-            f"remained{leases}. To free a key, delete it or let its lease expire, and "
-            "then compact."
+            f"Live data keeps growing if keys are added or enlarged{fact}. To free a "
+            "key, delete it or let its lease expire, and then compact."
         )
-    if (revisions := grown("index_revision_count") - keys) > 0:
-        count = _count(result, COMPACTION)
+    revisions, count = grown("index_revision_count") - keys, _count(result, COMPACTION)
+    # The tombstones that a compaction keeps at its own revision are no sign of growth.
+    if revisions > 0 and (not count or any(n for _, n in stored.history)):
         how = (
             "grows between compactions" if count else "keeps growing without compaction"
         )

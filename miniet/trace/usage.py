@@ -9,7 +9,7 @@ from miniet.trace.key_tally import KeyTally, Name
 
 @dataclass(slots=True)
 class Stored:
-    """The bytes of keys and values that puts have added to the backend, at the end."""
+    """The bytes of keys and values that the puts have left in the backend."""
 
     live: list[tuple[Name, int]] = field(default_factory=list)
     history: list[tuple[Name, int]] = field(default_factory=list)

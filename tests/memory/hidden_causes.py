@@ -157,7 +157,13 @@ class HiddenCauses(Loads):
         self.start()
         self.client.put_all(pairs, in_flight=1)
         total = self.count * self.size
-        yield row(f"{self.prefix}*", Writes=self.count, Written=total, History=total)
+        yield row(
+            f"{self.prefix}*",
+            Writes=self.count,
+            Written=total,
+            Live=total,
+            History=total,
+        )
 
     def free_pages(self):
         self.start()

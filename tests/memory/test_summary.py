@@ -10,6 +10,7 @@ from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.units import KIB, MIB
+from tests.memory.key_loads import is_close, table_of
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -245,3 +246,42 @@ def test_reset_leaves_no_history_of_earlier_puts():
     summary = summary_of(load)
     assert "/users/3/state 30 2.9 MiB 0 B 0 B 0 B" in summary
     assert "/new 1 1.0 KiB 0 B 1.0 KiB 0 B" in summary
+
+
+def grown_values(client):
+    fill(client, "/old/", 10)
+    client.compact(client.put("tick"))
+
+
+def both_branches(client):
+    for n in range(10):
+        puts = ({"key": b"/old/%d" % n, "value": bytes(m)} for m in (1, 100 * KIB))
+        small, large = ([{"request_put": put}] for put in puts)
+        compare = [{"key": b"-", "version": 7}]
+        client.txn(TxnRequest(compare=compare, success=small, failure=large))
+
+
+def kept_values(client):
+    fill(client, "/old/", 10)
+    for n in range(10):
+        put = {"key": b"/old/%d" % n, "ignore_value": True}
+        client.txn(TxnRequest(success=[{"request_put": put}]))
+
+
+@pytest.mark.parametrize("load", [grown_values, both_branches, kept_values])
+def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(10)})
+        with etcd.trace_memory() as trace:
+            load(etcd.client())
+    assert is_close(table_of(trace)["/old/*"]["Live"], 1000 * KIB)
+    assert "Live data keeps growing" in str(trace)
+
+
+def test_sentence_names_the_common_prefix_of_many_rows():
+    def load(etcd, client):
+        keys = [b"/cfg/%c/%d" % (c, n) for c in b"ghijklmn" for n in range(30)]
+        with client.watch([watcher_of(key, b"") for key in keys * 4]) as stream:
+            stream.wait_created()
+
+    assert "watchers were open at once, mostly on /cfg/*" in summary_of(load)

@@ -91,7 +91,7 @@ def random_keys(prefix, count=300):
         (series(b"/app/%d") + [b"/app/"] * 300, ["/app/* (rest)", "/app/"]),
         (random_keys(b"\1") + random_keys(b"\2"), [r"\x01*", r"\x02*"]),
         (random_keys(b"", 2000) + series(b"job%d"), ["job*", "other"]),
-        (random_keys(b""), ["all keys"]),
+        (random_keys(b""), ["various keys"]),
         (
             [k for tag in b"ABCDEFGHIJ" for k in random_keys(bytes([tag]))],
             [f"{tag}*" for tag in "ABCDEFGHIJ"],
@@ -157,6 +157,11 @@ def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
         Recorder().put_each(p + b"/%08x" % rng.getrandbits(32) for p in paths).table()
     )
     assert sorted(table) == sorted(f"{word.decode()}/*" for word in words)
+
+
+def test_large_live_key_stands_out_from_its_series():
+    recorder = Recorder().put_each(series(b"/nodes/%d", 30) * 20)
+    assert "/nodes/7" in recorder.put_each([b"/nodes/7"], size=3000).table()
 
 
 @pytest.mark.extended

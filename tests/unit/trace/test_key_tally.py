@@ -44,6 +44,7 @@ def test_each_amount_is_in_one_row_which_is_exact_or_marked(seed):
         (b"/a/", b"/a0", (b"/a/", Kind.PREFIX)),
         (b"/a/later-page\0", b"/a0", (b"/a/", Kind.PREFIX)),
         (b"a\0", b"a\1", (b"a\0", Kind.PREFIX)),
+        (b"m/", b"p", (b"", Kind.MERGED)),
         (b"a", b"a\0", (b"a", Kind.KEY)),
         (b"\0", b"\0", (b"", Kind.PREFIX)),
     ],

@@ -182,8 +182,19 @@ function addTracePanels(track, traces, layout) {
     height: 520,
     font: { ...layout.font, size: 12 },
     xaxis: { ...xaxis, anchor: "y3" },
-    yaxis: { ...yaxis, visible: hasHeap, domain: [0.42, 1], title: { text: selection.part?.label ?? "Python heap", standoff: 8 } },
-    yaxis3: { ...yaxis, domain: [0, hasHeap ? 0.35 : 1], nticks: 4, ticksuffix, title: { text: "Backend", standoff: 8 } },
+    yaxis: {
+      ...yaxis,
+      visible: hasHeap,
+      domain: [0.42, 1],
+      title: { text: selection.part?.label ?? "Python heap", standoff: 8 },
+    },
+    yaxis3: {
+      ...yaxis,
+      domain: [0, hasHeap ? 0.35 : 1],
+      nticks: 4,
+      ticksuffix,
+      title: { text: "Backend", standoff: 8 },
+    },
     showlegend: true,
     legend: { orientation: "h", y: -0.1, traceorder: "normal", itemclick: false, itemdoubleclick: false },
   });
