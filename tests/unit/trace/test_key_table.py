@@ -151,12 +151,11 @@ def test_leak_of_one_among_many_busy_tenants_gets_a_row():
 
 
 def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
-    rng, words = Random(1), [b"web", b"db", b"api", b"cache", b"mail", b"search"]
-    paths = (b"/".join(rng.choices(words, k=3)) for _ in range(8000))
-    table = (
-        Recorder().put_each(p + b"/%08x" % rng.getrandbits(32) for p in paths).table()
-    )
-    assert sorted(table) == sorted(f"{word.decode()}/*" for word in words)
+    keys = random_keys(b"/a/", 2000)
+    live = Recorder().put_each(keys, size=85).stored.split().live
+    assert sum(weight for _, weight in live) == 100 * len(keys)
+    for (prefix, _), weight in live:
+        assert weight <= 100 * sum(key.startswith(prefix) for key in keys)
 
 
 def test_large_live_key_stands_out_from_its_series():
