@@ -50,7 +50,7 @@ def page_of(result: Result, command: str | None = None) -> Page:
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
-        summary=[keys, *map(Paragraph, summarize(result))],
+        summary=[*map(Paragraph, summarize(result)), keys],
         tracks=[_track(result)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[

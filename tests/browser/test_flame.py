@@ -54,6 +54,7 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.goto((tmp_path / "trace.html").as_uri())
     expect(page.get_by_text("<b>loaded</b>").first).to_be_visible()
     expect(page.get_by_text("compaction").first).to_be_visible()
+    page.locator("#chart").scroll_into_view_if_needed()
     chart = page.locator("#chart").bounding_box()
     assert chart["y"] < page.locator("#flame").bounding_box()["y"]
     log = page.evaluate("byId('chart').data.find(({name}) => name == 'raft log').y")
@@ -65,7 +66,7 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.mouse.down()
     page.mouse.move(chart["x"] + 0.6 * chart["width"], y, steps=5)
     page.mouse.up()
-    page.wait_for_function(f"{span} < {whole_s / 2}")
+    page.wait_for_function(f"() => {span} < {whole_s / 2}")
 
 
 @pytest.mark.parametrize("width", [1280, 390])
