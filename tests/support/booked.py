@@ -3,6 +3,7 @@
 import gc
 from collections.abc import Callable
 
+from miniet import protowire
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
@@ -17,6 +18,8 @@ def growth(load: Callable[[], object]) -> Traced:
     tracing.start()
     try:
         kept = load()
+        # This cache belongs to the process; earlier tests decide when it is resized.
+        protowire._upper.cache_clear()
         gc.collect()
         found = tracing.read_traced()
         del kept
