@@ -80,7 +80,10 @@ _LIBRARIES = {
         *("miniet/mvcc/", "miniet/protowire.py", "miniet/steps.py"),
     ),
 }
-"""The skipped modules that allocate much, by their main user; in mvcc, the codecs."""
+"""Paths of modules that belong to no component, by the component that uses them most.
+
+Only `_CODECS` match "miniet/mvcc/": its other modules have a component already.
+"""
 _claimed: dict[Component, tuple[str, ...]] = {}
 
 

@@ -46,7 +46,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class _Fork:
-    """The place where a branch leaves its siblings, and the first byte of each."""
+    """The position at which keys with a shared prefix differ, and their bytes there."""
 
     position: int = 0
     next_bytes: bytes = b""
