@@ -6,7 +6,7 @@ import random
 import re
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
 from unittest.mock import patch
@@ -19,6 +19,11 @@ from benchmarks.workloads.http2 import Connection
 from miniet.client import EtcdClient
 from miniet.evidence import Evidence, collect
 from miniet.evidence.disk import stored
+from miniet.evidence.etcd_flags import Settings
+from miniet.evidence.series import ALARMS
+from miniet.pb import rpc_pb2
+from miniet.predict.raft_log import LogLength, Replication, advise_flags
+from miniet.releases import release_of
 from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -28,6 +33,10 @@ SHAPES = ("bulk", "hot-key", "leases", "rewrites", "even", "small", "deleted")
 MIXED_SHAPES = ("row", "old-row", "few-keys", "row-once-compacted", "spread")
 """Large and small values under one prefix, for the seeds from `MIXED_SEED` on."""
 MIXED_SEED = 100_000
+LOG_FLAGS = ("advised", "low catch-up", "default", "high snapshot count")
+"""The flags of members with a large WAL, for the seeds from `LOG_SEED` on."""
+LOG_SEED = 200_000
+_WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
     "leases": ("endpoint.etcd_counts._lease_ids",),
@@ -54,6 +63,8 @@ class Member:
     """A defragmentation with little garbage, as under GOMEMLIMIT."""
     steps_bytes: int
     """A defragmentation after a compaction, under Go's defaults."""
+    restart_bytes: dict[str, int] = field(default_factory=dict)
+    """A startup with little garbage, after the `running` and `restarted` readings."""
 
     def save(self, path):
         text = json.dumps(vars(self), default=Evidence.to_json)
@@ -69,6 +80,8 @@ class Member:
 
 def record(seed, folder):
     """Run the member of a seed, with its files in `folder`."""
+    if seed >= LOG_SEED:
+        return _record_large_wal(seed, folder)
     rng = random.Random(seed)
     with filled_etcd(seed, folder) as etcd:
         running = _readings(etcd, folder)
@@ -81,6 +94,58 @@ def record(seed, folder):
         with EtcdClient(etcd.client_url, timeout_s=60) as client:
             client.compact(client.status().header.revision)
         return Member(running, restarted, needed, _defragmentation_bytes(etcd))
+
+
+def _record_large_wal(seed, folder):
+    """Rewrite a hot key before and after a restart. Some members end with an alarm."""
+    rng = random.Random(seed)
+    release, size = rng.choice(("3.5", "3.6", "3.6")), rng.randint(15_000, 120_000)
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    flags = _log_flags(LOG_FLAGS[seed % len(LOG_FLAGS)], release, size, rng)
+    readings, restarts = {}, {}
+    with RealEtcd(folder / "data", *_FLAGS, *flags, binary=binary) as etcd:
+        for moment in ("running", "restarted"):
+            _rewrite(etcd, size, rng)
+            if moment == "restarted" and rng.random() < 0.5:
+                _no_space(etcd, "ACTIVATE")
+            readings[moment] = _readings(etcd, folder)
+            _no_space(etcd, "DEACTIVATE")
+            restart(etcd, GOGC="10")
+            restarts[moment] = _status(etcd, "VmHWM") - _status(etcd, "RssFile")
+            restart(etcd)
+    least = min(restarts.values())
+    return Member(**readings, needed_bytes=least, steps_bytes=0, restart_bytes=restarts)
+
+
+def _log_flags(kind, line, size, rng):
+    release = release_of(line)
+    alone = Replication(has_peers=False, database_bytes=0)
+    flags = {
+        "advised": advise_flags(
+            LogLength.of(release, {}), alone, size, release.catch_up_flag
+        ),
+        "low catch-up": {release.catch_up_flag: rng.choice((100, 500, 1000))},
+        "default": {},
+        "high snapshot count": {"snapshot-count": 200_000, release.catch_up_flag: 500},
+    }[kind]
+    return [f"--{name}={value}" for name, value in flags.items()]
+
+
+def _rewrite(etcd, size, rng):
+    """Write 20 to 350 MiB between small puts and txns, and keep the backend small."""
+    _send(etcd, _heartbeats(rng.choice((0, 150, 3000))))
+    _send(etcd, list(_objects(_BATCH, 10)) * rng.choice((0, 0, 100)))
+    with EtcdClient(etcd.client_url, timeout_s=60) as client:
+        for _ in range(rng.randint(4, 70)):
+            _send(etcd, [put(b"/state", size)] * (5 * MIB // size))
+            client.compact(client.status().header.revision)
+    _send(etcd, _heartbeats(rng.choice((0, 0, 1500))))
+
+
+def _no_space(etcd, action):
+    request = rpc_pb2.AlarmRequest(action=action, memberID=1, alarm="NOSPACE")
+    _send(etcd, [("Maintenance/Alarm", request.SerializeToString())])
 
 
 @contextmanager
@@ -179,14 +244,21 @@ def _page(etcd, path):
 def _readings(etcd, folder):
     for _ in range(2):  # as in four idle minutes
         _page(etcd, "/debug/pprof/heap?gc=1")
-    subsets = (s for n in range(len(SOURCES) + 1) for s in combinations(SOURCES, n))
+    subsets = [s for n in range(len(SOURCES) + 1) for s in combinations(SOURCES, n)]
+    subsets += _WITHOUT_FLAGS
     # The files do not change between these readings.
     files = {name: _once(getattr(stored, name)) for name in _FILE_READERS}
     with patch.multiple(stored, **files):
         readings = {" ".join(removed): _without(etcd, removed) for removed in subsets}
     scrape = folder / "metrics.txt"
-    scrape.write_bytes(_page(etcd, "/metrics"))
-    return readings | {"all but a scrape": collect(scrape)}
+    # A restart loses the metric of the alarms, and releases before 3.6 lack it.
+    scrape.write_text(re.sub(f".*{ALARMS}.*\n", "", _page(etcd, "/metrics").decode()))
+    log = folder / "saved.log"
+    log.write_text(etcd.log)
+    return readings | {
+        "all but a scrape": collect(scrape),
+        "all but a scrape and the log": collect(scrape, log),
+    }
 
 
 def _once(function):
@@ -205,6 +277,9 @@ def _without(etcd, removed):
         for source in removed:
             for name in _READERS.get(source, ()):
                 stack.enter_context(patch(f"miniet.evidence.{name}", return_value=None))
+        if "flags" in removed:  # as with a config file that cannot be read
+            unknown = Settings({}, is_whole=False)
+            stack.enter_context(patch.object(Settings, "read", return_value=unknown))
         return collect(
             etcd.client_url,
             remote="host" in removed,
@@ -213,8 +288,13 @@ def _without(etcd, removed):
         )
 
 
+def _status(etcd, name):
+    status = Path(f"/proc/{etcd.pid}/status").read_text()
+    return int(re.search(rf"{name}:\s+(\d+)", status)[1]) * 1024
+
+
 def _defragmentation_bytes(etcd):
-    status, peak_kib = Path(f"/proc/{etcd.pid}/status"), 0
+    peak = 0
     with (
         EtcdClient(etcd.client_url, timeout_s=120) as client,
         ThreadPoolExecutor() as pool,
@@ -222,7 +302,6 @@ def _defragmentation_bytes(etcd):
         call, is_done = pool.submit(client.defragment), False
         while not is_done:
             is_done = bool(wait([call], 0.01).done)
-            now_kib = int(re.search(r"RssAnon:\s+(\d+)", status.read_text())[1])
-            peak_kib = max(peak_kib, now_kib)
+            peak = max(peak, _status(etcd, "RssAnon"))
         call.result()
-    return peak_kib * 1024
+    return peak

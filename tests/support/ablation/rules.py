@@ -16,6 +16,7 @@ _EXCESS = 3
 _SUBJECTS = {
     "leases-without-keys": "leases",
     "deleted-keys": "deleted keys",
+    "no-space": "alarms",
     "raft-log": "the raft log",
     "limit-too-low": "the memory limit",
     "memory-limit": "the memory limit",
@@ -33,12 +34,13 @@ def violations(member):
             readings = getattr(member, moment)
             full = diagnose(_limited(readings[""], limit))
             causes = _causes(full) | (before & _STORED)
+            needed = member.restart_bytes.get(moment, member.needed_bytes)
             for removed, evidence in readings.items():
                 less = diagnose(_limited(evidence, limit))
                 page = doctor_page(evidence.capture, less, is_brief=True)
                 report = " ".join(text.write(page).split())
                 problems = (
-                    *_wrong_limits(member, full, less, report),
+                    *_wrong_limits(needed, full, less, report),
                     *_wrong_steps(member, less, report),
                     *_wrong_findings(causes, full, less),
                 )
@@ -65,11 +67,11 @@ def _causes(diagnosis):
     return {_subject(f) for f in diagnosis.findings if f.kind not in symptoms}
 
 
-def _wrong_limits(member, full, less, report):
+def _wrong_limits(needed, full, less, report):
     limits = (*less.limits, less.observed_limit, less.limit_during_fixes)
     for size in {limit.limit_bytes for limit in limits if limit}:
-        if size < member.needed_bytes:
-            yield f"limit of {size // MIB} < {member.needed_bytes // MIB} MiB"
+        if size < needed:
+            yield f"limit of {size // MIB} < {needed // MIB} MiB"
     if less.limits and full.limits:
         ratio = less.observed_limit.limit_bytes / full.observed_limit.limit_bytes
         if ratio > _EXCESS:
