@@ -14,7 +14,7 @@ from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.pending_pages import pending_bytes
 from miniet.evidence.model import Evidence
-from miniet.memory.capture import Capture, Source
+from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
@@ -109,7 +109,7 @@ class Case:
     @property
     def is_running(self) -> bool:
         """Whether the capture is of a running server, which can run commands."""
-        return self.capture.source is Source.SERVER
+        return self.facts.is_running
 
     @property
     def is_miniet(self) -> bool:

@@ -47,6 +47,8 @@ _RECORD_BYTES = 50
 """What bbolt and the KeyValue message add to each stored key and value."""
 _PAGE_FACTOR = 1.3
 """Pages in use per byte of records; 1.2 to 1.35 were measured."""
+_ARENA_BYTES = 64 << 20
+"""Old Go releases map heap in steps of this size, without touching it."""
 _OFF = 1 << 60
 """With GOGC=off and no GOMEMLIMIT, the collector's goal is at least this."""
 _GOAL_RATIO_MAX = 2.5
@@ -103,6 +105,7 @@ class Facts(Traffic):
         go = capture.go.version if capture.go else ""
         self.profile = profile_of(capture.profile, go=go)
         self.peer_count = evidence.peer_count
+        self.is_running = capture.source is Source.SERVER
         super().__init__(
             evidence.metrics[-1] if evidence.metrics else MetricSample(series={}),
             self._typical_counts(),
@@ -231,6 +234,22 @@ class Facts(Traffic):
         if limit is not None and LIMIT_SHARE * limit < goal:
             return go.heap_alloc_bytes if self.gogc <= 100 else 0
         return max(0, go.live_bytes(self.gogc))
+
+    @property
+    def heap_peak_bytes(self) -> int:
+        """The largest size that Go's heap has had; 0 if unknown."""
+        go, process = self.capture.go, self.capture.process
+        if go is None:
+            return 0
+        peak = go.heap_in_use_bytes + go.heap_idle_bytes
+        if not self.profile.go.has_memory_limit:
+            peak -= min(_ARENA_BYTES, go.heap_idle_bytes)
+        return min(peak, (process and process.peak_resident_bytes) or peak)
+
+    @property
+    def least_limit_bytes(self) -> int:
+        """What every limit includes. An unknown of this size could double a limit."""
+        return self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
 
     def is_after_collection(self, time_s: float | None) -> bool:
         """Return whether something that ended then outlasted the last collection."""
@@ -384,6 +403,16 @@ class Facts(Traffic):
         return go_integer(self.setting(CATCH_UP)) or CATCHUP_ENTRIES
 
     @property
+    def knows_snapshot_count(self) -> bool:
+        """Whether `snapshot_count` was read, or follows from the snapshots written."""
+        return bool(self.setting("snapshot-count") or self.raft_snapshots)
+
+    @property
+    def knows_catch_up(self) -> bool:
+        """Whether `catch_up_count` was read, or the release has no such flag."""
+        return bool(self.setting(CATCH_UP)) or not self.catch_up_flag
+
+    @property
     def full_log_count(self) -> int:
         """Entries in the raft log right before a truncation."""
         return self.log_length.longest
@@ -426,8 +455,7 @@ class Facts(Traffic):
     @property
     def has_new_log_flags(self) -> bool:
         """Whether the raft log has not cycled since a restart with lowered flags."""
-        is_running = self.capture.source is Source.SERVER
-        return is_running and self.has_replayed_log and self.has_low_log_flags
+        return self.is_running and self.has_replayed_log and self.has_low_log_flags
 
     @cached_property
     def request_bytes_max(self) -> int:
@@ -475,24 +503,38 @@ class Facts(Traffic):
 
         From 3.6 on, etcd truncates the log between the snapshots on disk.
         """
-        if (
-            not self.release.memory_snapshot_count
-            or self.capture.source is not Source.SERVER
-        ):
+        if not (self.release.memory_snapshot_count and self.is_running):
             return 0
         if wal := self.evidence.wal:
             return max(wal.replay_bytes, wal.size_bytes)
-        count = min(self.snapshot_count, self.applied_count)
-        if count <= 3 * self.full_log_count:
+        if self.knows_catch_up and self._wal_count <= 3 * self.full_log_count:
             return 0
-        return min(self.written_bytes, count * self.request_bytes_max)
+        most = self._wal_count * self.request_bytes_max
+        return min(most, self.written_bytes + self._earlier_wal_bytes)
+
+    @property
+    def _wal_count(self) -> int:
+        """The most entries since the last snapshot on disk."""
+        last = self.counts.raft_last_index
+        return min(last, self.snapshot_count) if self.knows_snapshot_count else last
+
+    @property
+    def _earlier_wal_bytes(self) -> int:
+        """A bound for those from before the startup, which had them all in its heap."""
+        count = 0 if self.raft_snapshots else self._wal_count - self.new_entry_count
+        return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
 
     @property
     def needs_wal(self) -> bool:
         """Whether entries that only the unread WAL has could double the limit."""
-        other = self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
-        likely = self.log_payload_bytes(min(self.snapshot_count, self.applied_count))
-        return self.evidence.wal is None and self.wal_replay_bytes > other + 2 * likely
+        if self.evidence.wal or self.written_bytes < NOISE_BYTES:
+            return False  # the limit covers the peak, and so the last startup
+        known = self.live_heap_bytes
+        if self.knows_catch_up and self._earlier_wal_bytes < NOISE_BYTES:
+            known = 2 * self.log_payload_bytes(
+                min(self._wal_count, self.snapshot_count)
+            )
+        return self.wal_replay_bytes - known > self.least_limit_bytes
 
     @cached_property
     def recent_entry_bytes(self) -> int:
@@ -558,9 +600,7 @@ class Facts(Traffic):
     def needs_value_sizes(self) -> bool:
         """Whether unscanned values could double the limit of a running member."""
         likely, most = (DEFRAGMENTED_COPIES * each for each in self.batch_range)
-        other = self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
-        is_running = self.capture.source is Source.SERVER
-        return is_running and other + most > 2 * (other + likely)
+        return self.is_running and most - 2 * likely > self.least_limit_bytes
 
     def live_batch_bytes(
         self, count: float = BATCH_OPERATIONS, *, after_deletes: bool = False

@@ -341,6 +341,8 @@ def _investigate(case: Case) -> list[Step]:
 
 
 def _raised(case: Case, kind: str) -> list[Alarm]:
+    if not (case.health.alarms or remedies.knows_alarms(case)):
+        raise NotKnownError("the output of `etcdctl endpoint status`")
     return [alarm for alarm in case.health.alarms if alarm.kind == kind]
 
 

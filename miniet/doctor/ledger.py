@@ -14,7 +14,7 @@ from miniet.doctor.claims import fit, split_heap, total
 from miniet.doctor.container import Container, container_of
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Entry, Method, Part, Suspect
-from miniet.doctor.peak import Spike, heap_peak_bytes, spike_of
+from miniet.doctor.peak import Spike, spike_of
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.process import ProcessMemory
@@ -71,6 +71,10 @@ class Ledger:
         found = (entry for entry in self.entries if entry.part is part)
         return next(found, Entry(part, 0, Method.ESTIMATED, ""))
 
+    def suspected(self, part: Part) -> int:
+        """Return how much of the unexplained memory a part may hold."""
+        return sum(each.size_bytes for each in self.suspects if each.part is part)
+
     def size(self, part: Part) -> int:
         """Return a part's bytes."""
         return self.entry(part).size_bytes
@@ -111,7 +115,7 @@ def reconciled(facts: Facts, ledger: Ledger) -> Capture:
     capture, log = facts.capture, ledger.entry(Part.RAFT_LOG)
     if facts.is_log_read or not facts.evidence.metrics or not facts.log_count:
         return capture
-    if any(suspect.part is Part.RAFT_LOG for suspect in ledger.suspects):
+    if ledger.suspected(Part.RAFT_LOG):
         return capture  # its size is open
     counts = replace(
         capture.counts,
@@ -219,4 +223,4 @@ def _estimated_peak(facts: Facts, entries: list[Entry]) -> int | None:
     if go is None:
         return None
     beside = (e for e in entries if e.part in (Part.RUNTIME, Part.MAPPED_FILE))
-    return heap_peak_bytes(facts) + go.stack_in_use_bytes + total(beside)
+    return facts.heap_peak_bytes + go.stack_in_use_bytes + total(beside)

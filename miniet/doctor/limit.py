@@ -23,7 +23,6 @@ from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Confidence, Finding, How, Step, by_hand
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
-from miniet.doctor.peak import heap_peak_bytes
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import kind_of
 from miniet.doctor.raft_findings import (
@@ -40,7 +39,7 @@ from miniet.doctor.retention import (
 )
 from miniet.doctor.setting_forms import can_configure
 from miniet.doctor.step_memory import steps_bytes, with_precondition
-from miniet.doctor.thresholds import LIMIT_SHARE, RECENT_S
+from miniet.doctor.thresholds import LIMIT_SHARE, NOISE_BYTES, RECENT_S
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
@@ -91,10 +90,8 @@ VALUE_SIZES = (
     "the sizes of the values, which decide what a defragmentation needs; diagnose one "
     "member again, and also pass its data directory or a new snapshot file"
 )
-_UNREAD_WAL = (
-    "the size of the WAL that a restart reads; run `miniet doctor` on the member's "
-    "host, or also pass its data directory"
-)
+_ON_HOST = "run `miniet doctor` as root on the member's host"
+_UNREAD_WAL = f"the size of the WAL; {_ON_HOST}, or also pass its data directory"
 _DAMAGED_VALUES = (
     "the sizes of the values, which the damaged files do not show; pass an intact "
     "snapshot instead, if necessary from another member"
@@ -261,7 +258,7 @@ class Sizing:
             other_bytes=total(e for e in ledger.entries if _is_lasting(e.part)),
             entry_bytes=each,
             data_bytes=facts.live_data_bytes,
-            spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
+            spike_bytes=facts.heap_peak_bytes if ledger.spike else 0,
             peak_resident_bytes=max(
                 ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
             ),
@@ -338,7 +335,8 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     findings = _in_agreement(case, findings, needed)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
     findings = _raising_first(case, findings, steps, is_too_low * needed.limit_bytes)
-    if facts.needs_value_sizes or all(map(_unmeasured_writes, period.peaks)):
+    lacks_writes = all(map(_unmeasured_writes, period.peaks))
+    if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
     # With new flags, the raft log never reaches the length of the worst case.
@@ -358,9 +356,37 @@ def _unknown_fact(period: Period) -> str:
         return f"the etcd release, which {source}"
     if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
         return "the size at the OOM kill; pass --memory-limit or the kernel log"
-    if facts.needs_wal:
+    return _unread_log(case) or _UNLIMITED_WAL * facts.has_unlimited_wal_on_tmpfs
+
+
+def _unread_log(case: Case) -> str:
+    """Name what is missing to know the raft entries that a restart would load."""
+    facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
+    most = known + case.ledger.suspected(Part.RAFT_LOG)
+    if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
+        known = min(known, facts.written_bytes)  # the ledger assumes the rest
+    if most - known > max(known, NOISE_BYTES):
         return _UNREAD_WAL
-    return _UNLIMITED_WAL * facts.has_unlimited_wal_on_tmpfs
+    return facts.needs_wal * (_UNREAD_WAL if facts.knows_catch_up else _flags(facts))
+
+
+def _unknown_growth(case: Case) -> str:
+    """Name the flags if they were not read, and a full raft log doubles the limit."""
+    facts, each = case.facts, entry_bytes(case)
+    has_cycled = facts.applied_count > facts.full_log_count
+    is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
+    if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
+        return ""
+    if not facts.knows_catch_up:  # the log may have fewer and larger entries
+        each = max(each, facts.mean_entry_bytes)
+    full = each * max(facts.full_log_count, facts.snapshot_count)
+    is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
+    return _flags(facts) * (is_large and case.is_running and not case.is_miniet)
+
+
+def _flags(facts: Facts) -> str:
+    host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
+    return f"the raft log flags; {host}also pass etcd's startup log"
 
 
 def _startup_bytes(case: Case, steps: int) -> int | None:
@@ -383,7 +409,7 @@ def _raising_first(
         return findings
     if needed is None:
         text = f"{RAISE_FIRST} raise a tight limit."
-        is_at_risk = present or case.facts.needs_wal
+        is_at_risk = present or _unread_log(case)
         return with_precondition(findings, text) if is_at_risk else findings
     if needed <= (present or highest_bytes(case)):
         return findings
@@ -407,12 +433,16 @@ def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
 
 def unmeasured_load(case: Case) -> str:
     """Name what a limit for the future load would have to guess; empty if nothing."""
-    if case.facts.needs_wal:
-        return _UNREAD_WAL
-    if not case.facts.needs_value_sizes:
-        return _unmeasured_writes(case)
+    return (
+        unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
+    )
+
+
+def unmeasured_contents(case: Case) -> str:
+    """Name what a limit would have to guess even for given writes and flags."""
     files = case.capture.files
-    return _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
+    values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
+    return _unread_log(case) or values * case.facts.needs_value_sizes
 
 
 def _unmeasured_writes(case: Case) -> str:

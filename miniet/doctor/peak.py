@@ -14,12 +14,9 @@ from miniet.doctor.parts import Part, Suspect
 from miniet.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict import calibration as fitted
-from miniet.units import MIB
 
 _SLACK = 1.2
 """How far a busy heap exceeds the collector's goal, through fragmentation."""
-_ARENA_BYTES = 64 * MIB
-"""Old Go releases map heap in steps of this size, without touching it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,17 +30,6 @@ class Spike:
     """The most that a burst of writes can have contributed."""
 
 
-def heap_peak_bytes(facts: Facts) -> int:
-    """Return the largest size that Go's heap has had; 0 if unknown."""
-    go, process = facts.capture.go, facts.capture.process
-    if go is None:
-        return 0
-    peak = go.heap_in_use_bytes + go.heap_idle_bytes
-    if not facts.profile.go.has_memory_limit:
-        peak -= min(_ARENA_BYTES, go.heap_idle_bytes)
-    return min(peak, (process and process.peak_resident_bytes) or peak)
-
-
 def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     """Return the spike, or None if the heap never outgrew its contents."""
     if not facts.live_heap_bytes and (facts.gogc is None or facts.gogc > 100):
@@ -54,7 +40,7 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     if facts.raft_snapshots and facts.log_count:  # the log has been full before
         log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
-    peak, needed = heap_peak_bytes(facts), facts.heap_factor * lasting
+    peak, needed = facts.heap_peak_bytes, facts.heap_factor * lasting
     needed = max(needed, fitted.HEAP_MIN_BYTES * (facts.heap_factor - 1))
     if facts.is_restarted:
         needed = max(needed, lasting + facts.batch_bytes)
@@ -89,7 +75,7 @@ def _upper_bounds(
 ) -> Iterator[tuple[Part, float]]:
     """Yield the largest spike that each activity can have caused, likeliest first."""
     if facts.has_backlog:
-        yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
+        yield Part.WATCH_BACKLOG, facts.heap_peak_bytes
     seen = {part: operation.activity(facts) for part, operation in OPERATIONS.items()}
     routine = {
         part: seen.pop(part).peak_bytes_max

@@ -1,18 +1,12 @@
 """Rules about the whole process: its peak, and what is not explained."""
 
-from collections.abc import Sequence
-
 from miniet.doctor.case import Case
 from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
-from miniet.doctor.parts import Part, Suspect, rough_part
-from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import (
-    JUST_RESTARTED_S,
-    UNEXPLAINED_BYTES_MIN,
-    UNEXPLAINED_SHARE,
-)
+from miniet.doctor.parts import Part, rough_part
+from miniet.doctor.remedies import change_settings, restart
+from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.doctor.usage import (
     is_large,
     is_spike_notable,
@@ -23,12 +17,23 @@ from miniet.doctor.usage import (
 )
 from miniet.units import counted, duration, rough_size, size
 
+_OR_REPLAY = ", or their replay at startup"
 _SPIKE_CAUSES = {
     Part.INDEX: "rebuilding the keyIndex at startup",
-    Part.RAFT_LOG: "a burst of writes, or their replay at startup",
+    Part.RAFT_LOG: f"a burst of writes{_OR_REPLAY}",
     Part.WATCH_BACKLOG: "watchers that caught up",
     **{part: operation.name for part, operation in OPERATIONS.items()},
 }
+_OLD_WAL = "the WAL's replay at the first startup with a lower --snapshot-count"
+_REPLAYED_ONCE = (
+    "The advised memory limit covers this spike, so it does not fall yet. That replay "
+    "happens only once, so one more restart shows whether it was the cause."
+)
+_DIAGNOSE_AGAIN = (
+    "Run `miniet doctor` again under the usual load. If the spike has returned, size "
+    "the memory limit for the peak."
+)
+_PASS_LOG = "To see large reads, also pass etcd's log to miniet doctor."
 _HIGH_GOGC = "It may also be garbage, if etcd runs with a GOGC above 100."
 
 
@@ -120,17 +125,17 @@ def freed_heap(case: Case) -> Finding | None:
         return None
     is_explained = any(spike_bytes(case, each.part) for each in spike.suspects)
     suspects = spike.suspects[:1] if is_explained else spike.suspects
-    causes = "; ".join(_SPIKE_CAUSES[each.part] for each in suspects)
+    names = [_SPIKE_CAUSES[each.part] for each in suspects]
     if is_explained and not (facts.keeps_released_heap and leftover_bytes(case)):
-        return None
-    if _is_spike_of_old_flags(case, suspects) and not facts.keeps_released_heap:
         return None
     idle = leftover_bytes(case)
     steps = [] if is_explained else [by_hand("Size the memory limit for the peak.")]
-    if steps and len(spike.suspects) != 1 and case.evidence.log is None:
-        steps.append(
-            by_hand("To see large reads, also pass etcd's log to miniet doctor.")
-        )
+    if steps and facts.has_replayed_long_wal:
+        names = [_OLD_WAL, *(name.removesuffix(_OR_REPLAY) for name in names)]
+        steps = [by_hand(_REPLAYED_ONCE), *restart(case), by_hand(_DIAGNOSE_AGAIN)]
+    elif steps and len(spike.suspects) != 1 and case.evidence.log is None:
+        steps.append(by_hand(_PASS_LOG))
+    causes = "; ".join(names)
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
@@ -156,20 +161,6 @@ def freed_heap(case: Case) -> Finding | None:
         confidence=Confidence.LIKELY,
         resident_bytes=idle,
     )
-
-
-def _is_spike_of_old_flags(case: Case, suspects: Sequence[Suspect]) -> bool:
-    """Return whether the heap's spike came from replaying the WAL at startup.
-
-    The first startup with a lower `--snapshot-count` still replays all entries since
-    the last raft snapshot. Later startups replay fewer, so the spike does not recur.
-    """
-    facts = case.facts
-    if facts.uptime_s >= JUST_RESTARTED_S and leftover_bytes(case):
-        return False  # Go has long returned the startup's heap, so this spike is newer
-    operations = (OPERATIONS[each.part] for each in suspects if each.part in OPERATIONS)
-    has_rival = any(each.activity(facts).is_shown for each in operations)
-    return facts.has_replayed_long_wal and not has_rival
 
 
 def embedded(case: Case) -> Finding | None:

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from math import ceil, prod
 
-from miniet.doctor.case import Case
+from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
@@ -59,6 +59,8 @@ def raft_log(case: Case) -> Finding | None:
             price += " This flag only limits what a restart reads from the WAL."
         condition = "only by changing the client"
     if facts.has_low_log_flags and usage.size_bytes - remaining < _TUNED_BYTES_MIN:
+        if not facts.is_log_read:
+            raise NotKnownError("the WAL")
         return None
     finding = usage.finding(
         "raft-log",
@@ -147,8 +149,7 @@ def knows_entry_bytes(case: Case) -> bool:
 def entry_bytes(case: Case) -> int:
     """Return the size to expect of future entries: the mean, or that of the newest."""
     facts, ledger = case.facts, case.ledger
-    held = ledger.size(Part.RAFT_LOG)
-    held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
+    held = ledger.size(Part.RAFT_LOG) + ledger.suspected(Part.RAFT_LOG)
     mean = mean_entry_bytes(case, held)
     if facts.has_replayed_log and not facts.is_log_read and knows_entry_bytes(case):
         # The log's length is a guess, but the writes since the startup were measured.
@@ -331,8 +332,7 @@ def _growth(case: Case, each: int) -> str:
 def _assumed_defaults(case: Case) -> str:
     facts = case.facts
     is_profiled = facts.profiled[Part.RAFT_LOG] >= LOG_BYTES_MIN
-    is_known = facts.is_log_read or is_profiled or facts.setting(CATCH_UP)
-    if is_known or not facts.catch_up_flag:
+    if facts.is_log_read or is_profiled or facts.knows_catch_up:
         return ""
     missing = "startup log" if case.evidence.log else "log"
     if not case.evidence.configuration.settings:

@@ -20,6 +20,7 @@ from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import Settings, setting_steps
 from miniet.evidence import etcd_flags
+from miniet.evidence.series import ALARM
 from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.units import MIB, counted
@@ -267,9 +268,12 @@ def knows_alarms(case: Case) -> bool:
     """Return whether a source lists all alarms. Scrapes and logs do not."""
     evidence, health = case.evidence, case.capture.health
     files = case.capture.files
-    if evidence.status or (files and files.data_dir) or (health and health.members):
+    if (files and files.data_dir) or (health and health.members):
         return True
-    return not (evidence.metrics or evidence.log)
+    if evidence.status:  # that of 3.3 has neither the applied index nor the alarms
+        return evidence.status.applied_index is not None
+    is_recorded = ALARM in case.facts.sample.series
+    return is_recorded or not (evidence.metrics or evidence.log)
 
 
 def clear_no_space(case: Case, when: str) -> list[Step]:

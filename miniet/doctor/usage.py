@@ -104,8 +104,7 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     resident = max(resident, spike) if part in OPERATIONS else resident + spike
     if not is_large(case, resident):
         return None
-    is_suspect = any(suspect.part is part for suspect in ledger.suspects)
-    if confidence is Confidence.POSSIBLE and not is_suspect:
+    if confidence is Confidence.POSSIBLE and not ledger.suspected(part):
         confidence = Confidence.LIKELY  # large only together with its spike
     candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
     is_exact = entry.method.is_exact

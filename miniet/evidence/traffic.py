@@ -20,6 +20,7 @@ ALLOCATION_FACTOR = 1.07
 """Mean rounding of an allocation to Go's size classes."""
 FROM_WAL = "the WAL"
 """How the basis begins if the sizes were read, and only the first index is not."""
+_APPLIES = "etcd_server_apply_duration_seconds_count"
 _PAGE_BYTES = 8192
 """The most that Go rounds an allocation up by."""
 _V2_OWN_WRITES = 200
@@ -102,8 +103,7 @@ class Traffic:
     @cached_property
     def login_count(self) -> int:
         """Logins; every member applies those of the whole cluster."""
-        name = "etcd_server_apply_duration_seconds_count"
-        return max(self.calls("Authenticate"), self.total(name, op="Authenticate"))
+        return max(self.calls("Authenticate"), self.total(_APPLIES, op="Authenticate"))
 
     @cached_property
     def v2_write_count(self) -> int:
@@ -119,6 +119,11 @@ class Traffic:
         leases = self.lease_grants + self.total(LEASES_REVOKED)
         others = leases + self.login_count + self.v2_write_count
         return min(self.counts.raft_last_index, self.write_count + others)
+
+    @property
+    def new_entry_count(self) -> int:
+        """`applied_count`, or less if txns of many keys have hidden a restart."""
+        return min(self.applied_count, self.total(_APPLIES) or self.applied_count)
 
     @property
     def mean_entry_bytes(self) -> int:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.doctor.case import Case
-from miniet.doctor.limit import unmeasured_load, withheld_note
+from miniet.doctor.limit import unmeasured_contents, withheld_note
 from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
@@ -176,15 +176,15 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     reasons = list(_reasons_for_lower_limit(outcome))
-    if reasons and not (case.facts.needs_value_sizes or case.facts.needs_wal):
+    if reasons and not unmeasured_contents(case):
         yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
     yield from step_blocks(outcome.steps)
 
 
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
     """Yield the limit, after the condition under which it is safe."""
-    if case.facts.needs_value_sizes or case.facts.needs_wal:
-        yield withheld_note(unmeasured_load(case))
+    if reason := unmeasured_contents(case):
+        yield withheld_note(reason)
         return
     # A restart resets the peak, but earlier samples still show it.
     sampled = (sample.series.get(RESIDENT, 0) for sample in case.evidence.metrics)

@@ -10,6 +10,7 @@ from miniet.client import EtcdClient
 from miniet.evidence import collect
 from miniet.units import MIB
 from tests.support.ablation.members import (
+    LOG_SEED,
     MIXED_SEED,
     SHAPES,
     filled_etcd,
@@ -27,8 +28,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.timeout(600)]
 ETCDCTL = find_binary("etcdctl", "3.6")
 BULK_SEEDS = range(1001, 1071, len(SHAPES))
 MIXED_SEEDS = range(MIXED_SEED, MIXED_SEED + 5)
-_MISTAKEN = pytest.mark.xfail(reason="deleted keys are taken for a replayed raft log")
-TOO_HIGH = pytest.param(706, marks=[pytest.mark.slow, _MISTAKEN])
+LOG_SEEDS = range(LOG_SEED, LOG_SEED + 8)
 
 
 def slow(seeds):
@@ -36,7 +36,7 @@ def slow(seeds):
 
 
 @pytest.mark.parametrize(
-    "seed", [119, TOO_HIGH, *slow({*range(700, 714), *MIXED_SEEDS} - {706})]
+    "seed", [119, *slow([*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS])]
 )
 def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(seed, tmp_path):
     assert violations(record(seed, tmp_path)) == []
@@ -71,7 +71,11 @@ def short_log(tmp_path):
     """An etcd 3.6 whose raft log has far fewer entries than its WAL, and a client."""
     if not (binary := find_binary("etcd", "3.6")):
         pytest.skip("needs etcd 3.6")
-    flags = "--snapshot-catchup-entries=10", "--unsafe-no-fsync"
+    flags = (
+        "--snapshot-catchup-entries=10",
+        "--snapshot-count=10000",
+        "--unsafe-no-fsync",
+    )
     with (
         RealEtcd(tmp_path / "data", *flags, binary=binary) as etcd,
         EtcdClient(etcd.client_url, timeout_s=60) as client,

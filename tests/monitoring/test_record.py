@@ -84,6 +84,9 @@ def test_jump_alarm_and_restart_are_recorded_without_secrets(path, tmp_path):
         with etcd, EtcdClient(etcd.client_url) as client:
             probe.connect()
             recorder.step()
+            recorder.flush()
+            recorder.step()
+            assert "alarms" not in dict(miniet.diagnose(path).not_judged)
             with pytest.raises(ClientError, match="space exceeded"):
                 [client.put(b"/s3cret", b"s3cret" * 100_000) for _ in range(500)]
             recorder.step()
@@ -101,7 +104,7 @@ def test_jump_alarm_and_restart_are_recorded_without_secrets(path, tmp_path):
     found = miniet.diagnose(path)
     assert found.findings[0].kind == "no-space"
     assert {"alarm", "gap", "restart"} <= {e.kind for e in found.timeline.events}
-    log = found.timeline.points[1].ledger.entry(Part.RAFT_LOG)
+    log = found.timeline.points[2].ledger.entry(Part.RAFT_LOG)
     assert log.size_bytes > 10 * MIB
     assert [bool(d.heap) for d in collect(path).history.details] == [False, True, False]
 

@@ -116,9 +116,14 @@ class MemberProbe:
         """Return the active alarms as series; None if they are unknown."""
         if server := self._server:
             with suppress(ClientError):
-                found = parse_alarms(server.client.status().errors)
+                status = server.client.status()
+                found = parse_alarms(status.errors)
                 texts = (f"memberID:{a.member_id} alarm:{a.kind}" for a in found)
-                return {series_name(series.ALARM, {"alarm": t}): 1 for t in texts}
+                active = {series_name(series.ALARM, {"alarm": t}): 1.0 for t in texts}
+                # The Status of 3.3 has neither the applied index nor the alarms.
+                return active or (
+                    {series.ALARM: 0} if status.raftAppliedIndex else None
+                )
         return None
 
     def resident_bytes(self) -> int:

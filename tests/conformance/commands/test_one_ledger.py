@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.skipif(not ETCD, reason="no etcd 3.6
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory):
-    """A scrape and a heap profile of a member with a raft log of 70 MB."""
+    """A scrape, the log and a heap profile of a member with a raft log of 70 MB."""
     folder = tmp_path_factory.mktemp("one-ledger")
     flags = ("--enable-pprof", "--unsafe-no-fsync")
     with RealEtcd(folder / "data", *flags, binary=ETCD) as etcd:
@@ -36,6 +36,8 @@ def saved(tmp_path_factory):
             for kind in kinds:
                 (folder / kind).mkdir(exist_ok=True)
                 (folder / kind / name[:5]).write_bytes(content)
+        for kind in ("profiled", "scraped"):
+            (folder / kind / "etcd.log").write_text(etcd.log)
     return folder
 
 

@@ -14,6 +14,8 @@ from miniet.evidence.model import (
     LogEvent,
     Setting,
 )
+from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
+from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
@@ -107,6 +109,15 @@ def configured(evidence, flags):
     settings = {name: Setting(value, Form.FLAG) for name, value in flags.items()}
     configuration = replace(evidence.configuration, settings=settings)
     return replace(evidence, configuration=configuration)
+
+
+def with_default_flags(evidence):
+    """Add the raft log flags, as the startup log of an untuned member would."""
+    flags = {
+        SNAPSHOT_COUNT: str(release_of(evidence.capture.profile).snapshot_count),
+        CATCH_UP: str(CATCHUP_ENTRIES),
+    }
+    return configured(evidence, flags)
 
 
 def logged(evidence, *, requests=(), **times):

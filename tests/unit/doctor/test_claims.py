@@ -18,7 +18,13 @@ from miniet.memory.prefixes import PrefixCounts
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, page, profiled, read, scraped
+from tests.unit.doctor.members import (
+    page,
+    profiled,
+    read,
+    scraped,
+    with_default_flags,
+)
 from tests.unit.doctor.test_bounds import FRAMES, leaks, scrapes
 from tests.unit.evidence.texts import SCRAPE
 
@@ -211,7 +217,7 @@ def test_advice_agrees_with_all_evidence(scrape, go, limit_mib, kill_mib, is_kil
 
 
 def test_brief_report_has_the_steps_and_one_limit():
-    evidence = configured(scraped(**WRITES, db=95), {"snapshot-count": "10000"})
+    evidence = with_default_flags(scraped(**WRITES, db=95))
     diagnosis = miniet.diagnose(evidence)
     brief, whole = (
         text.write(doctor_page(evidence.capture, diagnosis, is_brief=is_brief))

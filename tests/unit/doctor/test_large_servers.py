@@ -10,7 +10,7 @@ from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.evidence.profiles.parser import parse_text
 from miniet.report.doctor_page import one_limit
 from miniet.units import MIB
-from tests.unit.doctor.members import causes, first, read, scraped
+from tests.unit.doctor.members import causes, first, read, scraped, with_default_flags
 
 PAGINATING = {"live": 15, "db": 280, "keys": 24_000, "sent": 570 * MIB, "ranges": 1600}
 RESTARTED = {"puts": 2000, "revision": 44_000, "compacted": 43_500, "compactions": 1}
@@ -63,7 +63,7 @@ def test_replayed_entries_of_unknown_size_are_only_a_suspect():
 
 def test_short_report_says_if_its_limit_is_mostly_for_a_log_that_is_not_full():
     loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
-    evidence = scraped("3.5.33", **loaded, live=120, db=120)
+    evidence = with_default_flags(scraped("3.5.33", **loaded, live=120, db=120))
     diagnosis = replace(miniet.diagnose(evidence), limit_during_fixes=None)
     limit, text = one_limit(evidence.capture, diagnosis)
     so_far = diagnosis.observed_limit.limit_bytes

@@ -40,6 +40,7 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
     assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
     if not diagnosis.limits:
         reasons = ("of which too few were measured", "the sizes of the values")
+        reasons += ("the raft log flags", "the size of the WAL")
         assert any(reason in diagnosis.notes[0] for reason in reasons)
         return
     assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes

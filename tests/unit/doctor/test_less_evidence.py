@@ -6,13 +6,14 @@ from pathlib import Path
 import pytest
 
 import miniet
+from miniet.evidence.model import MemberStatus
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write
 from miniet.units import MIB
 from miniet.view.form import submit
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations
-from tests.unit.doctor.members import page, read, scraped
+from tests.unit.doctor.members import configured, page, read, scraped
 from tests.unit.doctor.test_claims import limited
 
 STORED = sorted(Path(__file__).with_name("data").glob("*.json.xz"))
@@ -102,6 +103,7 @@ def test_grants_without_the_metric_of_revocations_are_not_checked():
 @pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
 def test_short_raft_log_does_not_show_what_a_restart_reads(catch_up, is_withheld):
     written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
+    written["snapshots"] = 29
     evidence = scraped(puts=300_000, compacted=300_000, dropped=299_000, **written)
     capture = replace(evidence.capture, flags={"snapshot-catchup-entries": catch_up})
     report = page(replace(evidence, capture=capture))
@@ -115,3 +117,83 @@ def test_steps_warn_of_an_unread_wal_even_if_the_present_limit_is_unknown():
     report = page(replace(evidence, capture=capture))
     assert "depends on the size of the WAL" in report
     assert "The fixes need more memory" in report
+
+
+CATCH_UP = "snapshot-catchup-entries"
+LONG_WAL = {"snapshot-count": "10000", CATCH_UP: "500"}
+
+
+def rewritten(version, count, each, *, before=0, **values):
+    """Return a member with a hot key, and `before` entries from before its startup."""
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
+    last = before + count
+    usual = {"puts": count, "dropped": count, "revision": last + 1, "compacted": last}
+    return scraped(version, keys=50, uptime_s=7200, **usual | sizes | values)
+
+
+@pytest.mark.parametrize(
+    ("version", "count", "values", "flags"),
+    [
+        ("3.6.14", 8000, {}, LONG_WAL),
+        ("3.6.14", 1000, {}, LONG_WAL),
+        ("3.6.14", 58_000, {"snapshots": 5}, LONG_WAL),
+        ("3.5.33", 500, {}, {"snapshot-count": "10000"}),
+        ("3.5.33", 900, {"snapshots": 2}, {"snapshot-count": "400", CATCH_UP: "400"}),
+    ],
+)
+def test_limit_for_large_writes_needs_the_flags(version, count, values, flags):
+    evidence = rewritten(version, count, 40_000, live=40, **values)
+    assert not miniet.diagnose(evidence).limits
+    assert "depends on the raft log flags" in page(evidence)
+    if count < 10_000:  # otherwise, the WAL may have the largest of the writes
+        assert miniet.diagnose(configured(evidence, flags)).limits
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.33", "3.6.14"])
+def test_limit_for_small_writes_does_not_need_the_flags(version):
+    assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
+
+
+def test_report_without_a_limit_is_no_longer_than_one_with_it():
+    evidence = rewritten("3.5.33", 2000, 5000, live=16)
+    known = configured(evidence, {"snapshot-count": "100000"})
+    less, full = (page(each, is_brief=True) for each in (evidence, known))
+    assert (WITHHELD in less, WITHHELD in full) == (True, False)
+    assert len(less) <= len(full)
+
+
+@pytest.mark.parametrize(
+    ("values", "is_withheld"),
+    [
+        ({}, False),
+        ({"before": 4000}, True),
+        ({"before": 4000, "puts": 20_000}, True),  # txns of many keys
+        ({"before": 8000, "snapshots": 1}, False),
+    ],
+)
+def test_wal_from_before_startup_is_not_counted_as_empty(values, is_withheld):
+    applies = {"etcd_server_apply_duration_seconds_count": 4000}
+    values = {"live": 45, "released": 300, "series": applies} | values
+    evidence = configured(rewritten("3.6.14", 4000, 75_000, **values), LONG_WAL)
+    assert ("depends on the size of the WAL" in page(evidence)) == is_withheld
+
+
+@pytest.mark.parametrize("snapshot_count", ["1000", "10000"])
+def test_suspected_raft_log_gives_no_limit(snapshot_count):
+    evidence = rewritten("3.4.23", 150, 100, before=20_300, live=90)
+    evidence = configured(evidence, {"snapshot-count": snapshot_count})
+    assert "depends on the size of the WAL" in page(evidence)
+    assert WITHHELD in submit(evidence, {"snapshot_count": "500"})["advice"]
+
+
+@pytest.mark.parametrize(
+    ("status", "is_checked"),
+    [
+        (None, False),
+        (MemberStatus(version="3.3.10", raft_index=9), False),
+        (MemberStatus(version="3.6.14", raft_index=9, applied_index=9), True),
+    ],
+)
+def test_alarms_are_checked_only_if_a_source_lists_them(status, is_checked):
+    diagnosis = miniet.diagnose(replace(scraped(), status=status))
+    assert ("alarms" not in dict(diagnosis.not_judged)) == is_checked

@@ -102,26 +102,23 @@ def test_counters_that_the_advised_restart_has_reset_are_no_sign_of_history(
     assert ("history" in dict(diagnosis.not_judged)) != is_suspected
 
 
-@pytest.mark.parametrize(
-    ("snapshots", "uptime_s", "heap", "kinds"),
-    [
-        (9, 60, "freed", []),
-        (3, 60, "freed", ["freed-heap"]),
-        (9, 86_400, "released", []),
-        (9, 86_400, "freed", ["freed-heap"]),
-    ],
-)
-def test_spike_from_reading_that_wal_is_no_new_problem(
-    snapshots, uptime_s, heap, kinds
+@pytest.mark.parametrize(("snapshots", "is_first_startup"), [(9, True), (3, False)])
+@pytest.mark.parametrize("uptime_s", [60, 86_400])
+@pytest.mark.parametrize("heap", ["freed", "released"])
+def test_spike_after_lowered_flags_is_reported_with_a_way_to_find_its_cause(
+    snapshots, is_first_startup, uptime_s, heap
 ):
     values = {"before": 7400, "flags": SHORT_LOG, "snapshots": snapshots}
-    values |= {"uptime_s": uptime_s, heap: 400}
-    assert [kind for kind, _ in causes(written(2500, 1000, **values))] == kinds
+    evidence = written(2500, 1000, **values | {"uptime_s": uptime_s, heap: 400})
+    assert causes(evidence) == [("freed-heap", "likely")]
+    assert any(step.restarts for step in first(evidence).steps) == is_first_startup
+    for words in ("the WAL's replay", "does not fall yet"):
+        assert (words in page(evidence)) == is_first_startup
 
 
 @pytest.mark.parametrize(
     ("snapshots", "sent_mib", "kinds"),
-    [(38, 30, []), (38, 300, ["large-ranges"]), (25, 30, ["large-ranges"])],
+    [(38, 30, ["freed-heap"]), (38, 300, ["large-ranges"]), (25, 30, ["large-ranges"])],
 )
 def test_ranges_are_blamed_for_that_spike_only_if_they_returned_enough(
     snapshots, sent_mib, kinds

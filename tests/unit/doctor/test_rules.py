@@ -21,7 +21,13 @@ from miniet.memory.prefixes import PrefixCounts
 from miniet.predict.raft_log import LogLength
 from miniet.releases import release_of
 from miniet.units import MIB
-from tests.unit.doctor.members import causes, first, profiled, scraped
+from tests.unit.doctor.members import (
+    causes,
+    first,
+    profiled,
+    scraped,
+    with_default_flags,
+)
 
 KUBERNETES = Context(kubernetes="it has /registry/ keys")
 LISTED = {"released": 800, "sent": 900 * MIB}
@@ -173,7 +179,7 @@ def test_limit_below_the_peak_names_its_remedy():
 
 
 def test_limit_covers_a_full_log_of_the_newest_entries():
-    evidence = scraped(live=60, puts=5000, keys=5000)
+    evidence = with_default_flags(scraped(live=60, puts=5000, keys=5000))
     wal = WalFacts(
         first_index=1,
         entry_count=5000,
@@ -202,7 +208,7 @@ def test_large_values_that_a_sample_missed_are_not_history():
 
 def after_a_burst(**values):
     """600 writes of 0.5 MiB to one key, followed by 4,400 small ones."""
-    evidence = scraped(live=320, puts=5000, keys=4000, **values)
+    evidence = with_default_flags(scraped(live=320, puts=5000, keys=4000, **values))
     wal = WalFacts(
         first_index=1,
         entry_count=5000,

@@ -21,7 +21,15 @@ from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.predict.limit import Situation, Term
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, first, page, profiled, read, scraped
+from tests.unit.doctor.members import (
+    configured,
+    first,
+    page,
+    profiled,
+    read,
+    scraped,
+    with_default_flags,
+)
 from tests.unit.report import ill_members
 from tests.unit.report.ill_members import IDLE, capture
 
@@ -31,7 +39,9 @@ CATCH_UP = "snapshot-catchup-entries"
 
 
 def test_lower_limit_of_a_cluster_covers_a_snapshot_send():
-    diagnosis = miniet.diagnose(scraped(**LARGE_WRITES, peers=2, uptime_s=100))
+    diagnosis = miniet.diagnose(
+        with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=100))
+    )
     kept = diagnosis.findings[0].flags[CATCH_UP]
     assert kept >= 10 * 30  # 10 writes per second, and a restart of 30 s
     assert diagnosis.limit_after_remedies.go_limit_bytes > (kept + 10 * 30) * MIB // 2
@@ -56,7 +66,7 @@ def test_quiet_moments_after_a_restart_do_not_lower_the_catch_up_entries():
 
 
 def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
-    evidence = scraped(**LARGE_WRITES, peers=2)
+    evidence = with_default_flags(scraped(**LARGE_WRITES, peers=2))
     assert CATCH_UP not in first(evidence).command
     assert miniet.diagnose(evidence).limit_after_remedies is None
     assert "limit of at least" in page(evidence)
@@ -151,7 +161,9 @@ def test_mlock_flag_pins_the_database_without_the_host():
 
 
 def test_worst_case_is_shown_beside_the_observed_workload():
-    evidence = scraped("3.5.33", live=100, puts=500, keys=5, put_bytes=90 * MIB)
+    evidence = with_default_flags(
+        scraped("3.5.33", live=100, puts=500, keys=5, put_bytes=90 * MIB)
+    )
     diagnosis = miniet.diagnose(evidence)
     assert diagnosis.observed_limit.limit_bytes < 400 * MIB
     assert diagnosis.limits[0].limit_bytes > 20_000 * MIB
@@ -196,7 +208,7 @@ def test_no_more_is_locked_than_is_resident():
 def test_entry_size_does_not_depend_on_the_phase_of_a_short_log():
     """The profile has 110 entries of 100 KiB, and the log was just truncated to 10."""
     evidence = scraped(live=20, puts=3000, put_bytes=300 * MIB, keys=3000)
-    evidence = configured(evidence, {CATCH_UP: "10"})
+    evidence = configured(evidence, {CATCH_UP: "10", "snapshot-count": "10000"})
     counts = replace(evidence.capture.counts, raft_entry_count=10)
     evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
     evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
@@ -332,10 +344,14 @@ def test_estimated_part_is_not_rounded_past_its_whole():
 
 
 def test_brief_report_keeps_the_conditions_of_its_promises():
-    busy = page(scraped(**LARGE_WRITES, peers=2, uptime_s=4), is_brief=True)
+    busy = page(
+        with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=4)), is_brief=True
+    )
     assert "MiB, only by changing the client." in busy
     assert "too low if large writes continue" in busy
-    unknown_rate = page(scraped(**LARGE_WRITES, peers=2), is_brief=True)
+    unknown_rate = page(
+        with_default_flags(scraped(**LARGE_WRITES, peers=2)), is_brief=True
+    )
     assert "does not cover a snapshot send" in unknown_rate
 
 

@@ -19,7 +19,14 @@ from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
 from miniet.report.text import write
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, page, profiled, read, scraped
+from tests.unit.doctor.members import (
+    configured,
+    page,
+    profiled,
+    read,
+    scraped,
+    with_default_flags,
+)
 from tests.unit.doctor.test_claims import limited
 
 RAISE = r"first raise the memory limit to at least (\d+) MiB"
@@ -125,7 +132,9 @@ def test_report_has_no_limit_below_the_present_usage(is_brief):
 
 
 def test_predictions_cover_the_history_of_the_advised_retention():
-    evidence = writes(2000, 100 << 10, live=215, db=200, uptime_s=7200)
+    evidence = with_default_flags(
+        writes(2000, 100 << 10, live=215, db=200, uptime_s=7200)
+    )
     predicted = miniet.diagnose(evidence).limit_after_remedies.limit_bytes // MIB
     assert DEFRAGMENTATION_MIB < predicted <= advised_mib(evidence)
     case = Case(capture=evidence.capture, collected=evidence)
