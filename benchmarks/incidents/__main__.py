@@ -230,6 +230,8 @@ def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
     trials = [trial for each in results.values() for trial in each.trials]
     excessive = Rate.of((trial.is_excessive for trial in trials), at_most=0)
     print(f"Limits above {LIMIT_FACTOR}x the highest RSS: {excessive}")
+    withheld = Rate.of(not limit for trial in trials for limit in trial.printed)
+    print(f"Reports that withhold the limit: {withheld}")
     return all(rate.is_met for rate in (kept, survived, alarmed, excessive))
 
 

@@ -24,7 +24,7 @@ from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
-from .restarts import Visits, demanded_bytes
+from .restarts import SECOND_RESTART, Visits
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
@@ -75,10 +75,12 @@ def follow_advice(seed: int, folder: Path) -> str:
                     incident.run_load(planted)
             incident.member.collect_garbage()
             after.diagnose("advice-followed")
+        if after.asks_for_restart:
+            operator.restart_again()
         incident.stop()
         if limit := after.lowest_limit():
             trial = _try_limit(incident, limit, operator.fixed)
-            trials.append(replace(trial, restart="advised", demanded=after.demanded))
+            trials.append(replace(trial, restart="advised", printed=after.printed))
     trials += _after_plain_restart(plan, folder)
     problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
     result = replace(result, trials=trials, new_problems=problems)
@@ -98,7 +100,11 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         if Facts(evidence).needs_value_sizes:  # the report asks for this source
             evidence = merge([evidence, collect(member.data_dir)])
         diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
-        _, last_paragraph = one_limit(evidence.capture, diagnosis)
+        printed, last_paragraph = one_limit(evidence.capture, diagnosis)
+        if not printed:  # the report asks for a diagnosis on the host
+            evidence = collect_live(incident, "host")
+            diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
+            _, last_paragraph = one_limit(evidence.capture, diagnosis)
 
         def stages() -> Iterator[str]:
             for finding in diagnosis.findings:
@@ -116,7 +122,7 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         bool(operator.fixed),
         failure,
         earlier=earlier,
-        demanded=max(demanded_bytes(evidence, diagnosis), visits.demanded),
+        printed=[*visits.printed, printed],
         peak=member.peak_bytes,
     )
 
@@ -136,9 +142,7 @@ def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
         incident.stop()
         limit = visits.lowest_limit()
         trials = [_try_limit(incident, limit, {})] if limit else []
-    return [
-        replace(trial, restart="plain", demanded=visits.demanded) for trial in trials
-    ]
+    return [replace(trial, restart="plain", printed=visits.printed) for trial in trials]
 
 
 class _Operator:
@@ -217,6 +221,15 @@ class _Operator:
                 fix_client(incident, planted, step.text)
                 self.fixed[planted] = step.text
 
+    def restart_again(self) -> None:
+        """Restart once more, and diagnose under the usual load."""
+        incident = self._incident
+        incident.restart()
+        list(_usual_load(incident, self.fixed))
+        incident.member.collect_garbage()
+        if self._visits:
+            self._visits.diagnose(SECOND_RESTART)
+
     def _restart(self) -> None:
         self._incident.restart()
         self._incident.background.run(_FIRST_REQUESTS)
@@ -281,8 +294,8 @@ def _try_limit(
     )
 
 
-def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
-    """Resume the load, defragment and restart. Yield each stage's name before it."""
+def _usual_load(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
+    """Run all clients. Yield each stage's name before it."""
     for planted in incident.plan.planted:
         yield planted.cause
         if planted in fixed:
@@ -291,6 +304,11 @@ def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[
             incident.run_load(planted)
     yield "background"
     incident.background.run(1500)
+
+
+def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
+    """Resume the load, defragment and restart. Yield each stage's name before it."""
+    yield from _usual_load(incident, fixed)
     yield "the defragmentation"
     incident.client.send([("Maintenance/Defragment", b"")])
     yield "the restart"

@@ -5,14 +5,15 @@ from pathlib import Path
 
 import miniet
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Confidence, Finding, How
-from miniet.evidence import Evidence
+from miniet.doctor.finding import Finding, How
 from miniet.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
 from .incident import Incident
 from .views import credentials_for, load_evidence, save_evidence
 
+SECOND_RESTART = "second-restart"
+"""The moment at which a spike from the first restart must be gone."""
 _VIEWS = ("host", "scrape-and-log")
 """One that reads the WAL, and one that cannot."""
 _LEFT_IN_BACKEND = {
@@ -21,18 +22,6 @@ _LEFT_IN_BACKEND = {
     "many-entries": "free-pages",
 }
 """What each load that fills the raft log leaves behind, as a kind of finding."""
-
-
-def demanded_bytes(evidence: Evidence, report: Diagnosis) -> int:
-    """Return the printed limit; 0 if it has to cover a merely suspected raft log.
-
-    The same evidence could come from a member whose log needs that much, so the
-    member's true usage does not show that the limit is too high.
-    """
-    found = ((each.kind, each.confidence) for each in report.findings)
-    if ("raft-log", Confidence.POSSIBLE) in found:
-        return 0
-    return one_limit(evidence.capture, report)[0]
 
 
 def side_effects(incident: Incident) -> set[str]:
@@ -50,8 +39,8 @@ class Visits:
     def __init__(self, incident: Incident, folder: Path) -> None:
         self._incident, self._folder = incident, folder
         self.reports: dict[str, Diagnosis] = {}
-        self.demanded = 0
-        """The highest `demanded_bytes` of any report."""
+        self.printed: list[int] = []
+        """The limit that each report printed; 0 if it was withheld."""
         self._expected: set[str] = set()
 
     def diagnose(self, moment: str) -> None:
@@ -64,12 +53,18 @@ class Visits:
                 evidence, credentials=credentials_for(self._incident)
             )
             self.reports[f"{moment}, {view}"] = report
-            self.demanded = max(self.demanded, demanded_bytes(evidence, report))
+            self.printed.append(one_limit(evidence.capture, report)[0])
 
     @property
     def kinds(self) -> set[str]:
         """The kinds of finding in any report."""
         return {f.kind for report in self.reports.values() for f in report.findings}
+
+    @property
+    def asks_for_restart(self) -> bool:
+        """Whether a report needs another restart to find the cause of a spike."""
+        reports = self.reports.values()
+        return any(_is_open_spike(f) for report in reports for f in report.findings)
 
     def lowest_limit(self) -> MemoryLimit | None:
         """Return the lowest limit of any report."""
@@ -82,7 +77,8 @@ class Visits:
         """Name the findings that are not `known`, or repeat a fix that worked."""
         for name, report in self.reports.items():
             for each in report.findings:
-                if each.kind in self._expected:
+                is_followed_up = _is_open_spike(each) and SECOND_RESTART not in name
+                if each.kind in self._expected or is_followed_up:
                     continue
                 if each.kind not in known or (has_worked and _changes_settings(each)):
                     yield f"{each.kind} ({name})"
@@ -90,3 +86,8 @@ class Visits:
 
 def _changes_settings(finding: Finding) -> bool:
     return any(step.how is How.START_WITH for step in finding.steps)
+
+
+def _is_open_spike(finding: Finding) -> bool:
+    is_restart = (step.how is How.BY_HAND and step.restarts for step in finding.steps)
+    return finding.kind == "freed-heap" and any(is_restart)

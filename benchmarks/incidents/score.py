@@ -150,10 +150,15 @@ class Trial:
     """`plain` or `advised` if the limit is from a report after such a restart."""
     earlier: Sequence[int] = ()
     """The tight limit at the diagnosis, and those that the steps have set."""
-    demanded: int = 0
-    """The highest limit that the report printed; `limit` may be its worst case."""
+    printed: Sequence[int] = ()
+    """The limit in each report on the member; 0 if it was withheld."""
     peak: int = 0
     """The member's highest RSS, before and during the trial."""
+
+    @property
+    def demanded(self) -> int:
+        """The highest limit that a report printed; `limit` may be its worst case."""
+        return max(self.printed, default=0)
 
     @property
     def is_excessive(self) -> bool:

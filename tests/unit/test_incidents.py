@@ -20,7 +20,7 @@ from benchmarks.incidents.plan import (
     STORED,
     plan_incident,
 )
-from benchmarks.incidents.restarts import demanded_bytes, side_effects
+from benchmarks.incidents.restarts import SECOND_RESTART, Visits, side_effects
 from benchmarks.incidents.score import (
     KINDS,
     RECORDED_HITS,
@@ -39,6 +39,7 @@ from benchmarks.incidents.truth import Reading, Truth, effect
 from benchmarks.workloads.http2 import CallError
 from miniet.doctor.finding import Confidence, by_hand
 from tests.unit.doctor.members import scraped
+from tests.unit.doctor.test_restarts import SHORT_LOG, written
 
 HEALTHY = Truth({}, {})
 TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})
@@ -296,7 +297,7 @@ def test_measured_size_may_be_off_by_a_share_or_a_few_mib(size, truth, expected)
 
 def test_limit_above_three_times_the_peak_is_excessive():
     trials = [
-        Trial(MIB, False, "", demanded=n * MIB, peak=100 * MIB) for n in (300, 301)
+        Trial(MIB, False, "", printed=[0, n * MIB], peak=100 * MIB) for n in (300, 301)
     ]
     assert [trial.is_excessive for trial in trials] == [False, True]
 
@@ -306,12 +307,13 @@ def diagnosis_of(**values):
     return evidence, miniet.diagnose(evidence)
 
 
-def test_only_a_suspected_raft_log_exempts_a_limit_from_the_comparison():
-    evidence, report = diagnosis_of(live=320, put_bytes=300 * MIB)
-    (finding,) = report.findings
-    assert demanded_bytes(evidence, report) > 320 * MIB
-    suspected = replace(finding, confidence=Confidence.POSSIBLE)
-    assert demanded_bytes(evidence, replace(report, findings=[suspected])) == 0
+@pytest.mark.parametrize("moment", ["advised-restart", SECOND_RESTART])
+def test_spike_is_a_new_problem_if_it_outlasts_the_second_restart(moment):
+    evidence = written(2500, 1000, before=7400, flags=SHORT_LOG, snapshots=9, freed=400)
+    visits = Visits(Mock(), Mock())
+    visits.reports[moment] = miniet.diagnose(evidence)
+    assert visits.asks_for_restart
+    assert any(visits.new_problems((), has_worked=True)) == (moment == SECOND_RESTART)
 
 
 @pytest.mark.parametrize("confidence", Confidence)
