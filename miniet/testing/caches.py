@@ -2,14 +2,24 @@
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
+from itertools import pairwise
 from random import Random
 from typing import TYPE_CHECKING, Any
 
 from miniet.keys import key_text, to_bytes
-from miniet.testing.api import DeleteRange, Grant, History, Put, Request, Revoke, Txn
+from miniet.testing.api import (
+    CompareTarget,
+    DeleteRange,
+    Grant,
+    History,
+    Put,
+    Request,
+    Revoke,
+    Txn,
+)
 from miniet.testing.generator import has_default_data, operations_of
 from miniet.testing.outages import (
     cannot_resume,
@@ -27,8 +37,10 @@ if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke
-_ADDED = "; added to the history"
 _Block = AbstractContextManager[Any]
+_Change = Put | DeleteRange
+_Write = Callable[[], None]
+"""Sends the writes that a faulty cache loses in an outage."""
 
 
 def check_cache(
@@ -48,11 +60,11 @@ def check_cache(
     watching, and the cache must equal the server. The same history always gets the same
     outages.
 
-    An outage with too few writes repeats some of the history's puts. It puts the key
-    `-` instead if all keys and values look like the defaults of `histories`, such as
-    `a` and `v1`. A key is deleted only if the history deletes it. For every outage to
-    have a visible change, a history needs two keys and a second value or a delete, or
-    else four keys, each in its own request.
+    An outage with too few writes repeats some of the history's. It puts the key `-`
+    instead if all keys and values look like the defaults of `histories`, such as `a`
+    and `v1`. A key is deleted only if the history deletes it, and ends as the history
+    leaves it. For every outage to have a change to lose, a history needs two keys and a
+    second value or a delete, or else four keys, each in its own request.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -113,15 +125,13 @@ class _Check:
         self._timeout_s = timeout_s
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
-        self._changes_by_key: dict[bytes, History] = defaultdict(list)
         self._fillers = _fillers(history)
-        # Puts that cannot fail. `_send` adds the others once they have taken effect.
-        self._effective = {
-            Put(each.key, each.value)
-            for each in history
-            if isinstance(each, Put)
-            and not (each.lease or each.ignore_lease or each.ignore_value)
-        }
+        # The states that the history has given each key, in order.
+        self._changes_by_key: dict[bytes, list[_Change]] = defaultdict(list)
+        stored = self._data()
+        for put in _plain_puts(history):
+            if stored.get(put.key) == put.value:
+                self._changes_by_key[put.key] = [put]
         self._random = Random(repr(history))
         self._steps: list[str] = []
         self.has_reconnected = False
@@ -132,153 +142,156 @@ class _Check:
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
         # A bug in resuming can fail any outage, but is clearest without a compaction.
-        if self._needs_first_backlog():
-            self._cut_in_backlog(self._take_two_changes())
-            self.has_reconnected = True
-            for lose in self._cut_after_created, self._compact_away:
-                lose(self._take_until_changed(self._data))
+        if _may_only_create_keys([*self._writes]):
+            self._lose_first_changes()
         else:
             self._reconnect(write_counts=[1])
-            self.has_reconnected = True
         while True:
             for outage in outages:
                 self._follow()
                 outage()
             if not self._writes:
                 break
-        self._repeat_two_changes()
+        self._repeat_changes()
 
-    def _repeat_two_changes(self) -> None:
-        """Change a key and change it back in each outage that can lose an event."""
-        pairs = [
-            (earlier, changes[-1])
-            for changes in self._changes_by_key.values()
-            for earlier in changes
-            if earlier != changes[-1]
-        ]
-        if not pairs:
-            return
-        pair = max(pairs, key=lambda pair: DeleteRange in map(type, pair))
-        self._cut_in_backlog(pair, _ADDED)
-        outages = [self._cut_after_created, self._compact_away]
-        if isinstance(pair[0], DeleteRange):  # a new list must drop the deleted key
+    # ---- a change to lose for every outage
+
+    def _lose_first_changes(self) -> None:
+        """Give each outage one change, since a key's creation cannot be repeated."""
+        outages = [self._cut_after_created, self._cut_in_backlog]
+        # Otherwise, the backlog waits for a put that it can repeat, to save a key.
+        if self._changes_by_key or self._has_pending_comparison():
             outages.reverse()
-        for lose, change in zip(outages, pair, strict=True):
-            lose([change], _ADDED)
+        for outage in (*outages, self._compact_after_list, self._write_after_list):
+            if self._writes:
+                outage(partial(self._send_until_changed, self._data))
 
-    def _needs_first_backlog(self) -> bool:
-        """Return whether there may be two changes, but no key is sure to have both.
+    def _repeat_changes(self) -> None:
+        """Repeat the history's changes in each outage, and then restore its result."""
+        deletes: list[tuple[_Change, _Change]] = []
+        updates: list[tuple[_Change, _Change]] = []
+        for key, changes in self._changes_by_key.items():
+            puts = _distinct_puts(changes)
+            updates += pairwise(puts)
+            if puts and DeleteRange(key) in changes:
+                deletes.append((puts[-1], DeleteRange(key)))
+        if not (deletes or updates):
+            return
+        result = [changes[-1] for changes in self._changes_by_key.values()]
+        old, new = (deletes or updates)[0]
+        with self._compared():  # a second key shows what a cache drops or keeps
+            self._restore([old, *[put for put, _ in deletes[1:2]]])
+        with self._reconnection(cannot_resume):
+            pass  # no event brings back a key that the cache drops here
+        self._repeat(self._cut_in_backlog, old, new)
+        self._repeat(self._cut_after_created, new, old)
+        self._repeat(self._write_before_watch, old, new)
+        self._repeat(self._write_after_list, new, old)
+        self._repeat(self._compact_after_list, old, new)
+        # A new list must undo that, replace a value, drop a key, and drop the last key.
+        self._repeat(self._compact_away, new, old)
+        for old, new in (*updates[:1], *deletes[:1]):
+            self._repeat(self._compact_away, old, new)
+        rest = [DeleteRange(key) for key in self._data() if key != UNUSED_KEY]
+        if rest and {*rest} <= {delete for _, delete in deletes}:
+            self._compact_away(partial(self._restore, rest))
+        with self._compared():
+            self._restore(result)
 
-        If no key has a second value, a lost put shows only if it creates its key. The
-        outages then need new keys, so they cannot wait until all keys exist.
-        """
-        stored = {Put(*each) for each in self._data().items()}
-        keys = [put.key for put in self._effective - stored]
-        possible = stored.union(_plain_puts([*self._writes]))
-        return len(keys) == len({*keys}) and len(possible) > 1
+    def _repeat(
+        self, outage: Callable[[_Write], None], old: _Change, new: _Change
+    ) -> None:
+        """Let the cache see a key's old state, and write the new one in an outage."""
+        with self._compared():
+            self._restore([old])
+        outage(partial(self._restore, [new]))
 
-    def _take_two_changes(self) -> Iterator[Request]:
-        """Yield writes to send, until the data differs from their first revision's."""
-        yield from self._take_until_changed(self._revision)
-        yield from self._take_until_changed(self._data)
+    def _cut_after_created(self, write: _Write) -> None:
+        with self._reconnection(cut_after_created):
+            write()
+            self._steps.append("its Watch is created, and cut before any event")
 
-    def _take_until_changed(self, state: Callable[[], object]) -> Iterator[Request]:
-        before = state()
-        while self._writes and state() == before:
-            yield self._writes.popleft()
+    def _cut_in_backlog(self, write: _Write) -> None:
+        with self._reconnection(partial(cut_after_created, in_backlog=True), "backlog"):
+            self._add_watched_revision()
+            write()
+            self._steps.append(
+                "its Watch gets only the first revision, with the header revision "
+                f"{self._revision()}, and is cut again"
+            )
 
-    def _effective_fillers(self) -> list[Put]:
-        return [put for put in self._fillers if put in self._effective] or self._fillers
+    def _write_before_watch(self, write: _Write) -> None:
+        with self._held_watch():
+            write()
+
+    def _write_after_list(self, write: _Write) -> None:
+        """Force a list with a compaction, and write before the Watch that follows."""
+        with self._held_watch() as hold_next:
+            self._compact(self._write(0, self._revision() + 2))
+            hold_next()
+            if not is_watched(self._server):
+                write()
+                return
+        # A Watch without a start revision gets no notice. Such a client has to list
+        # whenever it reconnects.
+        self._write_before_watch(write)
+
+    def _compact_after_list(self, write: _Write) -> None:
+        def write_and_compact() -> None:
+            self._compact_writes(write)
+            self._steps.append("the next Range fails")
+            faults.enter_context(self._server.failing("Range", times=1))
+
+        with ExitStack() as faults:
+            self._write_after_list(write_and_compact)
+
+    def _compact_away(self, write: _Write) -> None:
+        with self._compared():
+            self._steps.append("cannot_resume: the client is cut off")
+            with self._outage(cannot_resume):
+                self._compact_writes(write)
+            self._steps.append("it can reconnect")
+
+    def _compact_writes(self, write: _Write) -> None:
+        oldest, before = self._revision() + 2, self._data()
+        write()
+        # The events at the compact revision survive, so write another key there.
+        self._add_revision(
+            avoided={key for key, _ in before.items() ^ self._data().items()}
+        )
+        self._compact(self._write(0, oldest))
+
+    # ---- outages with a random number of the history's writes
 
     def _follow(self) -> None:
         for write in self._take(self._random.choice([0, 1, 2, 4])):
             with self._compared():
                 self._send(write)
 
-    def _outage(self, outage: Callable[..., _Block]) -> _Block:
-        return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
-
     def _reconnect(self, write_counts: Sequence[int] = (1, 2, 3, 5)) -> None:
-        with self._reconnection(is_cut_twice=self._random.choice([False, True])):
+        def write() -> None:
             self._write(self._random.choice(write_counts), self._revision() + 1)
 
-    def _cut_after_created(self, writes: Iterable[Request], note: str = "") -> None:
-        """Send writes, and cut the client off before their first event."""
-        with self._reconnection(is_cut_twice=True):
-            for write in writes:
-                self._send(write, note)
-
-    @contextmanager
-    def _reconnection(self, *, is_cut_twice: bool) -> Iterator[None]:
-        with self._compared():
-            self._steps.append("reconnection: the client is cut off")
-            with self._outage(cut_after_created if is_cut_twice else cannot_resume):
-                yield
-            if is_cut_twice:
-                self._steps.append("its Watch is created, and cut before any event")
-            self._steps.append("it can reconnect; nothing was compacted meanwhile")
-
-    def _compact_away(self, writes: Iterable[Request], note: str = "") -> None:
-        """Send writes while the client is cut off, and compact their events."""
-        with self._compared():
-            self._steps.append("cannot_resume: the client is cut off")
-            with self._outage(cannot_resume):
-                oldest, cached = self._revision() + 2, self._data()
-                for write in writes:
-                    self._send(write, note)
-                # The events at the compact revision survive, so put another key there.
-                stored = self._data()
-                for put in self._effective_fillers():
-                    if cached.get(put.key) == stored.get(put.key):
-                        self._send(put, _ADDED)
-                        break
-                self._compact(self._write(0, oldest))
-            self._steps.append("it can reconnect")
-
-    def _cut_in_backlog(self, writes: Iterable[Request], note: str = "") -> None:
-        """Send writes, and cut the client off after their first revision."""
-        with self._compared():
-            self._steps.append("backlog: the client is cut off")
-            with self._outage(partial(cut_after_created, in_backlog=True)):
-                for write in writes:
-                    self._send(write, note)
-            self._steps.append(
-                "its Watch gets only the first revision, with the header revision "
-                f"{self._revision()}, and is cut again"
-            )
-            self._steps.append("it can reconnect; nothing was compacted meanwhile")
+        if self._random.choice([False, True]):
+            self._cut_after_created(write)
+        else:
+            with self._reconnection(cannot_resume):
+                write()
 
     def _cannot_resume(self) -> None:
         failures = self._random.choice([0, 0, 1])
         with self._server.failing("Range", times=failures), self._compared():
             self._steps.append("cannot_resume: the client is cut off")
             with self._outage(cannot_resume):
-                cached = self._data()
                 self._write_and_compact()
-                self._outdate_a_value(cached)
             self._steps.append("it can reconnect" + "; one Range fails" * failures)
 
-    def _outdate_a_value(self, cached: Mapping[bytes, bytes]) -> None:
-        """Change a cached value with a filler, unless one has changed already."""
-        stored = self._data()
-        kept = cached.keys() & stored.keys()
-        if any(cached[key] != stored[key] for key in kept):
-            return
-        for put in self._effective_fillers():
-            if put.key in kept and put.value != cached[put.key]:
-                self._send(put, _ADDED)
-                return
-
     def _compacted_before_watch(self) -> None:
-        with self._compared():
-            self._steps.append("compacted_before_watch: the client's Watch is held")
-            with self._outage(compacted_before_watch) as hold_next:
+        with self._held_watch() as hold_next:
+            self._write_and_compact()
+            for _ in range(self._random.choice([0, 1, 1, 2])):
+                hold_next()
                 self._write_and_compact()
-                for _ in range(self._random.choice([0, 1, 1, 2])):
-                    self._steps.append("the Watch runs, and the next one is held")
-                    hold_next()
-                    self._write_and_compact()
-            self._steps.append("the Watch runs")
 
     def _write_and_compact(self) -> None:
         """Compact at least the first revision that the client lacks."""
@@ -287,31 +300,109 @@ class _Check:
         revision = self._random.choice([newest, self._random.randint(oldest, newest)])
         self._compact(revision)
 
+    # ---- connections
+
+    def _outage(self, outage: Callable[..., _Block]) -> _Block:
+        return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
+
+    @contextmanager
+    def _reconnection(
+        self, outage: Callable[..., _Block], name: str = "reconnection"
+    ) -> Iterator[None]:
+        with self._compared():
+            self._steps.append(f"{name}: the client is cut off")
+            with self._outage(outage):
+                yield
+            self._steps.append("it can reconnect; nothing was compacted meanwhile")
+        self.has_reconnected = True
+
+    @contextmanager
+    def _held_watch(self) -> Iterator[Callable[[], None]]:
+        def note_and_hold_next() -> None:
+            self._steps.append("the Watch runs, and the next one is held")
+            hold_next()
+
+        with self._compared():
+            self._steps.append("compacted_before_watch: the client's Watch is held")
+            with self._outage(compacted_before_watch) as hold_next:
+                yield note_and_hold_next
+            self._steps.append("the Watch runs")
+
+    # ---- writes
+
     def _compact(self, revision: int) -> None:
         self._steps.append(f"Compact(revision={self._server.compact(revision)})")
 
     def _write(self, count: int, revision: int) -> int:
-        """Send writes, and fillers up to `revision`; return the new revision."""
+        """Send writes, and add more up to `revision`; return the new revision."""
         for write in self._take(count):
             self._send(write)
         while (newest := self._revision()) < revision:
-            filler = self._random.choice(self._effective_fillers())
-            self._send(filler, _ADDED)
+            self._add_revision()
         return newest
+
+    def _add_revision(self, avoided: Collection[bytes] = ()) -> None:
+        """Raise the revision without changing the history's result."""
+        if self._fillers == [Put(UNUSED_KEY)] and not self._has_pending_comparison():
+            self._add(Put(UNUSED_KEY))
+        else:
+            self._add_watched_revision(avoided)
+
+    def _add_watched_revision(self, avoided: Collection[bytes] = ()) -> None:
+        """Put a key's current value again, or put a deleted key and delete it again."""
+        stored = self._data()
+        puts = [
+            put
+            for changes in self._changes_by_key.values()
+            for put in _distinct_puts(changes)[:1]
+        ]
+        if puts and not self._has_pending_comparison():
+            put = min(puts, key=lambda put: (put.key in avoided, put.key not in stored))
+            if put.key in stored:
+                self._add(Put(put.key, stored[put.key], ignore_lease=True))
+            else:
+                self._add(put)
+                self._add(DeleteRange(put.key))
+        elif self._writes:
+            self._send_until_changed(self._revision)
+        else:  # none of the history's puts has succeeded
+            self._add(self._fillers[0])
+
+    def _has_pending_comparison(self) -> bool:
+        """Return whether an added write could change the outcome of a later txn."""
+        return any(map(_compares_revisions, self._writes))
+
+    def _restore(self, changes: Iterable[_Change]) -> None:
+        """Send those of the changes that have an effect; each has its own key."""
+        stored = self._data()
+        for change in changes:
+            value = change.value if isinstance(change, Put) else None
+            if stored.get(change.key) != value:
+                self._add(change)
 
     def _take(self, count: int) -> History:
         return [self._writes.popleft() for _ in range(min(count, len(self._writes)))]
 
-    def _send(self, write: Request, note: str = "") -> None:
+    def _send_until_changed(self, state: Callable[[], object]) -> None:
+        before = state()
+        while self._writes and state() == before:
+            self._send(self._writes.popleft())
+
+    def _send(self, write: Request) -> None:
+        """Send one of the history's writes, and record its changes."""
         before = self._data()
-        self._remote.send(write)
+        self._add(write, note="")
         after = self._data()
         for key in sorted(before.keys() - after.keys() - {UNUSED_KEY}):
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
             self._changes_by_key[key].append(Put(key, value))
-            self._effective.add(Put(key, value))
+
+    def _add(self, write: Request, note: str = "; added to the history") -> None:
+        self._remote.send(write)
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
+
+    # ---- comparison
 
     def _data(self) -> dict[bytes, bytes]:
         return self._server.dump(b"")
@@ -361,6 +452,31 @@ class _Check:
                 "at a compacted revision"
             )
         return faults
+
+
+def _may_only_create_keys(writes: History) -> bool:
+    """Return whether there may be two changes, but no key is sure to have both."""
+    certain = {
+        (put.key, put.value)
+        for put in _distinct_puts(writes)
+        if not (put.lease or put.ignore_lease or put.ignore_value)
+    }
+    has_second_value = len(certain) > len({key for key, _ in certain})
+    return not has_second_value and len(writes) > 1
+
+
+def _compares_revisions(request: Request) -> bool:
+    """Return whether a txn compares a version or a revision, other than with 0."""
+    if not isinstance(request, Txn):
+        return False
+    targets = CompareTarget.VERSION, CompareTarget.CREATE, CompareTarget.MOD
+    if any(each.target in targets and each.operand for each in request.compare):
+        return True
+    return any(map(_compares_revisions, (*request.success, *request.failure)))
+
+
+def _distinct_puts(writes: Iterable[Request]) -> list[Put]:
+    return [*dict.fromkeys(each for each in writes if isinstance(each, Put))]
 
 
 def _fillers(history: History) -> list[Put]:

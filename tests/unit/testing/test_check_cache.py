@@ -2,8 +2,8 @@
 
 import asyncio
 import json
+import re
 import threading
-from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import product
 from random import Random
@@ -14,8 +14,8 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from miniet.client import ClientError, EtcdClient
-from miniet.client.watch import watcher_of
 from miniet.testing import (
+    Model,
     caches,
     cannot_resume,
     check_cache,
@@ -26,6 +26,26 @@ from miniet.testing import (
 )
 from miniet.testing.api import Compact, Compare, DeleteRange, Grant, Put, Revoke, Txn
 from miniet.testing.generator import Generator, operations_of
+from tests.docs.examples import ROOT
+from tests.unit.testing.example_caches import (
+    CORRECT,
+    FAULTY,
+    AlwaysListsAndWatchesFromNow,
+    IgnoresAnEmptyList,
+    KeepsDeletedKeys,
+    KeepsDeletedKeysUnlessEmpty,
+    KeepsOldValues,
+    Listing,
+    ListsOnlyOnce,
+    Resuming,
+    SkipsCompactedEvents,
+    SkipsIfTheListFails,
+    SkipsOneRevisionAfterANotice,
+    WatchesFromItsNewestKey,
+    WatchesFromNowButResumes,
+    WatchingFirst,
+    running,
+)
 
 KEYS = st.integers(0, 99).map("node-{}".format)
 VALUES = st.integers(1, 9999).map(lambda port: json.dumps({"port": port}))
@@ -36,189 +56,6 @@ def history_of(seed):
     for _ in range(25):
         generator.step(random.randrange)
     return generator.finish()
-
-
-class Resuming(threading.Thread):
-    """A correct cache: it resumes its watch, and lists again after a notice."""
-
-    def __init__(self, endpoint):
-        super().__init__(daemon=True)
-        self.client, self.done = EtcdClient(endpoint), threading.Event()
-        self.data, self.revision, self.notices, self.stream = {}, 0, 0, None
-
-    def run(self):
-        while not self.done.wait(0.002):
-            try:
-                self.follow()
-            except (ClientError, ValueError):  # the latter from a closed channel
-                self.on_disconnection()
-
-    def follow(self):
-        if not self.revision:
-            self.load(self.client.range("/app/", prefix=True))
-        with self.watch(self.start_revision()) as stream:
-            self.read(stream)
-
-    def watch(self, start):
-        # Given a key instead, the client would consume the `created` response.
-        create = watcher_of(b"/app/", b"/app0", start_revision=start)
-        self.stream = self.client.watch([create])
-        return self.stream
-
-    def read(self, stream):
-        while not self.done.is_set():
-            response = stream.receive()
-            if response.compact_revision:
-                self.notices += 1
-                if self.on_notice(response.compact_revision) != "read on":
-                    return
-            if response.created:
-                self.on_created(response.header.revision)
-            for event in response.events:
-                if event.type == event.DELETE:
-                    self.data.pop(event.kv.key, None)
-                else:
-                    self.data[event.kv.key] = event.kv.value
-                self.revision = self.position(response, event)
-
-    def position(self, response, event):
-        return event.kv.mod_revision
-
-    def load(self, found):
-        self.data = {kv.key: kv.value for kv in found.kvs}
-        self.revision = found.header.revision
-
-    def start_revision(self):
-        return self.revision + 1
-
-    def on_created(self, revision):
-        pass
-
-    def on_notice(self, revision):
-        self.revision = 0
-
-    def on_disconnection(self):
-        pass
-
-
-class Listing(Resuming):
-    """A correct cache that lists again after each disconnection."""
-
-    def on_disconnection(self):
-        self.revision = 0
-
-
-class WatchingFirst(Resuming):
-    """A correct cache that never gets a notice."""
-
-    def follow(self):
-        with self.watch(0) as stream:
-            stream.wait_created()
-            self.load(self.client.range("/app/", prefix=True))
-            self.read(stream)
-
-
-class IgnoresNotices(Listing):
-    def on_notice(self, revision):
-        return "read on"
-
-
-class SkipsCompactedEvents(Resuming):
-    def on_notice(self, revision):
-        self.revision = revision - 1
-
-
-class KeepsDeletedKeys(Resuming):
-    def load(self, found):
-        old = self.data
-        super().load(found)
-        self.data = old | self.data
-
-
-class KeepsOldValues(Resuming):
-    def load(self, found):
-        old = self.data
-        super().load(found)
-        self.data |= old
-
-
-class IgnoresAnEmptyList(Resuming):
-    def load(self, found):
-        old = self.data
-        super().load(found)
-        self.data = self.data or old
-
-
-class WatchesFromNowAfterAList(Resuming):
-    def load(self, found):
-        super().load(found)
-        self.listed = self.revision
-
-    def start_revision(self):
-        return 0 if self.revision == self.listed else self.revision + 1
-
-
-class WatchesFromItsNewestKey(Resuming):
-    def load(self, found):
-        super().load(found)
-        self.revision = max((kv.mod_revision for kv in found.kvs), default=1)
-
-
-class SkipsOneRevisionAfterANotice(Resuming):
-    def load(self, found):
-        super().load(found)
-        self.revision += bool(self.notices)
-
-
-class ListsOnlyOnce(Resuming):
-    def on_notice(self, revision):
-        self.revision = 0 if self.notices == 1 else revision - 1
-
-
-class EndsIfTheListFails(Resuming):
-    def on_disconnection(self):
-        if self.notices and not self.revision:
-            self.done.set()
-
-
-class EmptiesItselfWhenCutOff(Resuming):
-    def on_disconnection(self):
-        self.data = {}
-
-
-class ResumesFromCreated(Resuming):
-    """It is right after any single disconnection."""
-
-    created = 0
-
-    def on_created(self, revision):
-        self.created = revision
-
-    def on_disconnection(self):
-        if self.revision:
-            self.revision = max(self.revision, self.created)
-
-
-class ResumesFromTheHeader(Resuming):
-    """It is right unless a backlog takes several responses."""
-
-    def position(self, response, event):
-        return response.header.revision
-
-
-@contextmanager
-def running(kind, endpoint):
-    cache = kind(endpoint)
-    cache.start()
-    try:
-        yield cache
-    finally:
-        cache.done.set()
-        while cache.is_alive():
-            with suppress(AttributeError):
-                cache.stream.cancel()
-            cache.join(0.01)
-        cache.client.close()
 
 
 @pytest.fixture(scope="module")
@@ -247,23 +84,7 @@ def test_correct_cache_passes(etcd, second, kind):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "kind",
-    [
-        IgnoresNotices,
-        SkipsCompactedEvents,
-        KeepsDeletedKeys,
-        IgnoresAnEmptyList,
-        WatchesFromNowAfterAList,
-        WatchesFromItsNewestKey,
-        SkipsOneRevisionAfterANotice,
-        ListsOnlyOnce,
-        EndsIfTheListFails,
-        EmptiesItselfWhenCutOff,
-        ResumesFromCreated,
-        ResumesFromTheHeader,
-    ],
-)
+@pytest.mark.parametrize("kind", FAULTY)
 def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
     monkeypatch.setattr(outages, "PATIENCE_S", 10)
     crashes = []
@@ -316,25 +137,6 @@ def test_cache_sees_only_the_events_of_its_history(etcd_server, second, steps):
     with running(Recording, second.endpoint) as cache:
         check_cache(history, etcd_server, second, lambda: cache.data)
     assert seen <= {event for _, events in steps for event in events}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "history",
-    [
-        [Put(b"/app/x", b"on"), Put(b"/app/x", b"off"), Put(b"/app/y", b"on")],
-        [Put(b"/app/x", b"on"), Put(b"/app/x", b"on"), Put(b"/app/y", b"on")],
-        [Put(b"/app/x", b"on"), DeleteRange(b"/app/x")],
-        [Grant(1), Put(b"/app/x", b"on", 1), Revoke(1)],
-    ],
-    ids=["second value", "second key", "delete", "revoke"],
-)
-def test_any_two_changes_expose_resuming_from_the_header(etcd, second, history):
-    with (
-        running(ResumesFromTheHeader, second.endpoint) as cache,
-        pytest.raises(AssertionError, match="backlog: the client is cut off"),
-    ):
-        check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
 
 
 def create(key, value):
@@ -393,65 +195,120 @@ def test_backlog_allows_for_existing_keys(etcd, second, backlogs, history):
     assert backlogs == [etcd.dump("/app/")]
 
 
-def short_history(seed, shape):
-    """Draw a history as people type it, with some writes that have no effect."""
-    random = Random(seed)
-    count = random.randint(4 if shape == "new keys" else 2, 10)
-    keys = [b"/app/a", *(b"/app/key-%d" % n for n in range(1, count))]
-    history = [random.choice([Put, create])(key, b"on") for key in keys]
-    if shape != "new keys":
-        position = random.randrange(count)
-        key = keys[position]
-        change = DeleteRange(key) if shape == "a delete" else Put(key, b"off")
-        history.insert(random.randint(position + 1, count), change)
-    for _ in range(random.randrange(3)):
-        idle = random.choice([WITHOUT_EFFECT["missing lease"], DeleteRange(b"/app/no")])
-        history.insert(random.randrange(len(history)), idle)
-    return history
+def puts(text):
+    return [Put(*f"/app/{each}".split("=")) for each in text.split()]
 
 
-SHAPES = ["new keys", "a second value", "a delete"]
-LOSING_EVENTS = [SkipsCompactedEvents, ResumesFromCreated, ResumesFromTheHeader]
+DELETE_A, DELETE_ALL = DeleteRange("/app/a"), DeleteRange("/app/", "/app0")
+IDLE = [WITHOUT_EFFECT["missing lease"], DeleteRange("/app/none")]
+
+# The caches whose bug cannot show in a history that lacks something.
+NO_SECOND_VALUE = {KeepsOldValues}
+NEVER_EMPTY = {IgnoresAnEmptyList, WatchesFromItsNewestKey}
+NO_DELETE = {KeepsDeletedKeys, KeepsDeletedKeysUnlessEmpty, *NEVER_EMPTY}
+ONLY_NEW_KEYS = NO_DELETE | NO_SECOND_VALUE
+NO_COMPACTED_CHANGE = {SkipsCompactedEvents, ListsOnlyOnce, SkipsIfTheListFails}
+ONE_KEY = {KeepsDeletedKeysUnlessEmpty, *NO_COMPACTED_CHANGE}
+NO_CHANGE_AFTER_A_LIST = {
+    AlwaysListsAndWatchesFromNow,
+    WatchesFromNowButResumes,
+    SkipsOneRevisionAfterANotice,
+}
+
+TABLE = {
+    "manual": ([*puts("a=on b=on a=off"), DELETE_ALL], set()),
+    "delete": ([*puts("a=on b=on"), DELETE_A], NO_SECOND_VALUE | NEVER_EMPTY),
+    "early delete": (
+        [*puts("a=on"), DELETE_A, *IDLE, *puts("b=on c=on")],
+        NO_SECOND_VALUE | {IgnoresAnEmptyList},
+    ),
+    "second value": (puts("a=on b=on a=off"), NO_DELETE),
+    "early second value": (puts("x=on x=off y=on"), NO_DELETE),
+    # The check also writes outside the prefix.
+    "generated values": (puts("a=v1 b=v2 a=v3"), NO_DELETE - {WatchesFromItsNewestKey}),
+    "four keys": (puts("a=on b=on c=on d=on"), ONLY_NEW_KEYS),
+    "four txns": (
+        [*IDLE, *(create(f"/app/{key}", "on") for key in "abacd")],
+        ONLY_NEW_KEYS,
+    ),
+    "two keys": (
+        puts("x=on x=on y=on"),
+        ONLY_NEW_KEYS | NO_COMPACTED_CHANGE | NO_CHANGE_AFTER_A_LIST,
+    ),
+    "one key, second value": (puts("a=1 a=2"), NO_DELETE | ONE_KEY),
+    "one key, delete": (
+        [*puts("a=on"), DELETE_A],
+        NO_SECOND_VALUE | ONE_KEY,
+    ),
+    "one key, revoke": (
+        [Grant(1), Put("/app/x", "on", 1), Revoke(1)],
+        NO_SECOND_VALUE | ONE_KEY,
+    ),
+}
+"""Hand-written histories, each with the faulty caches that pass it.
+
+docs/compaction.md may promise only what this table shows.
+"""
+IN_EVERY_RUN = {*CORRECT, *NO_CHANGE_AFTER_A_LIST, *NEVER_EMPTY, *NO_COMPACTED_CHANGE}
+"""Their cells for the manual's history are not marked `slow`; a cell takes a second."""
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize(
-    ("kind", "shape"), [*product(LOSING_EVENTS, SHAPES), (KeepsDeletedKeys, "a delete")]
-)
-def test_short_history_exposes_a_lost_event(etcd, second, kind, shape, seed):
-    history = short_history(seed, shape)
-    with (
-        running(kind, second.endpoint) as cache,
-        pytest.raises(AssertionError, match="in the cache, but"),
-    ):
-        check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
+def cells(*, passing):
+    """Yield each history with the caches that pass it, or with those that fail."""
+    for (name, (history, missed)), kind in product(TABLE.items(), CORRECT + FAULTY):
+        if passing == (kind in CORRECT or kind in missed):
+            marks = (
+                () if name == "manual" and kind in IN_EVERY_RUN else pytest.mark.slow
+            )
+            yield pytest.param(history, kind, id=f"{name}-{kind.__name__}", marks=marks)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.parametrize("kind", [Resuming, Listing, WatchingFirst])
-def test_correct_cache_passes_a_short_history(etcd, second, kind, shape):
+def result_of(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    return {pair.key: pair.value for pair in model.pairs(model.revision)}
+
+
+@pytest.mark.parametrize(("history", "kind"), [*cells(passing=True)])
+def test_table_of_passing_caches(etcd, second, history, kind):
     with running(kind, second.endpoint) as cache:
-        check_cache(short_history(0, shape), etcd, second, lambda: cache.data)
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert etcd.dump(b"/app/") == result_of(history)
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize(("history", "kind"), [*cells(passing=False)])
+def test_table_of_failing_caches(etcd, second, history, kind, monkeypatch):
+    crashes = []
+    monkeypatch.setattr(threading, "excepthook", crashes.append)
+    # These caches need milliseconds. Only the outages keep the longer timeout.
+    monkeypatch.setattr(
+        caches, "eventually", lambda is_true, _: outages.eventually(is_true, 0.5)
+    )
+    with running(kind, second.endpoint) as cache:
+        outages.wait_for_watcher(etcd, second)
+        with pytest.raises(AssertionError, match="The last steps"):
+            check_cache(history, etcd, second, lambda: cache.data, timeout_s=3)
+    assert not crashes
+
+
+def test_table_has_the_history_of_the_manual():
+    [source] = re.findall(r"`(\[Put.*\])`", (ROOT / "docs/compaction.md").read_text())
+    assert TABLE["manual"] == (eval(source), set())
+
+
 @pytest.mark.parametrize(
-    ("kind", "puts", "fault"),
+    "history",
     [
-        (KeepsOldValues, "a=1 a=2", "/app/a is '.' in the cache"),
-        # Only a write outside the prefix shows this bug, also in a pasted history.
-        (WatchesFromItsNewestKey, "a=v1 b=v2 a=v3", "key=b'-'"),
+        [Grant(1), Put("/app/a", "on", 1), *puts("b=on c=on d=on"), Revoke(1)],
+        [*puts("a=on"), Txn((Compare("/app/a", operand=1),), (Put("/app/b", "on"),))],
     ],
+    ids=["lease", "version"],
 )
-def test_short_history_exposes_a_wrong_list(etcd, second, kind, puts, fault):
-    history = [Put(*f"/app/{each}".encode().split(b"=")) for each in puts.split()]
-    with (
-        running(kind, second.endpoint) as cache,
-        pytest.raises(AssertionError, match=fault),
-    ):
-        check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
+def test_added_writes_do_not_change_the_result(etcd, second, history):
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert etcd.dump(b"") == result_of(history)
 
 
 def test_history_may_have_text(etcd, second):
