@@ -1,5 +1,6 @@
 """`Search`: plays histories on new servers, and shrinks those that fail."""
 
+import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
@@ -88,6 +89,16 @@ class Finding:
                 if kind in kinds:
                     return replace(self.violation, property=PROPERTY_OF[kind])
         return self.violation
+
+
+def _histories(seed: int) -> Iterator[History]:
+    """Yield the histories of a search. miniet's own tests play the first ones, too."""
+    random = Random(seed)
+    for index in itertools.count():
+        if (index + 1) % _WIDE_EVERY == _WIDE_FIRST:
+            yield wide_history(Random(seed + index))
+        else:
+            yield random_history(random, _STEPS)
 
 
 def _shrinking_cost(finding: Finding) -> tuple[bool, int]:
@@ -229,7 +240,7 @@ class Search:
         Args:
             limit_s: seconds since this object was created.
         """
-        self.seed, random = seed, Random(seed)
+        self.seed, histories = seed, _histories(seed)
         deadline_s = self._begun_s + (limit_s or DEFAULT_S)
         shrink_from_s = monotonic() + min((deadline_s - monotonic()) / 2, _COLLECT_S)
 
@@ -246,11 +257,7 @@ class Search:
 
         while not is_done():
             self.on_progress(self._progress(count))
-            if (self.history_count + 1) % _WIDE_EVERY == _WIDE_FIRST:
-                history = wide_history(Random(seed + self.history_count))
-            else:
-                history = random_history(random, _STEPS)
-            for violation in self._check(without(history, self._skipped_kinds)):
+            for violation in self._check(without(next(histories), self._skipped_kinds)):
                 self._note(violation)
             self.history_count += 1
             if shrink_from_s <= monotonic() and not is_done():

@@ -382,4 +382,13 @@ MUTATIONS = (
         old="        if key <= last:\n",
         new="        if key < b'':\n",
     ),
+    Mutation(
+        name="mvcc/large-txn-loses-a-key",
+        breaks="a txn drops its 128th put",
+        file="miniet/mvcc/txn.py",
+        old="        entry = store.index.put(key, main, sub)\n",
+        new="        if sub == 127:\n            return main\n"
+        "        entry = store.index.put(key, main, sub)\n",
+        tests=("tests/property/compaction/test_histories.py",),
+    ),
 )

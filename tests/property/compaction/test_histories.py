@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 from functools import partial
+from itertools import islice
 from unittest.mock import patch
 
 import pytest
@@ -12,7 +13,7 @@ import miniet
 from miniet.directories import TemporaryDirectory
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
-from miniet.testing import histories, remote
+from miniet.testing import histories, remote, search
 from miniet.testing.api import (
     Compact,
     DeleteRange,
@@ -27,6 +28,7 @@ from miniet.testing.api import (
 from miniet.testing.generator import read_back
 from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.wide import is_wide
 from tests.property import server_views as views
 from tests.property.compaction.rigs import (
     PATIENCE_S,
@@ -88,14 +90,9 @@ class Settled(Remote):
         return self.server.statistics().store.compaction_count > 0
 
 
-@pytest.mark.extended
-@effort(12, shrink=False)
-@given(
-    any_histories(min_steps=20, watchers=True, all_fields=True),
-    st.sampled_from(["3.6", "3.5", "3.7"]),
-)
-def test_server_keeps_every_property(history, release):
-    settings = {"emulate": release, "compaction_batch_limit": 2}
+def require_on_server(history, release):
+    batch_limit = 1000 if is_wide(history) else 2
+    settings = {"emulate": release, "compaction_batch_limit": batch_limit}
 
     def violations(history):
         with (
@@ -108,7 +105,46 @@ def test_server_keeps_every_property(history, release):
             found = next(play(history, Settled(s), release=release_of(release)), None)
         return iter([found] if found else [])
 
-    require([*history, *read_back(history), HashKV()], violations, settings)
+    require(history, violations, settings)
+
+
+@pytest.mark.extended
+@effort(12, shrink=False)
+@given(
+    any_histories(min_steps=20, watchers=True, all_fields=True),
+    st.sampled_from(["3.6", "3.5", "3.7"]),
+)
+def test_server_keeps_every_property(history, release):
+    require_on_server([*history, *read_back(history), HashKV()], release)
+
+
+SEARCHED_COUNT = 10
+"""The command's first histories, which include one of each kind."""
+
+
+def searched(seed, count=SEARCHED_COUNT):
+    return islice(search._histories(seed), count)
+
+
+@pytest.mark.extended
+@effort(1, shrink=False)
+@given(st.integers(min_value=0), st.sampled_from(["3.6", "3.5", "3.7"]))
+def test_server_passes_the_histories_of_the_command(seed, release):
+    """Only these are wide, measure the freed space, or keep a watcher idle."""
+    for history in searched(seed):
+        require_on_server(history, release)
+
+
+@pytest.mark.extended
+def test_later_histories_of_the_command_have_no_new_kind_of_request():
+    def kinds(count):
+        found = set()
+        for history in searched(0, count):
+            width = is_wide(history)
+            found |= {(width, type(request)) for request in history}
+        return found
+
+    assert kinds(SEARCHED_COUNT) == kinds(search.HISTORIES_MAX)
 
 
 @pytest.mark.extended
