@@ -81,6 +81,23 @@ def _check_pytest() -> None:
         )
 
 
+def _check_override(
+    fixture: str, dependency: str, value: object, kind: str, *attributes: str
+) -> None:
+    """Fail if a project's unrelated fixture has replaced one that ours depends on.
+
+    It checks attributes and not the type, because a deliberate override may be a proxy.
+    """
+    if not all(hasattr(value, name) for name in attributes):
+        pytest.fail(
+            f"miniet's {fixture} fixture needs a miniet.{kind} from {dependency}, but "
+            f"another fixture named {dependency} overrides miniet's and returns "
+            f"{type(value).__name__}. Rename that fixture, or define an {fixture} "
+            f"fixture that returns {fixture}_factory().",
+            pytrace=False,
+        )
+
+
 def pytest_report_header(config: pytest.Config) -> list[str]:
     binary = _binary(config)
     return [f"etcd fixtures: {binary}"] if binary else []
@@ -98,6 +115,8 @@ def etcd(
     etcd_server: miniet.Server, pytestconfig: pytest.Config
 ) -> Iterator[miniet.Server]:
     """A running etcd server, reset before this test."""
+    used = "is_running", "reset", "_link"
+    _check_override("etcd", "etcd_server", etcd_server, "Server", *used)
     if _binary(pytestconfig):
         from miniet.cluster.real_etcd import RealEtcd
 
@@ -149,6 +168,7 @@ def _etcd_cluster(pytestconfig: pytest.Config) -> Iterator[miniet.Cluster]:
 @pytest.fixture
 def etcd_cluster(_etcd_cluster: miniet.Cluster) -> miniet.Cluster:
     """A healthy three-member cluster, reset before this test."""
+    _check_override("etcd_cluster", "_etcd_cluster", _etcd_cluster, "Cluster", "reset")
     _etcd_cluster.reset()
     return _etcd_cluster
 

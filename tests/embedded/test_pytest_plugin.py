@@ -101,6 +101,66 @@ def test_fixtures_are_listed_with_what_they_are_for(
     )
 
 
+CLASHING_TESTS = """
+from unittest.mock import Mock
+
+import miniet
+import pytest
+
+@pytest.fixture
+def etcd_server():
+    return "a host", 0
+
+@pytest.fixture
+def _etcd_cluster():
+    pass
+
+def test_server_clashes(etcd): ...
+def test_cluster_clashes(etcd_cluster): ...
+def test_own_fixtures_work(etcd_server, _etcd_cluster, etcd_cluster_factory): ...
+
+class TestLookalike:
+    @pytest.fixture
+    def etcd_server(self):
+        return Mock(["is_running", "start", "reset"])
+
+    def test_clashes(self, etcd): ...
+
+class TestWayOut:
+    @pytest.fixture
+    def etcd(self, etcd_factory):
+        return etcd_factory()
+
+    def test_works(self, etcd, etcd_server):
+        assert etcd.dump() == {}
+
+class TestDeliberateOverride:
+    @pytest.fixture(params=["server", "proxy"])
+    def etcd_server(self, request):
+        with miniet.Server() as server:
+            yield Mock(wraps=server) if request.param == "proxy" else server
+
+    def test_works(self, etcd):
+        assert etcd.dump() == {}
+"""
+
+
+@pytest.mark.extended
+def test_fixture_clash_is_reported_with_the_way_out(
+    project: Path, pytester: pytest.Pytester
+) -> None:
+    pytester.makepyfile(CLASHING_TESTS)
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(passed=4, errors=3)
+    result.stdout.no_fnmatch_line("*AttributeError*")
+    result.stdout.fnmatch_lines(
+        [
+            "*named etcd_server *tuple. Rename * etcd_factory().",
+            "*named _etcd_cluster *NoneType. Rename * etcd_cluster_factory().",
+        ]
+    )
+
+
 def test_a_run_that_asks_for_no_server_does_not_import_one(
     project: Path, pytester: pytest.Pytester
 ) -> None:
