@@ -11,6 +11,12 @@ _sampler = partial(
     file="miniet/trace/sampler.py",
     tests=("tests/unit/trace/test_sampler.py",),
 )
+_fan_out = partial(
+    Mutation,
+    file="miniet/trace/etcd_growth.py",
+    old="_FAN_OUT_SHARE * response_bytes",
+    tests=("tests/unit/trace/test_etcd_growth.py",),
+)
 
 MUTATIONS = (
     _summary(
@@ -228,5 +234,15 @@ MUTATIONS = (
         breaks="the old file counts after a defragmentation",
         old="if DEFRAGMENTATION in events:  #",
         new="if False:  #",
+    ),
+    _fan_out(
+        name="trace/fan-out-low",
+        breaks="the estimate for a watch fan-out is ten times too low",
+        new="_FAN_OUT_SHARE / 10 * response_bytes",
+    ),
+    _fan_out(
+        name="trace/fan-out-high",
+        breaks="the estimate for a watch fan-out is ten times too high",
+        new="_FAN_OUT_SHARE * 10 * response_bytes",
     ),
 )
