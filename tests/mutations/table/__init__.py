@@ -4,6 +4,7 @@ from tests.mutations.table import (
     auth,
     backend,
     engine,
+    lab,
     lease,
     mvcc,
     raft,
@@ -24,4 +25,5 @@ MUTATIONS = (
     *auth.MUTATIONS,
     *server.MUTATIONS,
     *trace.MUTATIONS,
+    *lab.MUTATIONS,
 )
