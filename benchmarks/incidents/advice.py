@@ -75,14 +75,21 @@ def follow_advice(seed: int, folder: Path) -> str:
                     incident.run_load(planted)
             incident.member.collect_garbage()
             after.diagnose("advice-followed")
-        if after.asks_for_restart:
-            operator.restart_again()
         incident.stop()
         if limit := after.lowest_limit():
             trial = _try_limit(incident, limit, operator.fixed)
             trials.append(replace(trial, restart="advised", printed=after.printed))
+        has_worked = result.is_promise_kept
+        problems = list(after.new_problems(before.kinds, has_worked=has_worked))
+        if after.asks_for_restart:
+            again = Visits(incident, folder)
+            incident.member.environment.pop("GOMEMLIMIT", None)
+            incident.start()
+            incident.background.run(_FIRST_REQUESTS)
+            again.diagnose(SECOND_RESTART)
+            problems += again.new_problems(before.kinds, has_worked=has_worked)
+            trials += _after_second_restart(incident, again, operator.fixed)
     trials += _after_plain_restart(plan, folder)
-    problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
     result = replace(result, trials=trials, new_problems=problems)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
@@ -125,6 +132,18 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         printed=[*visits.printed, printed],
         peak=member.peak_bytes,
     )
+
+
+def _after_second_restart(
+    incident: Incident, visits: Visits, fixed: Mapping[Planted, str]
+) -> list[Trial]:
+    """Resume the load, and try the limit that no longer covers the old WAL."""
+    list(_usual_load(incident, fixed))
+    visits.diagnose("second-restart-under-load")
+    incident.stop()
+    limit = visits.lowest_limit()
+    trials = [_try_limit(incident, limit, fixed)] if limit else []
+    return [replace(each, restart="second", printed=visits.printed) for each in trials]
 
 
 def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
@@ -220,15 +239,6 @@ class _Operator:
             elif planted and planted not in self.fixed:
                 fix_client(incident, planted, step.text)
                 self.fixed[planted] = step.text
-
-    def restart_again(self) -> None:
-        """Restart once more, and diagnose under the usual load."""
-        incident = self._incident
-        incident.restart()
-        list(_usual_load(incident, self.fixed))
-        incident.member.collect_garbage()
-        if self._visits:
-            self._visits.diagnose(SECOND_RESTART)
 
     def _restart(self) -> None:
         self._incident.restart()
