@@ -404,8 +404,9 @@ class Facts(Traffic):
 
     @property
     def knows_snapshot_count(self) -> bool:
-        """Whether `snapshot_count` was read, or follows from the snapshots written."""
-        return bool(self.setting("snapshot-count") or self.raft_snapshots)
+        """Whether `snapshot_count` was read, or agrees with the snapshots written."""
+        most = 3 * self.raft_snapshots * self.snapshot_count
+        return bool(self.setting("snapshot-count")) or self.new_entry_count < most
 
     @property
     def knows_catch_up(self) -> bool:
@@ -445,7 +446,7 @@ class Facts(Traffic):
     @property
     def proposal_count(self) -> int:
         """`applied_count`, or more if transactions failed, which changes no key."""
-        return max(self.applied_count, self.calls("Txn"))
+        return max(self.applied_count, self.calls("Txn") + self.calls("Put"))
 
     @property
     def has_low_log_flags(self) -> bool:
@@ -527,14 +528,14 @@ class Facts(Traffic):
     @property
     def needs_wal(self) -> bool:
         """Whether entries that only the unread WAL has could double the limit."""
-        if self.evidence.wal or self.written_bytes < NOISE_BYTES:
-            return False  # the limit covers the peak, and so the last startup
-        known = self.live_heap_bytes
-        if self.knows_catch_up and self._earlier_wal_bytes < NOISE_BYTES:
-            known = 2 * self.log_payload_bytes(
-                min(self._wal_count, self.snapshot_count)
-            )
-        return self.wal_replay_bytes - known > self.least_limit_bytes
+        count = min(self._wal_count, self.snapshot_count)
+        known = 2 * self.log_payload_bytes(count)
+        if self._earlier_wal_bytes > NOISE_BYTES:
+            known = 0
+        elif not self.knows_catch_up:
+            known = self.live_heap_bytes
+        unread = self.wal_replay_bytes - known
+        return self.evidence.wal is None and unread > self.least_limit_bytes
 
     @cached_property
     def recent_entry_bytes(self) -> int:

@@ -71,6 +71,7 @@ _FREED_BY = {
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
 RAISE_FIRST = "The fixes need more memory, so first"
+_FIND_OUT = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
@@ -91,7 +92,7 @@ VALUE_SIZES = (
     "member again, and also pass its data directory or a new snapshot file"
 )
 _ON_HOST = "run `miniet doctor` as root on the member's host"
-_UNREAD_WAL = f"the size of the WAL; {_ON_HOST}, or also pass its data directory"
+_UNREAD_WAL = f"the size of the WAL; {_ON_HOST}"
 _DAMAGED_VALUES = (
     "the sizes of the values, which the damaged files do not show; pass an intact "
     "snapshot instead, if necessary from another member"
@@ -379,7 +380,7 @@ def _unknown_growth(case: Case) -> str:
         return ""
     if not facts.knows_catch_up:  # the log may have fewer and larger entries
         each = max(each, facts.mean_entry_bytes)
-    full = each * max(facts.full_log_count, facts.snapshot_count)
+    full = each * max(facts.full_log_count, facts.snapshot_count, facts.new_entry_count)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
     return _flags(facts) * (is_large and case.is_running and not case.is_miniet)
 
@@ -408,9 +409,8 @@ def _raising_first(
     if case.is_miniet or (not present and case.facts.own_cgroup):
         return findings
     if needed is None:
-        text = f"{RAISE_FIRST} raise a tight limit."
         is_at_risk = present or _unread_log(case)
-        return with_precondition(findings, text) if is_at_risk else findings
+        return with_precondition(findings, _FIND_OUT) if is_at_risk else findings
     if needed <= (present or highest_bytes(case)):
         return findings
     action = (
@@ -419,8 +419,7 @@ def _raising_first(
     least = rounded_limit(max(needed, advised)) // MIB
     text = f"{RAISE_FIRST} {action} at least {least} MiB."
     if case.facts.needs_value_sizes:
-        text = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
-        return with_precondition(findings, text)
+        return with_precondition(findings, _FIND_OUT)
     return with_precondition(findings, text, demands_limit=True)
 
 

@@ -17,17 +17,16 @@ from miniet.doctor.usage import (
 )
 from miniet.units import counted, duration, rough_size, size
 
-_OR_REPLAY = ", or their replay at startup"
 _SPIKE_CAUSES = {
     Part.INDEX: "rebuilding the keyIndex at startup",
-    Part.RAFT_LOG: f"a burst of writes{_OR_REPLAY}",
+    Part.RAFT_LOG: "a burst of writes",
     Part.WATCH_BACKLOG: "watchers that caught up",
     **{part: operation.name for part, operation in OPERATIONS.items()},
 }
-_OLD_WAL = "the WAL's replay at the first startup with a lower --snapshot-count"
 _REPLAYED_ONCE = (
-    "The advised memory limit covers this spike, so it does not fall yet. That replay "
-    "happens only once, so one more restart shows whether it was the cause."
+    "The first startup with a lower --snapshot-count still loads the old WAL, so the "
+    "doctor cannot advise a lower limit yet. A second restart shows if that was "
+    "the cause."
 )
 _DIAGNOSE_AGAIN = (
     "Run `miniet doctor` again under the usual load. If the spike has returned, size "
@@ -126,16 +125,16 @@ def freed_heap(case: Case) -> Finding | None:
     is_explained = any(spike_bytes(case, each.part) for each in spike.suspects)
     suspects = spike.suspects[:1] if is_explained else spike.suspects
     names = [_SPIKE_CAUSES[each.part] for each in suspects]
+    if facts.is_restarted and not is_explained:
+        names.append("the WAL's replay at startup")
     if is_explained and not (facts.keeps_released_heap and leftover_bytes(case)):
         return None
     idle = leftover_bytes(case)
     steps = [] if is_explained else [by_hand("Size the memory limit for the peak.")]
     if steps and facts.has_replayed_long_wal:
-        names = [_OLD_WAL, *(name.removesuffix(_OR_REPLAY) for name in names)]
         steps = [by_hand(_REPLAYED_ONCE), *restart(case), by_hand(_DIAGNOSE_AGAIN)]
     elif steps and len(spike.suspects) != 1 and case.evidence.log is None:
         steps.append(by_hand(_PASS_LOG))
-    causes = "; ".join(names)
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
@@ -152,7 +151,9 @@ def freed_heap(case: Case) -> Finding | None:
         evidence=(
             f"The heap was once about {rough_size(spike.size_bytes)} larger than the "
             "present data needs.",
-            f"Possible causes: {causes}." if causes else "The cause is unknown.",
+            f"Possible causes: {'; '.join(names)}."
+            if names
+            else "The cause is unknown.",
         ),
         at_stake_bytes=idle,
         basis="freed heap and garbage",

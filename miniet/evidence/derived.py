@@ -211,11 +211,11 @@ def _health(evidence: Evidence) -> Health | None:
 
 
 def _exported_alarms(evidence: Evidence) -> Iterator[Alarm]:
-    """Yield the alarms in the latest scrape."""
-    for series, value in (
-        evidence.metrics[-1].series.items() if evidence.metrics else ()
-    ):
-        if value and series.startswith(ALARMS):
+    """Yield the alarms in the latest scrape, unless its recorded Status had none."""
+    values = evidence.metrics[-1].series if evidence.metrics else {}
+    for series, value in values.items():
+        # Disarming an alarm from before startup sets the metric to -1.
+        if value > 0 and series.startswith(ALARMS) and ALARM not in values:
             labels = split_series(series)[1]
             member = labels.get("server_id", "")
             if labels.get("alarm_type") in ALARM_EVENTS:

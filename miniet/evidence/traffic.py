@@ -122,7 +122,10 @@ class Traffic:
 
     @property
     def new_entry_count(self) -> int:
-        """`applied_count`, or less if txns of many keys have hidden a restart."""
+        """`applied_count`, or less if txns of many keys have hidden a restart.
+
+        That works only on 3.6. Other releases count the replayed entries too.
+        """
         return min(self.applied_count, self.total(_APPLIES) or self.applied_count)
 
     @property

@@ -36,6 +36,7 @@ _DIAGNOSE_AGAIN = (
     "After the fixes, run `miniet doctor` again under the usual load before you lower "
     "the limit."
 )
+_SECOND_RESTART = "It falls after a second restart: the first still loads the old WAL."
 _MOSTLY_MAPPED = (
     "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
@@ -395,6 +396,8 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
 
 def diagnose_again(diagnosis: Diagnosis) -> str:
     """Return the way to a lower limit; empty if no fix frees memory."""
+    if any(each.flags and each.at_stake_bytes for each in diagnosis.findings):
+        return f"{_DIAGNOSE_AGAIN} {_SECOND_RESTART}"
     return _DIAGNOSE_AGAIN * any(each.at_stake_bytes for each in diagnosis.findings)
 
 

@@ -50,11 +50,13 @@ def test_defragmentation_survives_the_limit_from_another_host(seed, tmp_path):
         etcd.flags = [*etcd.flags, "--unsafe-no-fsync=false"]
         restart(etcd)
         url, backup = etcd.client_url, tmp_path / "backup.db"
-        report = page(collect(url, remote=True, interval_s=0))
+        log = tmp_path / "saved.log"
+        log.write_text(etcd.log)
+        report = page(collect(url, log, remote=True, interval_s=0))
         if "a new snapshot file" in report or seed >= MIXED_SEED:
             save = [ETCDCTL, f"--endpoints={url}", "snapshot", "save", backup]
             subprocess.run(save, env={}, check=True, capture_output=True)
-            report = page(collect(url, backup, remote=True, interval_s=0))
+            report = page(collect(url, log, backup, remote=True, interval_s=0))
             assert "not scanned" not in report
             assert "a new snapshot file" not in report
         evict(etcd.data_dir)

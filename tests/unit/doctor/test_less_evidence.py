@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 import miniet
-from miniet.evidence.model import MemberStatus
+from miniet.evidence.model import MemberStatus, WalFacts
+from miniet.evidence.series import ALARM, ALARMS
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write
 from miniet.units import MIB
@@ -197,3 +198,35 @@ def test_suspected_raft_log_gives_no_limit(snapshot_count):
 def test_alarms_are_checked_only_if_a_source_lists_them(status, is_checked):
     diagnosis = miniet.diagnose(replace(scraped(), status=status))
     assert ("alarms" not in dict(diagnosis.not_judged)) == is_checked
+
+
+@pytest.mark.parametrize(
+    ("value", "recorded", "is_reported"),
+    [(1, {}, True), (-1, {}, False), (1, {ALARM: 0}, False)],
+)
+def test_disarmed_alarm_is_not_reported(value, recorded, is_reported):
+    metric = f'{ALARMS}{{alarm_type="NOSPACE",server_id="ab"}}'
+    assert (
+        "NOSPACE" in page(scraped(series={metric: value} | recorded))
+    ) == is_reported
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "is_default"), [(0, False), (1, False), (14, True)]
+)
+def test_rare_snapshots_contradict_the_default_count(snapshots, is_default):
+    evidence = rewritten("3.6.14", 140_000, 8000, live=50, snapshots=snapshots)
+    wal = WalFacts(
+        first_index=100_001,
+        entry_count=40_000,
+        size_bytes=320_000_000,
+        entry_bytes_max=8000,
+        chunk_entry_count=40_000,
+        chunk_bytes=[320_000_000],
+    )
+    assert bool(miniet.diagnose(replace(evidence, wal=wal)).limits) == is_default
+
+
+def test_replayed_wal_that_go_still_counts_gives_no_limit():
+    evidence = rewritten("3.6.14", 700, 200, before=8000, live=550)
+    assert "depends on the size of the WAL" in page(configured(evidence, LONG_WAL))

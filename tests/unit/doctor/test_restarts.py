@@ -58,6 +58,19 @@ def test_log_near_the_advised_size_needs_no_second_restart(each):
     assert "raft-log" not in dict(causes(written(1900, each, flags=SHORT_LOG)))
 
 
+def test_advice_to_lower_the_flags_explains_when_the_limit_falls():
+    assert "after a second restart" in page(written(1900, 90_000), is_brief=True)
+    assert "second restart" not in page(written(1900, 1000))
+
+
+def test_failed_txns_beside_puts_are_no_sign_of_a_long_replay():
+    puts = {'grpc_server_started_total{grpc_method="Put"}': 2500}
+    values = {"txns": 2500, "series": puts, "snapshots": 5, "freed": 400}
+    spike = first(written(2500, 1000, before=7400, flags=SHORT_LOG, **values))
+    assert spike.kind == "freed-heap"
+    assert not any(step.restarts for step in spike.steps)
+
+
 def test_second_fix_credits_the_first():
     finding = first(written(1900, 90_000, flags=SHORT_LOG))
     assert finding.flags
@@ -112,8 +125,8 @@ def test_spike_after_lowered_flags_is_reported_with_a_way_to_find_its_cause(
     evidence = written(2500, 1000, **values | {"uptime_s": uptime_s, heap: 400})
     assert causes(evidence) == [("freed-heap", "likely")]
     assert any(step.restarts for step in first(evidence).steps) == is_first_startup
-    for words in ("the WAL's replay", "does not fall yet"):
-        assert (words in page(evidence)) == is_first_startup
+    assert "the WAL's replay" in page(evidence)
+    assert ("a lower limit yet" in page(evidence)) == is_first_startup
 
 
 @pytest.mark.parametrize(

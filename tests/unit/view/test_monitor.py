@@ -9,7 +9,7 @@ from miniet.evidence.model import WalFacts
 from miniet.memory.health import Alarm, Health
 from miniet.units import MIB
 from miniet.view import history
-from tests.unit.doctor.members import scraped
+from tests.unit.doctor.members import scraped, with_default_flags
 from tests.unit.view.watched import KEYS, Watched
 
 
@@ -103,7 +103,7 @@ def test_limit_of_an_idle_member_survives_a_refresh():
         chunk_entry_count=100,
         chunk_bytes=[10 * MIB] * 5 + [0] * 5,
     )
-    member = scraped(live=60, put_bytes=50 * MIB)
+    member = with_default_flags(scraped(live=60, put_bytes=50 * MIB))
     watched = Watched(a=replace(member, wal=wal))
     [before] = watched.monitor.latest.members[0].diagnosis.limits
     [after] = watched.read(a=member).members[0].diagnosis.limits
