@@ -125,7 +125,8 @@ def page_cache(case: Case) -> Finding | None:
     is_misleading = is_near_limit or working_set >= CACHE_RATIO * ledger.resident_bytes
     facts = case.facts
     if facts.is_just_restarted and not is_near_limit:
-        unmapped = min(unmapped, facts.counts.backend_size_bytes)  # the rest is the WAL
+        backend = facts.counts.backend_size_bytes - ledger.size(Part.MAPPED_FILE)
+        unmapped = min(unmapped, backend)  # the rest is the WAL
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
     return Finding(

@@ -7,6 +7,7 @@ import pytest
 
 import miniet
 from miniet.doctor.case import Case
+from miniet.doctor.container_findings import page_cache
 from miniet.doctor.finding import Severity
 from miniet.doctor.remedies import apply, change_settings, regular_compaction
 from miniet.evidence.model import HeapProfile, HeapStack
@@ -86,12 +87,14 @@ def test_second_fix_credits_the_first():
         ({"before": 0}, 8000, True),
         ({"uptime_s": 86_400}, 8000, True),
         ({"db": 400, "rss": 60}, 8000, True),
+        ({"db": 150}, 8000, False),
     ],
 )
 def test_wal_that_a_restart_has_cached_is_no_new_problem(changes, limit, is_reported):
     member = written(200, 1000, **{"before": 7400, "uptime_s": 60} | changes)
     evidence = contained(member, usage=900, inactive_file=200, limit=limit)
-    assert ("page-cache" in dict(causes(evidence))) == is_reported
+    case = Case(capture=evidence.capture, collected=evidence)
+    assert bool(page_cache(case)) == is_reported
 
 
 @pytest.mark.parametrize(
