@@ -139,6 +139,7 @@ def _after_second_restart(
 ) -> list[Trial]:
     """Resume the load, and try the limit that no longer covers the old WAL."""
     list(_usual_load(incident, fixed))
+    visits.reports.clear()  # their limits do not cover the history of this load
     visits.diagnose("second-restart-under-load")
     incident.stop()
     limit = visits.lowest_limit()
