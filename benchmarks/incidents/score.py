@@ -48,9 +48,9 @@ RECORDED_HITS = {
     "remote": (22, 22),
     "scrape": (21, 21),
 }
-"""The counts of `_HITS`; docs/performance.md has the first. Raise them after a gain."""
+"""The counts of `_HITS`, of 33 incidents with a cause. Raise them after a gain."""
 RUN_TO_RUN_HITS = 2
-"""The variation that docs/performance.md states: a seed fixes only the plan."""
+"""The variation between runs: a seed fixes only the plan."""
 _HITS = ("Planted cause first", "Every planted cause named")
 _NEVER = (
     "Wrong cause as certain",
@@ -147,7 +147,7 @@ class Trial:
     has_fixed_clients: bool
     failure: str
     restart: str = ""
-    """`plain` or `advised` if the limit is from a report after such a restart."""
+    """The restart before the report, if any: `plain`, `advised` or `second`."""
     earlier: Sequence[int] = ()
     """The tight limit at the diagnosis, and those that the steps have set."""
     printed: Sequence[int] = ()
@@ -282,7 +282,7 @@ def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
 
 
 def _excuse_overload(outcomes: Iterable[Outcome]) -> Iterator[Outcome]:
-    """Drop the findings that docs/performance.md expects on an overloaded machine.
+    """Drop the findings that the manual expects on an overloaded machine.
 
     These are a follower that the incident slows down, reported as down, and the
     findings of one healthy server.

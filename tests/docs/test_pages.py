@@ -72,6 +72,23 @@ def test_readme_links_to_every_page():
     assert {f"docs/{page.name}" for page in MANUAL} <= set(links("README.md"))
 
 
+def test_readme_repeats_the_headline_results_of_the_manual():
+    readme = read("README.md").partition("## Accuracy and speed")[2].partition("##")[0]
+    readme, manual = " ".join(readme.split()), read("docs/performance.md")
+    claims = r"median error of [\d.]+%|[\d.]+ to [\d.]+ times etcd's speed"
+    assert len(re.findall(claims, readme)) == 2
+    assert set(re.findall(claims, readme)) == set(re.findall(claims, manual))
+    assert not re.search(r"\d", re.sub(claims, "", readme))
+
+
+def test_headline_speed_spans_its_table():
+    manual = read("docs/performance.md").partition("## How fast")[2].partition("##")[0]
+    rows = re.findall(r"(?m)\| ([\d.]+) \| ([\d.]+) \|$", manual)
+    interpreted, compiled = zip(*rows, strict=True)
+    for ratios in (interpreted, compiled):
+        assert f"{min(ratios, key=float)} to {max(ratios, key=float)} times" in manual
+
+
 def test_architecture_lists_every_package():
     named = set(re.findall(r"`miniet/(\w+)`", read("docs/architecture.md")))
     assert named == {init.parent.name for init in ROOT.glob("miniet/*/__init__.py")}

@@ -1,5 +1,6 @@
 """Each recipe of docs/testing.md passes as a user's test file."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -28,6 +29,19 @@ def run_recipes(pytester, *options):
 def test_recipes_pass(pytester, process):
     result, count = run_recipes(pytester, "-o", f"etcd_process={process}")
     result.assert_outcomes(passed=count)
+
+
+def test_link_takes_the_place_of_etcd(tmp_path):
+    [recipe] = (each.text for each in blocks(PAGE) if "ln -s" in each.text)
+    path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
+    output = subprocess.check_output(
+        ["sh", "-ec", f"{recipe}\ncommand -v etcd"],
+        cwd=tmp_path,
+        env={"PATH": path},
+        text=True,
+    )
+    assert output.startswith("etcd Version: 3.6")
+    assert output.endswith("/.miniet-bin/etcd\n")
 
 
 LOCK_RECIPES = [each.text for each in blocks(PAGE) if "import aetcd" in each.text]

@@ -74,9 +74,13 @@ def test_only_a_restart_at_a_snapshot_is_off_by_a_quarter(half):
 
 def test_manual_publishes_the_errors():
     page = (ROOT / "docs/performance.md").read_text("utf-8")
-    for release, (live, inside) in by_release(stages()).items():
-        errors = f"{live.median:.1%} | {live.worst:.{int(live.worst < 1)}%}"
-        assert f"| {release} | {live.count} | {errors} | {inside:.1%} |" in page
+    held_out = list(filter(judged, stages()))
+    errors = sorted(live_errors(judged))
+    inside = statistics.mean(map(is_inside, held_out))
+    assert f"median error of {statistics.median(errors):.1%}" in page
+    assert f"{statistics.median(errors):.1%} median error | {errors[-1]:.0%} " in page
+    assert f"otherwise {errors[-5]:.1%} | {len(errors)} held-out" in page
+    assert f"{inside:.1%} within the range" in page
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])

@@ -1,9 +1,7 @@
 """The incident benchmark's planner, truth checks and scoring."""
 
-import re
 from collections import Counter
 from dataclasses import replace
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -23,7 +21,6 @@ from benchmarks.incidents.plan import (
 from benchmarks.incidents.restarts import SECOND_RESTART, Visits, side_effects
 from benchmarks.incidents.score import (
     KINDS,
-    RECORDED_HITS,
     Claim,
     Followed,
     Outcome,
@@ -240,12 +237,6 @@ def test_overload_excuses_only_the_documented_findings(cause, kind, count, is_ex
     busy = replace(idle, is_overloaded=True)
     assert any(regressions("host", hits + [idle] * count))
     assert any(regressions("host", hits + [busy] * count)) != is_excused
-
-
-def test_recorded_hits_are_those_of_the_manual():
-    manual = (Path(__file__).parents[2] / "docs/performance.md").read_text()
-    stated = map(int, re.findall(r"\| (\d+) of 33 \|", manual))
-    assert [first for first, _ in RECORDED_HITS.values()] == list(stated)
 
 
 @pytest.mark.parametrize(
