@@ -405,6 +405,7 @@ class Facts(Traffic):
     @property
     def knows_snapshot_count(self) -> bool:
         """Whether `snapshot_count` was read, or agrees with the snapshots written."""
+        # One snapshot fits up to two intervals, and batches lengthen each of them.
         most = 3 * self.raft_snapshots * self.snapshot_count
         return bool(self.setting("snapshot-count")) or self.new_entry_count < most
 

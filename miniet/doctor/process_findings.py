@@ -127,6 +127,7 @@ def freed_heap(case: Case) -> Finding | None:
     names = [_SPIKE_CAUSES[each.part] for each in suspects]
     if facts.is_restarted and not is_explained:
         names.append("the WAL's replay at startup")
+    causes = "; ".join(names)
     if is_explained and not (facts.keeps_released_heap and leftover_bytes(case)):
         return None
     idle = leftover_bytes(case)
@@ -151,9 +152,7 @@ def freed_heap(case: Case) -> Finding | None:
         evidence=(
             f"The heap was once about {rough_size(spike.size_bytes)} larger than the "
             "present data needs.",
-            f"Possible causes: {'; '.join(names)}."
-            if names
-            else "The cause is unknown.",
+            f"Possible causes: {causes}." if causes else "The cause is unknown.",
         ),
         at_stake_bytes=idle,
         basis="freed heap and garbage",

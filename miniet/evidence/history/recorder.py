@@ -121,9 +121,8 @@ class MemberProbe:
                 texts = (f"memberID:{a.member_id} alarm:{a.kind}" for a in found)
                 active = {series_name(series.ALARM, {"alarm": t}): 1.0 for t in texts}
                 # The Status of 3.3 has neither the applied index nor the alarms.
-                return active or (
-                    {series.ALARM: 0} if status.raftAppliedIndex else None
-                )
+                if status.raftAppliedIndex:
+                    return active or {series.ALARM: 0}
         return None
 
     def resident_bytes(self) -> int:
