@@ -79,8 +79,8 @@ def test_manual_publishes_the_errors():
     inside = statistics.mean(map(is_inside, held_out))
     assert f"median error of {statistics.median(errors):.1%}" in page
     assert f"{statistics.median(errors):.1%} median error | {errors[-1]:.0%} " in page
-    assert f"otherwise {errors[-5]:.1%} | {len(errors)} held-out" in page
-    assert f"{inside:.1%} within the range" in page
+    assert f"otherwise up to {errors[-5]:.1%} | {len(errors)} held-out" in page
+    assert f"{inside:.1%} within the printed range" in page
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
