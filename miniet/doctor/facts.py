@@ -522,7 +522,7 @@ class Facts(Traffic):
 
     @property
     def _earlier_wal_bytes(self) -> int:
-        """A bound for those from before the startup, which had them all in its heap."""
+        """The most WAL data from before startup; the heap's peak included all of it."""
         count = 0 if self.raft_snapshots else self._wal_count - self.new_entry_count
         return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
 

@@ -438,7 +438,7 @@ def unmeasured_load(case: Case) -> str:
 
 
 def unmeasured_contents(case: Case) -> str:
-    """Name what a limit would have to guess even for given writes and flags."""
+    """Return the reason to withhold a limit if the WAL or the values are unknown."""
     files = case.capture.files
     values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
     return _unread_log(case) or values * case.facts.needs_value_sizes

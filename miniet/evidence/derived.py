@@ -211,7 +211,11 @@ def _health(evidence: Evidence) -> Health | None:
 
 
 def _exported_alarms(evidence: Evidence) -> Iterator[Alarm]:
-    """Yield the alarms in the latest scrape, unless its recorded Status had none."""
+    """Yield the alarms in the latest scrape.
+
+    The metric can outlast a disarm, so it is ignored if `miniet record` also saved a
+    Status response without alarms.
+    """
     values = evidence.metrics[-1].series if evidence.metrics else {}
     for series, value in values.items():
         # Disarming an alarm from before startup sets the metric to -1.

@@ -122,9 +122,11 @@ class Traffic:
 
     @property
     def new_entry_count(self) -> int:
-        """`applied_count`, or less if txns of many keys have hidden a restart.
+        """The approximate number of raft entries added since startup.
 
-        That works only on 3.6. Other releases count the replayed entries too.
+        Txns with many puts can make `applied_count` include earlier entries. The
+        metric of applied requests corrects that on 3.6; on 3.5 and 3.7, it also counts
+        the entries that the startup replayed.
         """
         return min(self.applied_count, self.total(_APPLIES) or self.applied_count)
 

@@ -188,7 +188,8 @@ class _Check:
         self._repeat(self._write_before_watch, old, new)
         self._repeat(self._write_after_list, new, old)
         self._repeat(self._compact_after_list, old, new)
-        # A new list must undo that, replace a value, drop a key, and drop the last key.
+        # Compact each of these changes, so that the cache sees it only by listing: the
+        # return to `old`, a new value, a deleted key, and the deletion of all keys.
         self._repeat(self._compact_away, new, old)
         for old, new in (*updates[:1], *deletes[:1]):
             self._repeat(self._compact_away, old, new)
@@ -232,8 +233,8 @@ class _Check:
             if not is_watched(self._server):
                 write()
                 return
-        # A Watch without a start revision gets no notice. Such a client has to list
-        # whenever it reconnects.
+        # A Watch without a start revision is never canceled as compacted. Such a client
+        # has to list whenever it reconnects, so write during a reconnection instead.
         self._write_before_watch(write)
 
     def _compact_after_list(self, write: _Write) -> None:
