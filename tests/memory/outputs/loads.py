@@ -1,0 +1,241 @@
+"""Small programs with known causes. Each yields when a second of its time has passed.
+
+Keep a load's sizes well away from the summary's thresholds, and from each other.
+"""
+
+import ssl
+from contextlib import closing
+from http.client import HTTPSConnection
+from itertools import islice
+from random import Random
+
+from miniet.client import SlowClient
+from miniet.client.watch import watcher_of
+from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest
+from miniet.units import MIB
+
+LOADS = {}
+
+
+def load(**settings):
+    def register(function):
+        LOADS[function.__name__] = function, settings
+        return function
+
+    return register
+
+
+def random_ids():
+    rng = Random(0)
+    while True:
+        yield rng.randbytes(8).hex().encode()
+
+
+@load()
+def article(etcd, client, left_open):
+    """One large key is overwritten, compacted and defragmented."""
+    for _ in range(20):
+        yield client.put("key", bytes(MIB // 4))
+    etcd.compact()
+    client.defragment()
+
+
+@load()
+def growing_document(etcd, client, left_open):
+    """One object is rewritten whole for each item that it gains."""
+    yield client.put_together((b"/registry/roles/r%d" % n, b"rule") for n in range(60))
+    for n in range(24):
+        yield client.put("/registry/configmaps/inventory", bytes(12_000 * n))
+
+
+@load()
+def contended_key(etcd, client, left_open):
+    """Eight members compare and swap one key, and seven fail in each round."""
+    put = {"request_put": {"key": b"cluster/members", "value": bytes(100_000)}}
+    for version in range(4):
+        compare = {"key": b"cluster/members", "version": version}
+        for _ in range(8):
+            yield client.txn(TxnRequest(compare=[compare], success=[put]))
+
+
+@load()
+def long_leases(etcd, client, left_open):
+    """Each login leaves a key with a lease of a day."""
+    ids = random_ids()
+    for lease in range(1, 211):
+        client.grant(86_400, lease=lease)
+        yield client.put(b"logins/" + next(ids), bytes(500), lease=lease)
+
+
+@load()
+def listed_tokens(etcd, client, left_open):
+    """Tokens pile up under two prefixes, and one of them is listed whole."""
+    ids = random_ids()
+    for _ in range(20):
+        yield client.put_together(
+            (prefix + next(ids), bytes(size))
+            for prefix, size in [(b"/auth/expiry/", 8000), (b"/auth/token/", 6000)] * 25
+        )
+    client.range("/auth/expiry/", prefix=True)
+
+
+@load()
+def wrong_delete(etcd, client, left_open):
+    """Small replies stay, because the delete names the wrong key. Sensors are fine."""
+    for n in range(40):
+        readings = {f"/sensors/{kind}/{n % 5}": bytes(4000) for kind in ("air", "sun")}
+        yield client.txn(success=readings | {f"/reply/{n}/a": "", f"/reply/{n}": None})
+    etcd.compact()
+
+
+@load()
+def full_backend(etcd, client, left_open):
+    """Hosts rewrite their reports, and nothing compacts, until NOSPACE."""
+    for n in range(14):
+        yield client.put(f"10.0.0.{n % 3}/report", bytes(280_000))
+    # Under a real quota, the number of puts would depend on the timing of commits.
+    left_open.enter_context(etcd.no_space())
+
+
+@load()
+def probes(etcd, client, left_open):
+    """Each health probe creates and deletes keys, and nothing compacts."""
+    ids = random_ids()
+    for _ in range(12):
+        keys = [b"probes/" + each for each in islice(ids, 25)]
+        client.txn(success=dict.fromkeys(keys, bytes(400)))
+        yield client.txn(success=dict.fromkeys(keys))
+
+
+@load()
+def replay(etcd, client, left_open):
+    """A consumer watches from revision 1."""
+    for n in range(30):
+        yield client.put(f"/ledger/account-{n % 6}", bytes(100_000))
+        client.put("/status", bytes(200_000))
+    with client.watch("/ledger/", prefix=True, start_revision=1) as events:
+        assert len([*islice(events, 30)]) == 30
+
+
+@load()
+def leaked_watchers(etcd, client, left_open):
+    """Each retry has added a watcher of the same key."""
+    events = left_open.enter_context(client.watch([watcher_of(b"/schema", b"")] * 250))
+    events.wait_created()
+    yield client.put("/schema", bytes(2000))
+    assert len([*islice(events, 250)]) == 250
+
+
+@load()
+def tenants(etcd, client, left_open):
+    """The removal of a tenant forgets its secrets."""
+    for tenant in islice(random_ids(), 16):
+        client.put_together(
+            (b"/tenant_%b/%b/%d" % (tenant, kind, n), bytes(2000))
+            for kind in (b"pods", b"secrets")
+            for n in range(4)
+        )
+        yield client.delete(b"/tenant_%b/pods/" % tenant, prefix=True)
+    etcd.compact()
+
+
+@load()
+def leak_beside_sessions(etcd, client, left_open):
+    """Audit records pile up. The sessions are newer, but their number is steady."""
+    for n in range(24):
+        client.put_together((b"/sessions/%d/%d" % (n, m), b"user") for m in range(20))
+        client.put_together((b"/audit/%d/%d" % (n, m), b"login") for m in range(5))
+        yield client.delete(f"/sessions/{n - 2}/", prefix=True)
+    etcd.compact()
+
+
+@load()
+def log_beside_ranges(etcd, client, left_open):
+    """Two causes: large writes, and then two unread ranges that take more."""
+    for n in range(20):
+        yield client.put(f"/images/{n}", bytes(200_000))
+    request = RangeRequest(key=b"/images/", range_end=b"/images0")
+    with SlowClient(etcd.endpoint) as slow:
+        reads = []
+        for _ in range(2):
+            reads.append(slow.send_range(request))
+            slow.wait_for_range()
+        for read in reads:
+            read()
+
+
+@load(snapshot_count=10, snapshot_catchup_entries=20)
+def truncated_log(etcd, client, left_open):
+    """The heartbeats have more bytes, but the log has dropped them for the blobs."""
+    for _ in range(70):
+        yield client.put("/heartbeat", bytes(70_000))
+    for _ in range(16):
+        yield client.put("/blob", bytes(280_000))
+
+
+@load(snapshot_count=10, snapshot_catchup_entries=20)
+def flushed_log(etcd, client, left_open):
+    """Small writes have pushed the blobs out of the log."""
+    for _ in range(16):
+        yield client.put("/blob", bytes(280_000))
+    for _ in range(35):
+        yield client.put("/heartbeat", bytes(100))
+
+
+@load(max_raft_log_bytes=3 * MIB)
+def limited_log(etcd, client, left_open):
+    """The raft log has a limit in bytes."""
+    for _ in range(24):
+        yield client.put("/blob", bytes(250_000))
+
+
+@load(tls=True)
+def tls_connections(etcd, client, left_open):
+    """Twenty TLS connections stay open and idle."""
+    context = ssl.create_default_context(cafile=etcd.certificates.ca)
+    for _ in range(20):
+        connection = HTTPSConnection(etcd.endpoint, context=context)
+        left_open.enter_context(closing(connection)).request("GET", "/version")
+        yield connection.getresponse().read()
+
+
+@load()
+def loaded_once(etcd, client, left_open):
+    """Large values are loaded early, and then only a small key changes."""
+    for n in range(15):
+        client.put(f"/models/{n}", bytes(250_000))
+    for n in range(8):
+        yield client.put("/current", str(n))
+
+
+@load()
+def healthy_sessions(etcd, client, left_open):
+    """Healthy: sessions expire, and compaction runs."""
+    ids = random_ids()
+    for n in range(16):
+        pairs = [(b"session:" + each, bytes(1000)) for each in islice(ids, 10)]
+        client.put_together(pairs, lease=client.lease(35))
+        yield etcd.advance(10)
+        if n % 5 == 3:
+            etcd.compact()
+
+
+@load()
+def healthy_flags(etcd, client, left_open):
+    """Healthy: flags are loaded once, read by key, and seldom changed."""
+    keys = [b"flags.%b.%d" % (team, n) for team in (b"web", b"pay") for n in range(50)]
+    client.put_together((key, bytes(300)) for key in keys)
+    for n, key in enumerate(keys[::3]):
+        yield client.get(key)
+        if n % 10 == 9:
+            client.put(key, bytes(300))
+
+
+@load()
+def healthy_queue(etcd, client, left_open):
+    """Healthy: a queue fills and drains, and the trace ends while it fills."""
+    for n in range(23):
+        yield client.put_together((b"/queue/%d-%d" % (n, m), b"job") for m in range(8))
+        if n % 6 == 5:
+            client.delete("/queue/", prefix=True)
+            etcd.compact()
