@@ -11,6 +11,7 @@ allocations count for no component.
     └── activity          what the clients do, as a `Usage`; `key_tally` counts by key
         ├── responses     the bytes that are sent to readers and watchers
         ├── stored        whether the written values are live data or history
+        ├── key_count     the number of live keys over time
         └── etcd_reads    what etcd would load for a read
 
 Reading needs no server. `key_tree` finds the prefixes, `key_rows` selects the large

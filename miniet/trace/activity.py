@@ -1,7 +1,7 @@
 """`Activity`: observe what the clients of a traced member write and watch."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from random import Random
 
@@ -39,7 +39,9 @@ _WATCHERS_MAX = 1000
 class Activity:
     """Fills a `Usage`; it scans no store, and its memory is bounded."""
 
-    def __init__(self, member: BuiltMember, start: Counts) -> None:
+    def __init__(
+        self, member: BuiltMember, start: Counts, clock: Callable[[], float]
+    ) -> None:
         self._engine, self._usage = (
             member.engine,
             Usage(dict.fromkeys(_RECORDED, start)),
@@ -50,18 +52,25 @@ class Activity:
         self._stored, self._random = StoredPuts(member), Random(0)
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
+        self._clock, self._start_key_count = clock, start.key_count
+        self._revision = self._engine.store.current_revision
+        # The time of the last request, and whether that was a client's write.
+        self._applied_s, self._is_write = 0.0, False
 
     def finish(self) -> Usage:
         """Return what the clients did."""
         usage = self._usage
         self._responses.find_peak()
-        usage.stored = self._stored.split()
+        self._note_outcome()
+        usage.stored = self._stored.split(usage.key_count.earlier_census[0])
         return usage
 
     def on_apply(self, request: Request) -> None:
         """Count a request that is about to be applied."""
-        self._stored.confirm()
+        self._note_outcome()
+        self._applied_s, self._is_write = self._clock(), False
         if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
+            self._is_write = True
             self._count_writes(request)
         else:
             self._usage.keyless_count += 1
@@ -84,6 +93,17 @@ class Activity:
             self._event_bytes, usage.unread = counts.held_event_bytes, KeyTally()
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
+
+    def _note_outcome(self) -> None:
+        """Note what the last request has changed in the store."""
+        self._stored.confirm()
+        store, keys = self._engine.store, self._usage.key_count
+        count = store.index.live_count - self._start_key_count
+        if self._is_write and store.current_revision == self._revision + 1:
+            keys.add_write(self._applied_s, count, self._stored.census)
+        else:
+            keys.add(self._applied_s, count)
+        self._revision = store.current_revision
 
     def _count_put(self, request: PutRequest) -> None:
         usage, key, lease = self._usage, request.key, request.lease

@@ -93,7 +93,9 @@ class Block:
     async def begin(self, hooks: ExitStack) -> Handle:
         """Measure the start, and sample the server until `hooks` is closed."""
         start = await self._read_end()
-        self._activity = activity = Activity(self._member, start.sizes.counts)
+        self._activity = activity = Activity(
+            self._member, start.sizes.counts, lambda: self._sampler.elapsed_s()
+        )
         self._counters = Counters(
             self._member,
             self._server._grpc.clients,

@@ -5,7 +5,7 @@ row if it has a large part of any column; otherwise its amounts go to its parent
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from statistics import median
@@ -18,6 +18,8 @@ _OUTLIER_SHARE, _OUTLIER_FACTOR = 0.15, 4
 """One of a series, like `node-7`, needs this share, and this multiple of the rest."""
 _SERIES_KEYS = 6
 """This many keys with one prefix are a series, even without numbers."""
+_COUNT_TOTAL_MIN = 100
+"""A smaller total counts as this, or each of a few keys would get a row."""
 _ID = re.compile(rb"[-a-fA-F]*\d[-\da-fA-F]*|[^ -~]+")
 
 
@@ -32,16 +34,21 @@ class KeyRow:
     """The columns in which merged keys may have counted for the wrong row."""
     is_rest: bool = False
     """Whether some keys with this prefix are in other rows."""
+    is_rising: bool = False
+    """Whether its number of live keys was still rising at the last write."""
 
 
 def key_rows(
-    columns: Sequence[Iterable[tuple[Name, int]]], stored: Collection[int] = ()
+    columns: Sequence[Iterable[tuple[Name, int]]],
+    stored: Collection[int] = (),
+    key_column: int | None = None,
 ) -> list[KeyRow]:
     """Return the rows, those with the largest shares first; each amount is in one.
 
     Args:
         stored: the columns of what remains. In them, a key stands out from its series
             only if several others remain, too.
+        key_column: the column that counts keys.
     """
     entries = [
         (name, column, amount)
@@ -49,17 +56,42 @@ def key_rows(
         for name, amount in amounts
         if amount
     ]
-    return _Table(entries, len(columns), stored).rows(key_tree(entries))
+    return _Table(entries, len(columns), stored, key_column).rows(key_tree(entries))
+
+
+def sums_by_row(
+    rows: Sequence[KeyRow], amounts: Iterable[tuple[Name, int]]
+) -> list[int]:
+    """Divide further amounts among finished rows, by the longest name that matches."""
+    names = sorted(
+        (row.name for row in rows if row.name), key=lambda n: (-len(n[0]), n)
+    )
+    sums = Counter[Name | None]()
+    for name, amount in amounts:
+        sums[next((each for each in names if _covers(each, name)), None)] += amount
+    return [sums[row.name] for row in rows]
+
+
+def _covers(row: Name, name: Name) -> bool:
+    # The row "all keys" has only the requests for all keys.
+    is_prefix = row[1] != Kind.KEY and row[0] != b""
+    return name[0].startswith(row[0]) if is_prefix else name == row
 
 
 class _Table:
     """Chooses the nodes of a tree that get a row."""
 
     def __init__(
-        self, entries: list[Entry], width: int, stored: Collection[int]
+        self,
+        entries: list[Entry],
+        width: int,
+        stored: Collection[int],
+        key_column: int | None,
     ) -> None:
         self._width, self._stored = width, stored
         self._totals = [total or 1 for total in self._sums(entries)]
+        if key_column is not None:
+            self._totals[key_column] = max(self._totals[key_column], _COUNT_TOTAL_MIN)
         self._chosen: dict[Name | None, list[Entry]] = {}
 
     def rows(self, root: Node) -> list[KeyRow]:

@@ -5,43 +5,80 @@ from itertools import takewhile
 from operator import eq
 
 from miniet.keys import key_text
-from miniet.trace.key_rows import KeyRow, key_rows
+from miniet.trace.key_count import is_clearly_above
+from miniet.trace.key_rows import KeyRow, key_rows, sums_by_row
 from miniet.trace.key_tally import Kind, Name
-from miniet.trace.usage import Usage
+from miniet.trace.usage import Stored, Usage
 from miniet.units import rough_size, size
 
-HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History")
+HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History", "Live keys")
 COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
-_WRITTEN_COLUMN = 1
-_STORED_COLUMNS = (3, 4)
+WRITES, WRITTEN, SENT, LIVE, HISTORY, LIVE_KEYS = range(6)
+"""The positions in a row's amounts."""
+_RISING_SHARE = 0.2
+"""A rising row has gained at least this share of what the fastest one has."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
 
 
-def key_cells(usage: Usage) -> list[list[str]]:
-    """Return the rows below `HEADER`; none if the clients have used no key."""
+def table_rows(usage: Usage) -> dict[str, KeyRow]:
+    """Return the rows by their labels; those whose keys were rising come first."""
     written, stored = usage.written, usage.stored
     columns = written.counts(), written.amounts(), usage.sent.amounts()
-    rows = key_rows([*columns, stored.live, stored.history], _STORED_COLUMNS)
+    rows = key_rows(
+        [*columns, stored.live, stored.history, stored.keys],
+        (LIVE, HISTORY, LIVE_KEYS),
+        LIVE_KEYS,
+    )
+    if usage.key_count.is_rising:
+        _mark_rising(rows, usage)
+    rows.sort(key=lambda row: (not row.name, not row.is_rising))
     names = labels([row.name for row in rows if row.name])
     names.append("other" if names else "various keys")
-    return [
-        [f"{name} (rest)" if row.is_rest else name, *_figures(row, stored.is_estimate)]
+    return {
+        f"{name} (rest)" if row.is_rest else name: row
         for name, row in zip(names, rows, strict=False)
+    }
+
+
+def key_cells(usage: Usage) -> list[list[str]]:
+    """Return the rows below `HEADER`; none if the clients have used no key."""
+    rows = table_rows(usage)
+    return [[label, *_figures(row, usage.stored)] for label, row in rows.items()]
+
+
+def _mark_rising(rows: list[KeyRow], usage: Usage) -> None:
+    earlier = sums_by_row(rows, usage.key_count.earlier_census[1])
+    created = sums_by_row(rows, usage.stored.late_keys)
+    # The first put to a key from before the trace adds to its row, but creates nothing.
+    gains = [
+        min(row.amounts[LIVE_KEYS] - before, late)
+        for row, before, late in zip(rows, earlier, created, strict=True)
     ]
+    for row, before, gain in zip(rows, earlier, gains, strict=True):
+        is_large = gain >= _RISING_SHARE * max(gains)
+        row.is_rising = is_large and is_clearly_above(before + gain, before)
 
 
-def _figures(row: KeyRow, is_sampled: bool) -> list[str]:
-    count, written, _, live, history = row.amounts
-    cells = [f"{count:,}", *map(size, row.amounts[1:])]
-    rough = [f"{float(f'{count:.2g}'):,.0f}", *map(rough_size, row.amounts[1:])]
-    for column, amount in enumerate(row.amounts):
-        is_stored = column in _STORED_COLUMNS and amount > 0
-        if column in row.uncertain or (is_stored and is_sampled):
-            cells[column] = f"~ {rough[column]}"
-    if _WRITTEN_COLUMN in row.uncertain and written < 0.8 * max(live, history):
+def _figures(row: KeyRow, stored: Stored) -> list[str]:
+    amounts, rough = row.amounts, set(row.uncertain)
+    if stored.is_estimate:
+        rough |= {column for column in (LIVE, HISTORY) if amounts[column]}
+    if stored.are_keys_sampled and amounts[LIVE_KEYS]:
+        rough.add(LIVE_KEYS)
+    if row.name and row.name[1] == Kind.KEY and amounts[LIVE_KEYS]:
+        rough.discard(LIVE_KEYS)  # a single key that is live
+    cells = [_cell(n, column, column in rough) for column, n in enumerate(amounts)]
+    stored_bytes = max(amounts[LIVE], amounts[HISTORY])
+    if WRITTEN in row.uncertain and amounts[WRITTEN] < 0.8 * stored_bytes:
         cells[:2] = "?", "?"  # many of its writes were merged into a shorter prefix
     return cells
+
+
+def _cell(amount: int, column: int, is_rough: bool) -> str:
+    if column in (WRITES, LIVE_KEYS):
+        return f"~ {float(f'{amount:.2g}'):,.0f}" if is_rough else f"{amount:,}"
+    return f"~ {rough_size(amount)}" if is_rough else size(amount)
 
 
 def labels(names: Sequence[Name]) -> list[str]:

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
-from unicodedata import east_asian_width
+
+from rich.cells import cell_len
 
 from miniet.terminal import escape
 from miniet.trace.key_table import COSTS, HEADER
@@ -26,6 +27,8 @@ class Row:
     maximum: str
     sizes: Sequence[int] = ()
     """Its size in each sample."""
+    times_s: Sequence[float] = ()
+    """The time of each size, if the row has its own samples."""
 
 
 def cells(
@@ -37,10 +40,14 @@ def cells(
 ) -> list[tuple[str, str, str, str]]:
     """Return the header, the rows, and the marks as a last row."""
     points = samples.all
+    times_s = [point.time_s for point in points]
     bars = _ASCII_BARS if is_ascii else _BARS
     table = [
         ("Component", "Growth", "Maximum", f"Size over {points[-1].time_s:.2f} s"),
-        *((r.name, r.growth, r.maximum, _shape(points, r.sizes, bars)) for r in rows),
+        *(
+            (r.name, r.growth, r.maximum, _shape(r.times_s or times_s, r.sizes, bars))
+            for r in rows
+        ),
     ]
     return [*table, ("marks", "", "", _marks(points, marks))] if marks else table
 
@@ -73,17 +80,13 @@ def _key_lines(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     """Align the columns. A long name gets a line of its own, above its figures."""
     _, *widths = (2 + max(map(len, column)) for column in zip(*rows, strict=True))
     names = [_printable(row[0]) for row in rows]
-    room = min(max(map(_screen_width, names)), _WIDTH - sum(widths))
+    room = min(max(map(cell_len, names)), _WIDTH - sum(widths))
     for name, (_, *figures) in zip(names, rows, strict=True):
-        if _screen_width(name) > room:
+        if cell_len(name) > room:
             yield from _wrapped([name])
             name = ""
-        padding = " " * (room - _screen_width(name))
+        padding = " " * (room - cell_len(name))
         yield name + padding + "".join(map(str.rjust, figures, widths))
-
-
-def _screen_width(text: str) -> int:
-    return len(text) + sum(east_asian_width(char) in "WF" for char in text)
 
 
 def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
@@ -105,20 +108,20 @@ def needs_ascii() -> bool:
     return False
 
 
-def _places(points: Sequence[Sample]) -> Iterator[int]:
+def _places(times_s: Sequence[float]) -> Iterator[int]:
     """Yield the column of each sample; the last column shows only the end."""
-    end_s = points[-1].time_s or 1.0
-    for point in points[:-1]:
-        yield min(int((_SHAPE_WIDTH - 1) * point.time_s / end_s), _SHAPE_WIDTH - 2)
+    end_s = times_s[-1] or 1.0
+    for time_s in times_s[:-1]:
+        yield min(int((_SHAPE_WIDTH - 1) * time_s / end_s), _SHAPE_WIDTH - 2)
     yield _SHAPE_WIDTH - 1
 
 
-def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
+def _shape(times_s: Sequence[float], sizes: Sequence[int], bars: str) -> str:
     """Draw each column's largest move, from the row's lowest size to its highest."""
     if not sizes:
         return ""
     columns: list[list[int]] = [[] for _ in range(_SHAPE_WIDTH)]
-    for place, size_bytes in zip(_places(points), sizes, strict=True):
+    for place, size_bytes in zip(_places(times_s), sizes, strict=True):
         columns[place].append(size_bytes)
     shape, latest, bottom, top = "", sizes[0], min(sizes), max(sizes)
     for column in columns:
@@ -142,9 +145,10 @@ def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
 def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
     """Put the symbols in order, near their columns; only repeats may be left out."""
     symbols = _symbols(marks)
+    places = _places([point.time_s for point in points])
     wanted = dict.fromkeys(
         (place, symbols[mark])
-        for place, point in zip(_places(points), points, strict=True)
+        for place, point in zip(places, points, strict=True)
         for mark in point.marks
         if mark in symbols
     )

@@ -104,8 +104,8 @@ class MemoryTrace:
     def timeline(self) -> dict[str, list[Any]]:
         """The sizes over time, as columns for pandas or matplotlib.
 
-        The columns are `time_s`, each row of the table, `is_measured` and `mark`. Sizes
-        are in bytes, and include what the server held before the block. Where
+        The columns are `time_s`, each size in the table, `is_measured` and `mark`. The
+        sizes are in bytes, and include what the server held before the block. Where
         `is_measured` is false, the counts fill in between two measurements, or for
         memory that is older than the tracing.
         """

@@ -16,19 +16,21 @@ from miniet.mvcc.key_index import MOD_REVISION
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
+from miniet.trace.key_count import Census
 from miniet.trace.key_tally import Name, common_name, own_copy, similar_keys
 from miniet.trace.usage import Stored
 
 _RECENT_MAX = 768
 _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
-"""About this many puts are kept in proportion to size, and one more for each group."""
+"""A sampled put stands for at most 1/128 of the bytes, and of the puts."""
 
-_Put = tuple[Name, int, bytes, int, int]
-"""A put's name, revision, key, size and weight.
+_Put = tuple[Name, int, bytes, int, int, int]
+"""A put's name, revision, key, size, weight and count.
 
-The name and the weight in bytes cover all puts that this one stands for.
+The name, the weight in bytes and the count cover all puts that this one stands for.
 """
+_NAME, _REVISION, _KEY, _SIZE, _WEIGHT, _COUNT = map(itemgetter, range(6))
 
 
 class StoredPuts:
@@ -38,7 +40,9 @@ class StoredPuts:
         self._store, self._backend = member.engine.store, member.backend
         self._start_revision, self._random = self._store.current_revision, Random(0)
         self._puts: list[_Put] = []
-        self._count_max, self._is_estimate = _RECENT_MAX, False
+        self._replaced: list[_Put] = []  # known to be history, and not in `_puts`
+        self._count_max = _RECENT_MAX
+        self._is_estimate = self._are_keys_sampled = False
         self._unconfirmed: dict[bytes, _Put] = {}
         self._revision = self._start_revision + 1
         self._put_total = self._store.put_total
@@ -46,39 +50,59 @@ class StoredPuts:
     def add(self, name: Name, key: bytes, size_bytes: int) -> None:
         """Note a put of the request that is about to be applied; size 0 is unknown."""
         key = name[0] if name[0] == key else own_copy(key)
-        put = name, self._revision, key, size_bytes, size_bytes
+        put = name, self._revision, key, size_bytes, size_bytes, 1
         if self._unconfirmed.setdefault(key, put) != put:
             # Both branches of a txn put this key, and only one of them will run.
-            self._unconfirmed[key] = name, self._revision, key, 0, 0
+            self._unconfirmed[key] = name, self._revision, key, 0, 0, 1
 
     def confirm(self) -> None:
         """Before each request, keep those puts of the last one that were stored."""
         store, puts = self._store, self._unconfirmed
         # A request can fail, and a txn takes only one branch.
         has_all = store.put_total - self._put_total == len(puts)
-        for name, revision, key, size_bytes, _ in puts.values():
+        for name, revision, key, size_bytes, _, _ in puts.values():
             if has_all or self._has(key, revision):
                 size_bytes = size_bytes or self._record_bytes(key, revision) or len(key)
-                self._puts.append((name, revision, key, size_bytes, size_bytes))
+                self._puts.append((name, revision, key, size_bytes, size_bytes, 1))
         if store.current_revision < self._revision - 1:  # a test has reset the server
-            self._puts, self._start_revision = [], store.current_revision
+            self._puts, self._replaced = [], []
+            self._start_revision = store.current_revision
         puts.clear()
         self._revision, self._put_total = store.current_revision + 1, store.put_total
         if len(self._puts) >= self._count_max:
-            self._puts = [put for puts in self._by_fate() for put in self._thin(puts)]
+            current, replaced = self._by_fate()
+            self._puts, self._replaced = [*self._thin(current)], [*self._thin(replaced)]
+            self._are_keys_sampled |= len(self._puts) < len(current)
             self._count_max = len(self._puts) + _RECENT_MAX
 
-    def split(self) -> Stored:
-        """Return the bytes that remain, by key."""
+    def census(self) -> Census:
+        """Count the live keys of the confirmed puts."""
+        newest = {_KEY(put): put for put in self._puts}.values()
+        keys = [(_NAME(put), _COUNT(put)) for put in newest if self._created(put)]
+        return self._revision - 1, keys
+
+    def split(self, late_revision: int = 0) -> Stored:
+        """Return what remains; a key that was created after `late_revision` is late."""
         self.confirm()
         current, replaced = self._by_fate()
-        live = [(name, weight) for name, _, _, _, weight in current]
-        history = [(name, weight) for name, _, _, _, weight in replaced]
-        for name, _, key, size_bytes, weight in current:
+        stored = Stored(history=[(_NAME(put), _WEIGHT(put)) for put in replaced])
+        for put in current:
+            name, _, key, size_bytes, weight, count = put
+            stored.live.append((name, weight))
+            stored.keys.append((name, count))
+            if self._created(put) > late_revision:
+                stored.late_keys.append((name, count))
             # If the key is older than the trace, its value from then is history, too.
-            old_bytes = self._record_bytes(key, self._start_revision)
-            history.append((name, old_bytes * weight // size_bytes))
-        return Stored(live, history, self._is_estimate)
+            if old_bytes := self._record_bytes(key, self._start_revision):
+                stored.history.append((name, old_bytes * weight // size_bytes))
+        stored.is_estimate = self._is_estimate
+        stored.are_keys_sampled = self._are_keys_sampled
+        return stored
+
+    def _created(self, put: _Put) -> int:
+        """Return the revision that created a put's key; 0 if the key is deleted."""
+        entry = self._store.index.entry(_KEY(put))
+        return 0 if entry is None else entry.created_main
 
     def _record_bytes(self, key: bytes, at: int) -> int:
         """Return about the size of a key and its value at a revision; 0 if missing."""
@@ -92,11 +116,10 @@ class StoredPuts:
         """Return the puts that are current, and those that are uncompacted history."""
         current, replaced = list[_Put](), list[_Put]()
         store = self._store
-        self._puts.sort(key=itemgetter(1))  # by revision
-        newest = {key: revision for _, revision, key, _, _ in self._puts}
-        for put in self._puts:
-            _, revision, key, _, _ = put
-            if revision == newest[key] and self._has(
+        newest = {_KEY(put): _REVISION(put) for put in self._puts}
+        for put in self._replaced + self._puts:
+            _, revision, key, _, _, _ = put
+            if revision == newest.get(key) and self._has(
                 key, revision, store.current_revision
             ):
                 current.append(put)
@@ -115,23 +138,46 @@ class StoredPuts:
             return
         self._is_estimate = True
         puts.sort()
-        keys = [name[0] for name, _, _, _, _ in puts]
-        weights = [weight for _, _, _, _, weight in puts]
-        step = sum(weights) / _SAMPLED_PUTS
+        keys = [_NAME(put)[0] for put in puts]
+        weights = [*map(_WEIGHT, puts)]
+        weight_max = sum(weights) / _SAMPLED_PUTS
+        count_max = sum(map(_COUNT, puts)) / _SAMPLED_PUTS
         for group in similar_keys(keys, [weights], _GROUP_COUNT):
-            yield from self._sample([puts[n] for n in group], step)
+            for similar in _by_size([puts[n] for n in group]):
+                yield from self._sample(similar, weight_max, count_max)
 
-    def _sample(self, puts: list[_Put], step: float) -> Iterator[_Put]:
-        """Replace each run of up to `step` bytes by one put; a larger is likelier."""
-        puts.sort(key=itemgetter(1))  # compaction treats puts of the same age alike
-        totals = [0, *accumulate(weight for _, _, _, _, weight in puts)]
+    def _sample(
+        self, puts: list[_Put], weight_max: float, count_max: float
+    ) -> Iterator[_Put]:
+        """Replace each run within both limits by one put; a larger is likelier."""
+        puts.sort(key=_REVISION)  # compaction treats puts of the same age alike
+        totals = [0, *accumulate(map(_WEIGHT, puts))]
+        counts = [0, *accumulate(map(_COUNT, puts))]
         start = 0
         while start < len(puts):
-            stop = max(bisect_right(totals, totals[start] + step) - 1, start + 1)
-            weight = totals[stop] - totals[start]
-            byte = totals[start] + self._random.randrange(weight)
-            _, revision, key, size_bytes, _ = puts[bisect_right(totals, byte) - 1]
+            beyond = min(
+                bisect_right(totals, totals[start] + weight_max),
+                bisect_right(counts, counts[start] + count_max),
+            )
+            stop = max(beyond - 1, start + 1)
             run = puts[start:stop]
-            name = common_name(min(run)[0], max(run)[0])
-            yield name, revision, key, size_bytes, weight
+            if len(run) == 1:
+                yield run[0]
+            else:
+                weight = totals[stop] - totals[start]
+                byte = totals[start] + self._random.randrange(weight)
+                _, revision, key, size_bytes, _, _ = puts[
+                    bisect_right(totals, byte) - 1
+                ]
+                name = common_name(_NAME(min(run)), _NAME(max(run)))
+                yield name, revision, key, size_bytes, weight, sum(map(_COUNT, run))
             start = stop
+
+
+def _by_size(puts: list[_Put]) -> tuple[list[_Put], list[_Put]]:
+    """Set the small puts apart: a job's marker may stay when its payload is deleted."""
+    small_bytes = max(map(_SIZE, puts)) // 8
+    return (
+        [put for put in puts if _SIZE(put) < small_bytes],
+        [put for put in puts if _SIZE(put) >= small_bytes],
+    )

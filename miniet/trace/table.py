@@ -12,6 +12,7 @@ from miniet.trace.samples import HEAP, HEAP_ROWS
 from miniet.trace.summary import summarize
 from miniet.units import KIB, counted, signed_size, size
 
+KEY_COUNT = "live keys"
 _COUNTS = {
     Component.RAFT: {"raft_last_index": ("entry", "entries")},
     Component.MVCC: {
@@ -95,7 +96,16 @@ def cells_of(
         else:
             sizes = samples.series(name)
             rows.append(Row(name, signed_size(growth), signed_size(rise(sizes)), sizes))
+    if len(result.usage.key_count.points) > 1:
+        rows.append(_key_count_row(result))
     return layout.cells(rows, samples, result.marks, is_ascii=is_ascii)
+
+
+def _key_count_row(result: Result) -> Row:
+    keys, end_s = result.usage.key_count, result.samples.all[-1].time_s
+    times_s, counts = zip(*keys.points, (end_s, keys.final), strict=True)
+    growth, maximum = (f"{n:+,}" if n else "0" for n in (keys.final, max(counts)))
+    return Row(KEY_COUNT, growth, maximum, counts, times_s)
 
 
 def _is_near_zero(result: Result) -> bool:
@@ -107,11 +117,19 @@ def _is_near_zero(result: Result) -> bool:
 
 def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
     """Return the lines below the table, without those of the marks."""
-    notes, points = [], result.samples.all
+    notes, points, usage = [], result.samples.all, result.usage
     if contents := ", ".join(filter(None, (_contents(result, c) for c in Component))):
         notes.append(f"Contents: {contents}.")
     if any(name == Component.BACKEND.label for name, *_ in cells_of(result)):
         notes.append("`backend` counts Python objects; `backend size` is the file.")
+    if result.start.sizes.counts.key_count and (
+        usage.written.total or usage.sent.total
+    ):
+        older = counted(result.start.sizes.counts.key_count, "key")
+        notes.append(
+            f"The store began with {older}; `Live` and `Live keys` count only keys "
+            "that were put during the trace."
+        )
     notes += [
         f"At {moment}, the member had not caught up with its leader or finished "
         "compacting, so it may hold memory that it frees later."

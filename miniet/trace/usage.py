@@ -4,16 +4,22 @@ from dataclasses import dataclass, field
 
 from miniet.memory.counts import Counts
 from miniet.trace.etcd_growth import Burst
+from miniet.trace.key_count import KeyCount
 from miniet.trace.key_tally import KeyTally, Name
 
 
 @dataclass(slots=True)
 class Stored:
-    """The bytes of keys and values that the puts have left in the backend."""
+    """What the puts have left in the backend; `live` and `history` are in bytes."""
 
     live: list[tuple[Name, int]] = field(default_factory=list)
     history: list[tuple[Name, int]] = field(default_factory=list)
     is_estimate: bool = False
+    keys: list[tuple[Name, int]] = field(default_factory=list)
+    """The number of live keys."""
+    late_keys: list[tuple[Name, int]] = field(default_factory=list)
+    """Those of them that were created after `KeyCount.earlier_census`."""
+    are_keys_sampled: bool = False
 
 
 @dataclass(slots=True)
@@ -32,6 +38,7 @@ class Usage:
     """Requests in the raft log that write no key."""
     leased: KeyTally = field(default_factory=KeyTally)
     stored: Stored = field(default_factory=Stored)
+    key_count: KeyCount = field(default_factory=KeyCount)
     watched: KeyTally = field(default_factory=KeyTally)
     """A sample of the watchers, from about when there were the most."""
     unread: KeyTally = field(default_factory=KeyTally)

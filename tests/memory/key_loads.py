@@ -10,7 +10,7 @@ from miniet.keys import key_text
 from miniet.quantities import parse_size
 from miniet.units import size
 
-COLUMNS = ("Writes", "Written", "Sent", "Live", "History")
+COLUMNS = ("Writes", "Written", "Sent", "Live", "History", "Live keys")
 WORDS = (b"acl", b"audit", b"pods", b"policy", b"results", b"sched", b"tx", b"uploads")
 LAYOUTS = {
     "paths": (b"/%b/", b"/registry/apps/%b/", b"shop:%b:", b"s3.%b.", b"%b_"),
@@ -75,6 +75,7 @@ class KeyLoad:
     def replace(self, prefix, key, size):
         old, self.sizes[key] = self.sizes.get(key, 0), size
         self.truth[prefix].update(Live=size - old, History=old)
+        self.truth[prefix]["Live keys"] += bool(size) - bool(old)
 
     def errors(self, table):
         """Yield what is wrong with a table, which maps names to cells by column."""

@@ -143,9 +143,10 @@ def tenants(etcd, client, left_open):
 def leak_beside_sessions(etcd, client, left_open):
     """Audit records pile up. The sessions are newer, but their number is steady."""
     for n in range(24):
+        client.delete(f"/sessions/{n - 2}/", prefix=True)
         client.put_together((b"/sessions/%d/%d" % (n, m), b"user") for m in range(20))
         client.put_together((b"/audit/%d/%d" % (n, m), b"login") for m in range(5))
-        yield client.delete(f"/sessions/{n - 2}/", prefix=True)
+        yield
     etcd.compact()
 
 

@@ -169,7 +169,8 @@ def test_memory_is_bounded_for_100_000_random_keys(alphabet):
     rng, recorder = Random(0), Recorder()
     for _ in range(100):
         recorder.put_each(bytes(rng.choices(alphabet, k=32)) for _ in range(1000))
-        assert len(pickle.dumps((recorder.usage, recorder.stored._puts))) < 120_000
+        kept = recorder.usage, recorder.stored._puts, recorder.stored._replaced
+        assert len(pickle.dumps(kept)) < 120_000
     assert recorder.usage.written.total == 100_000 * 132
     assert len(recorder.table()) <= 20
 
@@ -179,7 +180,7 @@ def test_long_names_keep_the_part_that_differs(place):
     words = b"orders", b"users"
     keys = [b"/" * place + word + b"/" * (200 - place) for word in words]
     text = layout.write(
-        [], [], [[n, *"12345"] for n in Recorder().put_each(keys).table()], []
+        [], [], [[n, *"123456"] for n in Recorder().put_each(keys).table()], []
     )
     assert text.count("/") < 2 * 64
     assert all(word.decode() in text for word in words)
