@@ -88,7 +88,14 @@ def structure_tabs() -> list[Track]:
             ]
             (track,) = page_of(result_of(trace)).tracks
             tabs.append(
-                replace(track, name=name, marks=marks, lesson=lesson, focus=row)
+                replace(
+                    track,
+                    name=name,
+                    marks=marks,
+                    lesson=lesson,
+                    focus=row,
+                    key_counts=(),
+                )
             )
     return tabs
 

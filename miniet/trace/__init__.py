@@ -11,10 +11,11 @@ allocations count for no component.
     └── activity          what the clients do, as a `Usage`; `key_tally` counts by key
         ├── responses     the bytes that are sent to readers and watchers
         ├── stored        whether the written values are live data or history
+        ├── logged        whose writes the raft log still holds
         ├── key_count     the number of live keys over time
         └── etcd_reads    what etcd would load for a read
 
 Reading needs no server. `key_tree` finds the prefixes, `key_rows` selects the large
 ones, and `key_table` formats them. `summary` describes the `causes`, and adds the
-estimate of `etcd_growth`. `layout` fits the text to a terminal.
+`store_summary` and the estimate of `etcd_growth`. `layout` fits the text to a terminal.
 """

@@ -16,6 +16,7 @@ from miniet.memory.counts import Counts
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
 from miniet.trace.key_tally import KeyTally, Name, range_name
+from miniet.trace.logged import LoggedWrites
 from miniet.trace.responses import Responses
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
@@ -50,6 +51,7 @@ class Activity:
         self.on_result, self.on_events = responses.on_result, responses.on_events
         self.on_history = responses.on_history
         self._stored, self._random = StoredPuts(member), Random(0)
+        self._logged = LoggedWrites(member.engine.raft_storage)
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
         self._clock, self._start_key_count = clock, start.key_count
@@ -63,6 +65,7 @@ class Activity:
         self._responses.find_peak()
         self._note_outcome()
         usage.stored = self._stored.split(usage.key_count.earlier_census[0])
+        usage.logged, usage.logged_at_peak = self._logged.held(), self._logged.at_peak
         return usage
 
     def on_apply(self, request: Request) -> None:
@@ -71,6 +74,7 @@ class Activity:
         self._applied_s, self._is_write = self._clock(), False
         if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
             self._is_write = True
+            self._logged.begin_entry(self._engine.applied_index + 1)
             self._count_writes(request)
         else:
             self._usage.keyless_count += 1
@@ -105,13 +109,17 @@ class Activity:
             keys.add(self._applied_s, count)
         self._revision = store.current_revision
 
+    def _count_written(self, name: Name, size_bytes: int, count: int = 1) -> None:
+        self._usage.written.add(name, size_bytes, count)
+        self._logged.add(name, size_bytes)
+
     def _count_put(self, request: PutRequest) -> None:
         usage, key, lease = self._usage, request.key, request.lease
         size_bytes = len(key) + len(request.value)
         usage.put_bytes += size_bytes
         if size_bytes > KIB:
             usage.put_squares += size_bytes**2
-        usage.written.add(name := range_name(key), size_bytes)
+        self._count_written(name := range_name(key), size_bytes)
         self._stored.add(name, key, 0 if request.ignore_value else size_bytes)
         if lease and self._engine.lessor.lease_of(key) != lease:
             usage.leased.add(name)
@@ -121,12 +129,12 @@ class Activity:
             self._count_put(request)
         elif isinstance(request, DeleteRangeRequest):
             name = range_name(request.key, request.range_end)
-            self._usage.written.add(name, len(request.key) + len(request.range_end))
+            self._count_written(name, len(request.key) + len(request.range_end))
         elif isinstance(request, TxnRequest):
             for each in request.compare:
                 if isinstance(each.operand, bytes) and each.operand:
                     name = range_name(each.key, each.range_end)
-                    self._usage.written.add(name, len(each.operand), count=0)
+                    self._count_written(name, len(each.operand), count=0)
                     self._usage.compared_bytes += len(each.operand)
             for operation in (*request.success, *request.failure):
                 self._count_writes(operation)

@@ -152,6 +152,7 @@ class Block:
             highest=self._counters.highest,
             usage=usage,
             truncation=truncation_of(self._member.engine.config),
+            log_bytes_max=self._member.engine.config.log_bytes_max,
         )
 
     def mark(self, label: str) -> dict[str, int]:

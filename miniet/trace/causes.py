@@ -2,16 +2,17 @@
 
 from bisect import bisect_left
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import accumulate
 
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
-from miniet.trace.key_rows import key_rows
+from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
+from miniet.trace.key_rows import key_rows, largest
 from miniet.trace.key_table import labels
-from miniet.trace.key_tally import KeyTally, common_name
+from miniet.trace.key_tally import KeyTally, Name, common_name
+from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 from miniet.units import KIB, MIB, counted, rough_size, size
 
@@ -25,6 +26,19 @@ _RAFT, _INDEX = Component.RAFT.label, Component.MVCC.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
 _WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
 _LEASES = Component.LEASE.label
+_TLS_BUFFER_BYTES = 256 * KIB
+"""asyncio and uvloop allocate this for each TLS connection."""
+_REMEDIES = {
+    Component.MVCC: "Compaction frees old revisions and deleted keys.",
+    Component.BACKEND: "They are freed when a commit, scan or backup ends.",
+    Component.LEASE: "A lease is freed when it expires or is revoked.",
+    Component.WATCH: (
+        "Events are freed when the client reads them or closes its stream."
+    ),
+    Component.WAL: "They are freed when the entries are on disk.",
+    Component.ENGINE: "A request is freed when it has been applied.",
+    Component.SERVER: "A request is freed when its response is sent.",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +47,7 @@ class Cause:
 
     text: str
     remedy: str
-    rows: Mapping[str, int]
+    rows: Mapping[str, int] = field(hash=False)
     """Its counted bytes in each row."""
     is_notable: bool = False
     """Whether the summary reports this cause even if another component grew more."""
@@ -57,6 +71,14 @@ class Causes:
             *(self._watchers(), self._leases(), self._connections()),
         )
         return sorted(filter(None, causes), key=lambda c: -max(c.rows.values()))
+
+    def unknown(self, component: Component) -> Cause:
+        """Describe a component whose growth no counted cause explains."""
+        remedy = _REMEDIES.get(component) or self._log_remedy()
+        left_bytes = self._result.by_component.get(component, 0)
+        if 4 * left_bytes < self._result.rises[component.label]:
+            return Cause("That was temporary.", remedy, {})
+        return Cause("No single cause stands out.", remedy, {})
 
     def ranges(self) -> Cause | None:
         """Describe the overlapping ranges that would cost etcd most."""
@@ -92,7 +114,8 @@ class Causes:
         return Cause(
             f"{counted(count, kind)} of {names} received up to {amount} "
             "for one revision.",
-            "Each watcher's copy is freed when its client has read it.",
+            "Each watcher's copy is freed when its client has read it."
+            + " Fewer watchers of these keys need fewer copies." * (count > 1),
             {_WATCHERS: size_bytes, _REQUESTS: size_bytes},
             self._is_large(size_bytes),
         )
@@ -105,17 +128,20 @@ class Causes:
         if self._new("event_bytes") > 4 * len(reads) * loaded_bytes:
             return None  # the backlog is much larger
         count, kind, names = self._describe(reads)
+        remedy = "Each watcher gets its own copy of the events that it has missed."
+        if kind == FROM_OLD_REVISION:
+            remedy += " To avoid that, get the current values, and watch from then on."
         return Cause(
             f"{counted(count, 'watcher')} of {names} {kind}, so etcd would load "
             f"about {rough_size(loaded_bytes)} of history.",
-            "Each watcher gets its own copy of the events that it has missed.",
+            remedy,
             {_WATCHERS: self._new("event_bytes"), _REQUESTS: _held_bytes(reads)},
             is_notable=True,
         )
 
     def _backlog(self) -> Cause:
         size_bytes, usage = self._new("event_bytes"), self._usage
-        names = self._names(usage.unread) or "various keys"
+        names = self._names(usage.unread.amounts()) or "various keys"
         # The events of a few revisions also wait for a watcher that keeps up.
         largest_bytes = max((read.sent_bytes for read in usage.events.reads), default=0)
         count = self._rise("held_event_count", "held_event_bytes")
@@ -124,33 +150,58 @@ class Causes:
         return Cause(
             f"Watchers of {names} fell behind: the server queued up to "
             f"{size(size_bytes)} of events.",
-            "Events are freed when the client reads them or closes its stream.",
+            _REMEDIES[Component.WATCH],
             {_WATCHERS: rows[_WATCHERS] * is_behind},
             is_behind and size_bytes >= MIB,
         )
 
     def _log(self) -> Cause:
-        usage, rule = self._usage, self._result.truncation
-        text = ""
+        usage, text = self._usage, ""
         if 3 * usage.compared_bytes > usage.written.total:
             text = f"It got {size(usage.compared_bytes)} of values that txns compared."
         elif 3 * self._result.count_growth("put_bytes_total") < usage.put_bytes:
             text = "Most written bytes were not stored: comparisons or puts failed."
-        remedy = (
-            f"Compaction does not free the log; etcd {self._result.end.sizes.profile} "
-            f"truncates it every {rule.interval - 1:,} entries, and keeps the last "
-            f"{rule.catchup_entries:,}. Smaller requests keep it smaller."
-        )
+        if self._result.event_count(TRUNCATION):
+            text = f"{text} {self._log_holders()}"
         count = self._rise("raft_entry_count") - self._keyless_count()
         payload_bytes = min(self._rise("raft_payload_bytes"), usage.written.total)
         rows = _sizes(raft_entry_count=count, raft_payload_bytes=payload_bytes)
-        return Cause(text, remedy, rows)
+        return Cause(text, self._log_remedy(), rows)
+
+    def _log_holders(self) -> str:
+        """Name the keys in the truncated log, and those of a much larger peak."""
+        held, peak = self._usage.logged, self._usage.logged_at_peak
+        log_bytes = self._result.samples.all[-1].sizes[_RAFT]
+        text = f"After truncation, it holds {size(log_bytes)}"
+        if held:
+            has_older = self._end.raft_first_index <= self._start.raft_last_index
+            writes = "new writes" if has_older else "writes"
+            names = self._main_names(held)
+            text += f"; its {writes} are mostly to {names}"
+        if _total(peak) > 2 * _total(held):
+            names = self._main_names(peak)
+            text = f"At its peak, it held mostly writes to {names}. {text}"
+        return f"{text}."
+
+    def _log_remedy(self) -> str:
+        result, rule = self._result, self._result.truncation
+        text = (
+            f"Compaction does not free the log; etcd {result.end.sizes.profile} "
+            f"truncates it every {rule.interval - 1:,} entries, and keeps the last "
+            f"{rule.catchup_entries:,}."
+        )
+        if result.log_bytes_max:
+            text += (
+                f" This server also truncates it to {size(result.log_bytes_max)} "
+                "(--max-raft-log-bytes, which etcd does not have)."
+            )
+        return f"{text} Smaller requests keep it smaller."
 
     def _keyless_entries(self) -> Cause:
         count = self._usage.keyless_count
         text = f"{count:,} new entries had no key, like lease grants and logins."
         rows = _sizes(raft_entry_count=self._keyless_count())
-        return Cause(text, self._log().remedy, rows)
+        return Cause(text, self._log_remedy(), rows)
 
     def _keyless_count(self) -> int:
         """Return about how many entries of the longest log had no key."""
@@ -214,19 +265,24 @@ class Causes:
                 text += f" (the others had many, {names})"
         return Cause(
             f"{text}{_remaining(left) or '; all have expired or were revoked'}.",
-            "A lease is freed when it expires or is revoked." * bool(left),
+            _REMEDIES[Component.LEASE] * bool(left),
             {_LEASES: self._result.rises[_LEASES]},  # that row holds nothing else
             count >= _MANY,
         )
 
     def _connections(self) -> Cause:
         count, most = self._new("connections"), self._result.highest["connections"]
-        return Cause(
-            f"Up to {most:,} connections were open at once.",
-            "A connection is freed when its client closes it.",
-            _sizes(connection_count=count),
-            count >= _MANY,
-        )
+        text = f"Up to {most:,} connections were open at once."
+        rows = _sizes(connection_count=count)
+        if tls_count := self._new("tls_connections"):
+            rows[_REQUESTS] += tls_count * _TLS_BUFFER_BYTES
+            text = (
+                f"{text[:-1]}, {self._result.highest['tls_connections']:,} of them "
+                "with TLS. Their size is Python's, not etcd's: Python gives each TLS "
+                f"connection a buffer of {_TLS_BUFFER_BYTES // KIB} KiB."
+            )
+        remedy = "A connection is freed when its client closes it."
+        return Cause(text, remedy, rows, count >= _MANY)
 
     def _describe(
         self, reads: list[Read], mixed: str = "watcher"
@@ -237,13 +293,13 @@ class Causes:
             tally.add(read.name)
         kinds = {read.kind for read in reads}
         kind = kinds.pop() if len(kinds) == 1 else mixed
-        names = self._names(tally, 0.8) or "various keys"
+        names = self._names(tally.amounts(), 0.8) or "various keys"
         return len(reads), kind, names + " over HTTP" * all(r.is_json for r in reads)
 
-    def _names(self, tally: KeyTally, share: float = 0.5) -> str:
+    def _names(self, tally: list[tuple[Name, int]], share: float = 0.5) -> str:
         """Return the keys or prefixes that have this share of a tally, if a few do."""
-        amounts = {r.name: r.amounts[0] for r in key_rows([tally.amounts()]) if r.name}
-        names, least = [*amounts][:_NAMES_MAX], share * tally.total
+        amounts = {r.name: r.amounts[0] for r in key_rows([tally]) if r.name}
+        names, least = [*amounts][:_NAMES_MAX], share * _total(tally)
         if sum(amounts.values()) < least:
             return ""
         if sum(amounts[name] for name in names) < least:
@@ -251,8 +307,15 @@ class Causes:
             names = [common.name] if common.name else []
         return " and ".join(labels(names))
 
+    def _main_names(self, tally: list[tuple[Name, int]]) -> str:
+        """Like `_names`, without the minor ones."""
+        names = largest({row.name: row.amounts[0] for row in key_rows([tally])})
+        if len(names) > _NAMES_MAX or None in names:
+            return self._names(tally) or "various keys"
+        return " and ".join(labels([*filter(None, names)]))
+
     def _mostly(self, tally: KeyTally, preposition: str) -> str:
-        names = self._names(tally)
+        names = self._names(tally.amounts())
         return f"mostly {preposition} {names}" if names else "with various names"
 
     def _new(self, level: str) -> int:
@@ -282,6 +345,10 @@ def _held_bytes(reads: list[Read]) -> int:
         + read.loaded_bytes * (read.kind == BY_VALUE)
         for read in reads
     )
+
+
+def _total(amounts: list[tuple[Name, int]]) -> int:
+    return sum(amount for _, amount in amounts)
 
 
 def _remaining(count: int) -> str:

@@ -202,6 +202,7 @@ class Counters:
             "keys": len(engine.store.index),
             "revisions": engine.store.index.revision_count,
             "connections": self._clients.count,
+            "tls_connections": self._clients.tls_count,
             "watchers": engine.watch.places.watcher_count,
             "leases": engine.lessor.lease_count,
             "requests": calls.requests_in_flight,

@@ -13,6 +13,7 @@ from miniet.units import MIB
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
+FROM_OLD_REVISION = "started at an old revision"
 BY_VALUE = "value-sorted range"
 """The only kind of read for which miniet, too, loads more than it sends."""
 _CALL_BYTES, _PAIR_BYTES = 8192, 200

@@ -29,12 +29,13 @@ class KeyCount:
     start or end changes nothing.
 
     points: the time of each change and the new count, oldest first.
+    writing_s: the time from the first write to the last.
     """
 
     def __init__(self) -> None:
         self.points = [(0.0, 0)]
         self._first_write_s: float | None = None
-        self._last_quarter_s = self._writing_s = 0.0
+        self.last_write_s = self.writing_s = 0.0
         self._censuses: list[tuple[float, Census]] = [(0.0, (0, []))]
         self._census_count = 0
 
@@ -56,9 +57,7 @@ class KeyCount:
     @property
     def is_rising(self) -> bool:
         """Whether the count was still rising at the last write."""
-        return self._writing_s > 0 and is_clearly_above(
-            self.final, self.earlier_maximum
-        )
+        return self.writing_s > 0 and is_clearly_above(self.final, self.earlier_maximum)
 
     def add(self, time_s: float, count: int) -> None:
         """Note the count after any change, such as the expiry of a lease."""
@@ -74,17 +73,20 @@ class KeyCount:
         self.add(time_s, count)
         if self._first_write_s is None:
             self._first_write_s = time_s
-        self._writing_s = time_s - self._first_write_s
-        self._last_quarter_s = time_s - self._writing_s / 4
+        self.last_write_s, self.writing_s = time_s, time_s - self._first_write_s
         censuses = self._censuses
         if count > _CENSUS_STEP * self._census_count:
-            gap_s = _CENSUS_GAP * self._writing_s
+            gap_s = _CENSUS_GAP * self.writing_s
             if len(censuses) > 1 and time_s - censuses[-2][0] <= gap_s:
                 censuses.pop()
             censuses.append((time_s, take_census()))
             self._census_count = count
         while len(censuses) > 1 and censuses[1][0] <= self._last_quarter_s:
             del censuses[0]
+
+    @property
+    def _last_quarter_s(self) -> float:
+        return self.last_write_s - self.writing_s / 4
 
     def _thin(self) -> None:
         """Keep the lowest, the highest and the last count of each interval."""

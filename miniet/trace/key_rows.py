@@ -6,12 +6,15 @@ row if it has a large part of any column; otherwise its amounts go to its parent
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
+from typing import TypeVar
 
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
+
+_Label = TypeVar("_Label")
 
 _LARGE_SHARE = 0.05
 _OUTLIER_SHARE, _OUTLIER_FACTOR = 0.15, 4
@@ -70,6 +73,16 @@ def sums_by_row(
     for name, amount in amounts:
         sums[next((each for each in names if _covers(each, name)), None)] += amount
     return [sums[row.name] for row in rows]
+
+
+def largest(amounts: Mapping[_Label, int]) -> list[_Label]:
+    """Return the fewest rows that have four fifths of the total, largest first."""
+    labels, missing = [], 0.8 * sum(amounts.values())
+    for label in sorted(amounts, key=amounts.__getitem__, reverse=True):
+        if missing > 0:
+            labels.append(label)
+            missing -= amounts[label]
+    return labels
 
 
 def _covers(row: Name, name: Name) -> bool:

@@ -41,10 +41,9 @@ def table_rows(usage: Usage) -> dict[str, KeyRow]:
     }
 
 
-def key_cells(usage: Usage) -> list[list[str]]:
-    """Return the rows below `HEADER`; none if the clients have used no key."""
-    rows = table_rows(usage)
-    return [[label, *_figures(row, usage.stored)] for label, row in rows.items()]
+def key_cells(rows: dict[str, KeyRow], stored: Stored) -> list[list[str]]:
+    """Return the text below `HEADER`."""
+    return [[label, *_figures(row, stored)] for label, row in rows.items()]
 
 
 def _mark_rising(rows: list[KeyRow], usage: Usage) -> None:

@@ -40,7 +40,10 @@ def page_of(result: Result, command: str | None = None) -> Page:
     header, *rows = (row[:-1] for row in cells_of(result) if row[1])
     sheet = Sheet(title="Trace", columns=_columns(header), rows=rows)
     keys = Sheet(
-        title="", columns=_columns(HEADER), rows=key_cells(result.usage), note=COSTS
+        title="",
+        columns=_columns(HEADER),
+        rows=key_cells(result.key_rows, result.usage.stored),
+        note=COSTS,
     )
     notes = notes_of(result, is_from_python=command is None)
     program = Path(sys.argv[0]).name if command is None else command
@@ -87,7 +90,16 @@ def _track(result: Result) -> Track:
             )
             for mark in _by_effect(samples, result.marks)
         ],
+        key_counts=_key_counts(result),
     )
+
+
+def _key_counts(result: Result) -> list[tuple[float, int]]:
+    """Return the number of live keys over time; a change by one key gets no panel."""
+    points, older = result.key_counts(), result.start.sizes.counts.key_count
+    if max(abs(count) for _, count in points) <= 1:
+        return []
+    return [(time_s, older + count) for time_s, count in points]
 
 
 def _peak_flame(peak: Peak) -> Flame:

@@ -20,7 +20,7 @@ from miniet.server.gateway.gateway import GatewayCall
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.transport.unary_call import UnaryCall
-from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
+from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
 from miniet.trace.key_tally import Kind, Name, common_name, range_name
 from miniet.trace.usage import Usage
@@ -175,7 +175,7 @@ class Responses:
         """etcd loads the history once, and encodes a response for each watcher."""
         size_bytes = self._history_bytes + self._replaying.total() * response.heap_bytes
         if self._replaying and size_bytes > self._usage.replay.heap_bytes:
-            kind = "started at an old revision" if self._is_asked else "fell behind"
+            kind = FROM_OLD_REVISION if self._is_asked else "fell behind"
             reads = Counter(
                 Read(name, self._history_bytes, response.sent_bytes, kind)
                 for name in self._replaying.elements()

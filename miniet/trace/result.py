@@ -8,6 +8,8 @@ from miniet.memory.compare import Growth, compare
 from miniet.memory.components import Component
 from miniet.releases import Truncation
 from miniet.trace.end import TraceEnd
+from miniet.trace.key_rows import KeyRow
+from miniet.trace.key_table import table_rows
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
@@ -30,6 +32,12 @@ class Result:
     """Each level of `Counters` at the start, and its maximum."""
     usage: Usage
     truncation: Truncation
+    log_bytes_max: int = 0
+
+    @cached_property
+    def key_rows(self) -> dict[str, KeyRow]:
+        """The table of keys, by label."""
+        return table_rows(self.usage)
 
     @cached_property
     def rises(self) -> dict[str, int]:
@@ -72,6 +80,15 @@ class Result:
             None if before is None or after is None else after - before,
         )
         return dict(zip(BACKEND_ROWS, sizes, strict=True))
+
+    def key_counts(self) -> list[tuple[float, int]]:
+        """Return the growth of the live keys by time, up to the end of the trace."""
+        keys = self.usage.key_count
+        return [*keys.points, (self.samples.all[-1].time_s, keys.final)]
+
+    def event_count(self, event: str) -> int:
+        """Return how often the server has set one of its `marks`."""
+        return sum(m.count for m in self.marks if m.name == event and not m.is_own)
 
     def count_growth(self, count: str) -> int:
         """Return the change of a field of `Counts`."""

@@ -12,7 +12,6 @@ from miniet.trace.samples import HEAP, HEAP_ROWS
 from miniet.trace.summary import summarize
 from miniet.units import KIB, counted, signed_size, size
 
-KEY_COUNT = "live keys"
 _COUNTS = {
     Component.RAFT: {"raft_last_index": ("entry", "entries")},
     Component.MVCC: {
@@ -43,7 +42,7 @@ def text_of(result: Result, *, is_from_python: bool = True) -> str:
     return layout.write(
         table,
         [*layout.legend(result.marks), *notes],
-        key_cells(result.usage),
+        key_cells(result.key_rows, result.usage.stored),
         summarize(result),
     )
 
@@ -102,10 +101,9 @@ def cells_of(
 
 
 def _key_count_row(result: Result) -> Row:
-    keys, end_s = result.usage.key_count, result.samples.all[-1].time_s
-    times_s, counts = zip(*keys.points, (end_s, keys.final), strict=True)
-    growth, maximum = (f"{n:+,}" if n else "0" for n in (keys.final, max(counts)))
-    return Row(KEY_COUNT, growth, maximum, counts, times_s)
+    times_s, counts = zip(*result.key_counts(), strict=True)
+    growth, maximum = (f"{n:+,}" if n else "0" for n in (counts[-1], max(counts)))
+    return Row("live keys", growth, maximum, counts, times_s)
 
 
 def _is_near_zero(result: Result) -> bool:
@@ -117,14 +115,12 @@ def _is_near_zero(result: Result) -> bool:
 
 def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
     """Return the lines below the table, without those of the marks."""
-    notes, points, usage = [], result.samples.all, result.usage
+    notes, points = [], result.samples.all
     if contents := ", ".join(filter(None, (_contents(result, c) for c in Component))):
         notes.append(f"Contents: {contents}.")
     if any(name == Component.BACKEND.label for name, *_ in cells_of(result)):
         notes.append("`backend` counts Python objects; `backend size` is the file.")
-    if result.start.sizes.counts.key_count and (
-        usage.written.total or usage.sent.total
-    ):
+    if result.start.sizes.counts.key_count and result.key_rows:
         older = counted(result.start.sizes.counts.key_count, "key")
         notes.append(
             f"The store began with {older}; `Live` and `Live keys` count only keys "
@@ -166,8 +162,7 @@ def _contents(result: Result, component: Component) -> str:
         if (growth := result.count_growth(count))
     ]
     truncated = result.count_growth("raft_first_index")
-    is_marked = any(m.name == TRUNCATION and not m.is_own for m in result.marks)
-    if changes and component is Component.RAFT and is_marked:
+    if changes and component is Component.RAFT and result.event_count(TRUNCATION):
         changes[0] += f" ({truncated:,} truncated)"
     indexed, live = map(result.count_growth, ("index_key_count", "key_count"))
     deleted = indexed - live

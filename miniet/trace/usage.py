@@ -30,6 +30,9 @@ class Usage:
     """For some fields of `Counts`, the sample in which they were highest."""
     written: KeyTally = field(default_factory=KeyTally)
     """Each put, delete and compared value in the raft log, even of a failed txn."""
+    logged: list[tuple[Name, int]] = field(default_factory=list)
+    logged_at_peak: list[tuple[Name, int]] = field(default_factory=list)
+    """Samples of the raft log: at the end, and at its largest before a truncation."""
     compared_bytes: int = 0
     put_bytes: int = 0
     put_squares: int = 0

@@ -126,7 +126,7 @@ ONLY_IN: dict[str, set[str]] = {
     "crc32c": {"checksum"},
     "sortedcontainers": COMPONENTS,
     "click": COMMANDS,
-    "rich": {"report", "lab"} | COMMANDS,
+    "rich": {"report", "lab", "trace.layout"} | COMMANDS,
     "plotly": {"report.html.writer"},
     "matplotlib": {"report.plot", "trace.chart"},
     "pytest": {"pytest_plugin"},

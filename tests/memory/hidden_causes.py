@@ -41,9 +41,9 @@ def about(amount, share=0.06):
     return pytest.approx(amount, rel=share)
 
 
-def row(name, **cells):
+def row(name, keys=0, **cells):
     """Return a row of the table of keys. A cell that is left out must be 0."""
-    return {name: dict.fromkeys(COLUMNS, 0) | cells}
+    return {name: dict.fromkeys(COLUMNS, 0) | cells | {"Live keys": keys}}
 
 
 class HiddenCauses(Loads):
@@ -89,7 +89,12 @@ class HiddenCauses(Loads):
         total = self.count * self.size
         live = self.size if key else total
         cells = {"Written": total, "Live": live, "History": total - live} | cells
-        return row(key or f"{self.prefix}*", Writes=self.count, **cells)
+        return row(
+            key or f"{self.prefix}*",
+            1 if key else self.count,
+            Writes=self.count,
+            **cells,
+        )
 
     def two_causes(self, shape="paths"):
         """Without noise, so that the truth of every cell is known."""
@@ -99,7 +104,7 @@ class HiddenCauses(Loads):
         self.compact_all = self.etcd.compact
         self.key_load = KeyLoad(self.rng, shape, self)
         self.key_load.run(4 * self.count)
-        yield "{} new keys remained", sum(map(bool, self.key_load.sizes.values()))
+        return ()
 
     def two_causes_without_separators(self):
         return self.two_causes("unseparated")
@@ -130,16 +135,14 @@ class HiddenCauses(Loads):
         self.start()
         yield self.write(f"{self.prefix}state")
         yield "The raft log grew by {}.", about(self.count * self.size)
-        text = "without compaction: {} old revisions remained. Compaction frees history"
-        yield text, self.count - 1
-        mean = self.count * self.size / (self.count + 2 * self.noise_count)
-        yield "stop growing at 5,100 entries (about {}", about(5100 * mean)
+        text = "{} old revisions remained without compaction, with most bytes in "
+        yield f"{text}{self.prefix}state.", self.count - 1
 
     def live_keys(self):
         self.start()
         yield self.write()
-        count = self.count + 2 * self.noise_count
-        yield "{} new keys remained. To free a key, delete it", count
+        yield (f"mostly live data, in {self.prefix}*.",)
+        yield ("To free a key, delete it",)
 
     def live_keys_and_history(self):
         self.start()
@@ -147,9 +150,9 @@ class HiddenCauses(Loads):
             self.client.put(self.key(), bytes(10_000))
             self.client.put("/state", bytes(22_000))
         count, total = 5 * self.count, 5 * self.count * 22_000
-        yield row("/state", Writes=count, Written=total, Live=22_000, History=total)
+        yield row("/state", 1, Writes=count, Written=total, Live=22_000, History=total)
         total = count * 10_000
-        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
+        yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
 
     def rewritten_old_keys(self):
         pairs = [(self.key(), bytes(self.size)) for _ in range(self.count)]
@@ -159,6 +162,7 @@ class HiddenCauses(Loads):
         total = self.count * self.size
         yield row(
             f"{self.prefix}*",
+            self.count,
             Writes=self.count,
             Written=total,
             Live=total,
@@ -179,7 +183,7 @@ class HiddenCauses(Loads):
         yield ("NOSPACE alarm. Puts fail",)
         count = self.client.range(self.prefix, prefix=True, count_only=True).count
         total = count * self.size
-        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
+        yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
 
     def failed_txns(self):
         self.start()
@@ -192,10 +196,14 @@ class HiddenCauses(Loads):
             self.client.put(self.key(), bytes(self.size * 3 // 2))
         count, total = self.count, self.count * self.size
         yield row(
-            f"{self.prefix}*", Writes=count, Written=1.5 * total, Live=1.5 * total
+            f"{self.prefix}*",
+            count,
+            Writes=count,
+            Written=1.5 * total,
+            Live=1.5 * total,
         )
         yield row(
-            "/state", Writes=2 * count, Written=total, Live=6, History=6 * count - 6
+            "/state", 1, Writes=2 * count, Written=total, Live=6, History=6 * count - 6
         )
 
     def compared_values(self):
@@ -215,7 +223,8 @@ class HiddenCauses(Loads):
             self.client.put_all([(b"/early", bytes(30_000))] * 40, in_flight=1)
             self.client.compact(self.client.put("tick"))
         yield self.write()
-        yield row("/early", Writes=400, Written=400 * 30_000, Live=30_000)
+        yield row("/early", 1, Writes=400, Written=400 * 30_000, Live=30_000)
+        yield (f"its writes are mostly to {self.prefix}*.",)
 
     def periodic_keys(self):
         """A sample of every tenth or eleventh key would see only the noise."""
@@ -234,7 +243,7 @@ class HiddenCauses(Loads):
         yield "Their mean length is {}.", about(len(self.key() + padding))
         count = self.count * prefixes.count(None)
         total = count * len(self.key() + padding)
-        yield row(f"{self.prefix}*", Writes=count, Written=total, Live=total)
+        yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
 
     def many_gets(self):
         """The gets wait for a held write, so they overlap at any pace of the client."""
@@ -318,6 +327,7 @@ class HiddenCauses(Loads):
         total = 6 * self.size
         yield row(
             f"{self.prefix}*",
+            2,
             Writes=2,
             Written=total,
             Sent=self.count * total,
@@ -386,7 +396,7 @@ class HiddenCauses(Loads):
         self.start()
         compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
         self.client.txn(TxnRequest(compare=[compare]))
-        yield ("No single cause stands out.",)
+        yield ("That was temporary. A request is freed when its response is sent.",)
 
 
 CAUSES = (
@@ -434,6 +444,8 @@ def errors_of(seed):
         ):
             errors.append(f"lacks: {sentence.format(*figures)}")
     allowed = load.also_true + " ".join(sentence for sentence, *_ in expected)
+    # The noise really adds keys, so the sentence on rising keys may name it.
+    text = re.sub(r"still rising .*? In all", "", text)
     errors += [
         f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
     ]

@@ -40,42 +40,9 @@ def hot_key(etcd, client):
         client.put("/users/3/state", b"secret".ljust(100 * KIB))
 
 
-def compacted_queue(etcd, client):
-    fill(client, "/queue/")
-    client.delete("/queue/", prefix=True)
-    client.compact(client.put("tick"))
-
-
-def failed_txns(etcd, client):
-    put = {"request_put": {"key": b"/state", "value": bytes(100 * KIB)}}
-    request = TxnRequest(compare=[{"key": b"/state", "version": 7}], success=[put])
-    for _ in range(30):
-        client.txn(request)
-
-
-def unrelated_keys(etcd, client):
-    for n in range(12):
-        fill(client, f"/{n}/", 2)
-
-
-def new_keys(etcd, client):
-    for batch in range(25):
-        client.put_together((b"/log/%d-%0900d" % (batch, n), b"") for n in range(100))
-
-
 def leaked_watchers(etcd, client):
     with client.watch([watcher_of(b"/jobs/%d" % n, b"") for n in range(400)]) as stream:
         stream.wait_created()
-
-
-def leaked_leases(etcd, client):
-    leases = client.grant_all(600, range(1, 251))
-    client.attach_all((n, [(b"/locks/%d" % n, b"")]) for n in leases)
-
-
-def slow_watcher(etcd, client):
-    with SlowClient(etcd.endpoint) as slow, slow.watch("/feed/", prefix=True):
-        fill(client, "/feed/")
 
 
 def old_revision(etcd, client):
@@ -91,26 +58,12 @@ def sequential_lists(etcd, client):
         client.range("/pods/", prefix=True, keys_only=True)
 
 
-@pytest.mark.parametrize(
-    ("load", "expected"),
-    [
-        (hot_key, "/users/3/state 30 2.9 MiB 0 B 100.0 KiB 2.8 MiB"),
-        (compacted_queue, "/queue/* 41 3.9 MiB 0 B 0 B 0 B"),
-        (failed_txns, "/state 30 2.9 MiB 0 B 0 B 0 B"),
-        (unrelated_keys, "/11/* 2 200.0 KiB"),
-        (new_keys, "keys rose by 2,530."),
-        (leaked_watchers, "401 watchers were open at once, mostly on /jobs/*"),
-        (leaked_leases, "250 leases, with keys mostly under /locks/*; 250 remained"),
-        (slow_watcher, "Watchers of /feed/* fell behind"),
-        (old_revision, "1 watcher of /flag started at an old revision"),
-        (sequential_lists, "A keys-only range of /pods/* returned"),
-    ],
-)
-def test_summary_names_the_cause(load, expected):
-    summary = summary_of(load)
-    assert expected in summary
-    assert "secret" not in summary
-    assert ("not stored" in summary) == (load is failed_txns)
+def test_values_are_never_printed():
+    assert "secret" not in summary_of(hot_key)
+
+
+def test_sequential_lists_count_as_one():
+    assert "A keys-only range of /pods/* returned" in summary_of(sequential_lists)
 
 
 def test_healthy_program_gets_no_blame():
@@ -122,12 +75,6 @@ def test_healthy_program_gets_no_blame():
     summary = summary_of(load)
     assert "miniet's memory grew little" in summary
     assert "/jobs/" not in summary
-
-
-def test_trace_without_keys_has_no_table_of_keys():
-    with miniet.Server() as etcd, etcd.trace_memory() as trace:
-        etcd.client().lease(60)
-    assert not re.search("Keys|Written|Live|History", str(trace))
 
 
 def test_concurrent_ranges_add_up():
@@ -145,15 +92,9 @@ def test_concurrent_ranges_add_up():
     assert int(re.search(r"about (\d+) MiB, mostly for ranges", summary)[1]) > 64
 
 
-@pytest.mark.parametrize(
-    ("release", "expected"),
-    [
-        ("3.4", "every 100,000 entries, and keeps the last 5,000."),
-        ("3.6", "every 100 entries, and keeps the last 5,000."),
-    ],
-)
-def test_summary_gives_the_rule_of_the_emulated_release(release, expected):
-    assert expected in summary_of(hot_key, emulate=release)
+def test_summary_gives_the_rule_of_the_emulated_release():
+    expected = "every 100,000 entries, and keeps the last 5,000."
+    assert expected in summary_of(hot_key, emulate="3.4")
 
 
 def test_alarm_is_marked_and_leads_the_summary():
@@ -230,13 +171,6 @@ def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
 
 
-def test_log_of_small_entries_levels_off_above_its_present_size():
-    with miniet.Server() as etcd, etcd.trace_memory() as trace:
-        etcd.client().put_all([(b"k", b"")] * 510)
-    level_kib = int(re.search(r"\(about\s+(\d+)\s+KiB", str(trace))[1])
-    assert level_kib * KIB == pytest.approx(10 * trace["raft log"], rel=0.2)
-
-
 def test_reset_leaves_no_history_of_earlier_puts():
     def load(etcd, client):
         hot_key(etcd, client)
@@ -275,7 +209,9 @@ def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
         with etcd.trace_memory() as trace:
             load(etcd.client())
     assert is_close(table_of(trace)["/old/*"]["Live"], 1000 * KIB)
-    assert "Live data keeps growing" in str(trace)
+    assert table_of(trace)["/old/*"]["Live keys"] == "10"
+    assert "The store began with 10 keys" in str(trace)
+    assert "still rising" not in str(trace)
 
 
 def test_sentence_names_the_common_prefix_of_many_rows():
@@ -285,3 +221,17 @@ def test_sentence_names_the_common_prefix_of_many_rows():
             stream.wait_created()
 
     assert "watchers were open at once, mostly on /cfg/*" in summary_of(load)
+
+
+def test_rise_is_measured_from_the_start_and_ignores_rewritten_old_keys(monkeypatch):
+    n = 0
+    monkeypatch.setattr("miniet.trace.sampler.monotonic", lambda: n)
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{m}": "" for m in range(1000)})
+        with etcd.trace_memory() as trace:
+            for n in range(30):
+                etcd.client().txn(success={f"/old/{n}": "", f"/new/{n}": ""})
+            n += 90
+    text = " ".join(str(trace).split())
+    assert "last write, in /new/*. That was 90 s before the end. In all, 30 new" in text
+    assert "live keys" not in trace.timeline

@@ -60,6 +60,7 @@ def track_json(track: Track) -> dict[str, Any]:
             {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}
             for name, sizes in track.lines.items()
         ],
+        "keyCounts": track.key_counts,
         "marks": [
             {
                 "label": escape(mark.label),

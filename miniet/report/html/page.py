@@ -66,6 +66,8 @@ class Track:
     """What the chart shows; it stands above the chart."""
     focus: str = ""
     """The row of a trace that the chart opens on; empty for all rows."""
+    key_counts: Sequence[tuple[float, int]] = ()
+    """A trace's number of live keys from each time on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

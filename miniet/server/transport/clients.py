@@ -52,6 +52,11 @@ def peer_of(transport: asyncio.BaseTransport) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def uses_tls(transport: asyncio.BaseTransport) -> bool:
+    """Return whether a connection is encrypted."""
+    return transport.get_extra_info("ssl_object") is not None
+
+
 def common_name_of(transport: asyncio.BaseTransport) -> str:
     """Return the common name (CN) in the client's certificate; empty: it has none."""
     certificate = transport.get_extra_info("peercert") or {}
@@ -75,6 +80,7 @@ class Clients:
         """Whether any client has connected."""
         self._count_max = count_max
         self._open: set[Client] = set()
+        self._with_tls: set[Client] = set()
         # While a stop waits, this event is set at each change; else None.
         self._changed: asyncio.Event | None = None
         self._log_lines = TokenBucket(LOG_LINES_BURST, 1.0)
@@ -85,21 +91,29 @@ class Clients:
         """The number of open connections."""
         return len(self._open)
 
+    @property
+    def tls_count(self) -> int:
+        """The number of open connections that use TLS."""
+        return len(self._with_tls)
+
     def connections(self) -> list[Client]:
         """Return the open connections."""
         return list(self._open)
 
-    def admit(self, client: Client) -> bool:
+    def admit(self, client: Client, *, has_tls: bool = False) -> bool:
         """Add a client; False: there are too many, and the caller must close it."""
         if self.is_refusing or len(self._open) >= self._count_max:
             return False
         self._open.add(client)
+        if has_tls:
+            self._with_tls.add(client)
         self.has_admitted = True
         return True
 
     def forget(self, client: Client) -> None:
         """Remove a client that has left; do nothing if it was not admitted."""
         self._open.discard(client)
+        self._with_tls.discard(client)
         self.changed()
 
     def log_closure(

@@ -28,7 +28,7 @@ from miniet.clock import time
 from miniet.server.http.access import Access, Headers
 from miniet.server.http.messages import Request, Response, Routes, error_response
 from miniet.server.http.not_found import not_found
-from miniet.server.transport.clients import Clients, common_name_of, peer_of
+from miniet.server.transport.clients import Clients, common_name_of, peer_of, uses_tls
 from miniet.server.transport.closing import close_when_sent
 from miniet.server.transport.http_requests import (
     BadRequestError,
@@ -88,7 +88,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        if not self._clients.admit(self):
+        if not self._clients.admit(self, has_tls=uses_tls(transport)):
             self._transport.abort()
             return
         self._reader.peer = peer_of(transport)

@@ -99,7 +99,7 @@ class PortProtocol(asyncio.Protocol):
             self._clients.defer(partial(self.connect, connection, client, tls))
             return
         self._client, self._tls = client, tls
-        if not self._clients.admit(self):
+        if not self._clients.admit(self, has_tls=tls is not None):
             if not self._clients.is_refusing:
                 self._log_rejected("too many connections; raise the open files limit")
             connection.close()

@@ -19,7 +19,7 @@ from websockets.server import ServerProtocol
 from websockets.typing import Subprotocol
 
 from miniet.server.http.messages import Request, Route
-from miniet.server.transport.clients import Clients
+from miniet.server.transport.clients import Clients, uses_tls
 from miniet.server.transport.closing import close_when_sent
 from miniet.terminal import get_logger
 
@@ -65,7 +65,7 @@ class WebSocketProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        if not self._clients.admit(self):
+        if not self._clients.admit(self, has_tls=uses_tls(transport)):
             self.abort()
 
     def connection_lost(self, error: Exception | None) -> None:

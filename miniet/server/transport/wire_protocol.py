@@ -8,7 +8,7 @@ from typing import Final, cast
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
-from miniet.server.transport.clients import Clients, common_name_of, peer_of
+from miniet.server.transport.clients import Clients, common_name_of, peer_of, uses_tls
 from miniet.server.transport.closing import close_when_sent
 from miniet.server.transport.header_log import IS_READING_CLIENT
 from miniet.server.transport.open_call import OpenCall
@@ -88,7 +88,7 @@ class ClientProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        if not self._context.clients.admit(self):
+        if not self._context.clients.admit(self, has_tls=uses_tls(transport)):
             self._transport.abort()
             return
         self._watch_over()

@@ -6,6 +6,8 @@ from tests.mutations.mutation import Mutation
 
 _summary = partial(Mutation, tests=("tests/memory/test_hidden_causes.py",))
 _table = partial(Mutation, tests=("tests/unit/trace/test_key_table.py",))
+_output = partial(Mutation, tests=("tests/memory/test_outputs.py",))
+_count = partial(Mutation, tests=("tests/unit/trace/test_key_count.py",))
 _sampler = partial(
     Mutation,
     file="miniet/trace/sampler.py",
@@ -23,8 +25,8 @@ MUTATIONS = (
         name="trace/summary-half",
         breaks="a cause wins by default",
         file="miniet/trace/summary.py",
-        old="if 2 * largest.rows.get(row, 0) >= rises[row]:",
-        new="if True:",
+        old="if 2 * cause.rows.get(row, 0) < rises[row]:",
+        new="if False:",
     ),
     _summary(
         name="trace/summary-levels",
@@ -100,8 +102,8 @@ MUTATIONS = (
         name="trace/table-estimate",
         breaks="a sampled figure has no ~",
         file="miniet/trace/stored.py",
-        old="history, self._is_estimate)",
-        new="history)",
+        old="stored.is_estimate = self._is_estimate",
+        new="pass",
     ),
     _table(
         name="trace/table-heavy",
@@ -234,6 +236,71 @@ MUTATIONS = (
         breaks="the old file counts after a defragmentation",
         old="if DEFRAGMENTATION in events:  #",
         new="if False:  #",
+    ),
+    _count(
+        name="trace/keys-quarter",
+        breaks="a plateau counts as rising",
+        file="miniet/trace/key_count.py",
+        old="self.writing_s / 4",
+        new="self.writing_s / 2",
+    ),
+    _count(
+        name="trace/keys-sessions",
+        breaks="new keys that replace others count as rising",
+        file="miniet/trace/key_table.py",
+        old="min(row.amounts[LIVE_KEYS] - before, late)",
+        new="late",
+    ),
+    Mutation(
+        name="trace/keys-older",
+        breaks="rewritten older keys count as rising",
+        file="miniet/trace/stored.py",
+        old="self._created(put) > late_revision",
+        new="True",
+        tests=("tests/memory/test_summary.py",),
+    ),
+    _count(
+        name="trace/keys-bounded",
+        breaks="each census is kept",
+        file="miniet/trace/key_count.py",
+        old="del censuses[0]",
+        new="break",
+    ),
+    _table(
+        name="trace/keys-small",
+        breaks="a large put stands for small ones",
+        file="miniet/trace/stored.py",
+        old="max(map(_SIZE, puts)) // 8",
+        new="0",
+    ),
+    _table(
+        name="trace/keys-few",
+        breaks="each of a few keys gets a row",
+        file="miniet/trace/key_rows.py",
+        old="_COUNT_TOTAL_MIN = 100",
+        new="_COUNT_TOTAL_MIN = 1",
+    ),
+    _table(
+        name="trace/keys-width",
+        breaks="a combining mark takes a column",
+        file="miniet/trace/layout.py",
+        old="room - cell_len(name)",
+        new="room - len(name)",
+    ),
+    Mutation(
+        name="trace/keys-logged",
+        breaks="truncated writes count as held",
+        file="miniet/trace/logged.py",
+        old="self._runs[0][0] < first_index",
+        new="False",
+        tests=("tests/unit/trace/test_logged.py",),
+    ),
+    _output(
+        name="trace/keys-peak",
+        breaks="the keys of the log's peak are not named",
+        file="miniet/trace/causes.py",
+        old="_total(peak) > 2 * _total(held)",
+        new="False",
     ),
     _fan_out(
         name="trace/fan-out-low",

@@ -9,7 +9,7 @@ import pytest
 from miniet.keys import prefix_range
 from miniet.mvcc import TreeIndex
 from miniet.trace import layout
-from miniet.trace.key_table import key_cells, labels
+from miniet.trace.key_table import key_cells, labels, table_rows
 from miniet.trace.key_tally import range_name
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
@@ -53,8 +53,8 @@ class Recorder:
         return 5000
 
     def table(self):
-        self.usage.stored = self.stored.split()
-        return by_name(key_cells(self.usage))
+        self.usage.stored = self.stored.split(self.usage.key_count.earlier_census[0])
+        return by_name(key_cells(table_rows(self.usage), self.usage.stored))
 
 
 def errors_of(seed):
@@ -185,3 +185,26 @@ def test_long_names_keep_the_part_that_differs(place):
     assert text.count("/") < 2 * 64
     assert all(word.decode() in text for word in words)
     assert max(map(len, text.splitlines())) <= 80
+
+
+def test_small_keys_are_counted_beside_large_ones_that_are_deleted_last():
+    recorder, jobs = Recorder(), random_keys(b"/jobs/", 1000)
+    for job in jobs:
+        recorder.put_together([(job + b"/input", bytes(9000)), (job + b"/done", b"")])
+    for job in jobs:
+        recorder.delete(job + b"/input", prefix=True)
+    assert is_close(recorder.table()["/jobs/*"]["Live keys"], 1000)
+
+
+def test_number_of_keys_earns_a_row_unless_it_is_tiny():
+    recorder = Recorder().put_each([b"/hot"] * 700, size=50_000)
+    recorder.put_each([*series(b"/marks/%d", 12), b"/owner", b"/version"], size=0)
+    assert [*recorder.table()] == ["/hot", "/marks/*", "other"]
+
+
+def test_combining_and_wide_characters_keep_the_columns_aligned():
+    names = "/cafe", "/cafe\u0301", "/用户"  # five cells each
+    rows = layout.write([], [], [[name, *"123456"] for name in names], []).split("\n")
+    assert (
+        len({row.removeprefix(n) for n, row in zip(names, rows[2:5], strict=True)}) == 1
+    )

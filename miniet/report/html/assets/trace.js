@@ -14,6 +14,7 @@ const AXIS_PIXELS = 88;
 const END_MARGINS = { wide: { curve: 64, width: 330 }, narrow: { curve: 14, width: 104 } };
 const WIDE_PIXELS_MIN = 720;
 const END_LABELS_MAX = 5;
+const KEY_PANEL_SHARE = 0.2;
 
 const textRuler = document.createElement("canvas").getContext("2d");
 const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
@@ -110,9 +111,12 @@ function endLayout(track, traces) {
   const largest = stack.filter(({ showlegend }) => showlegend).sort((a, b) => b.y.at(-1) - a.y.at(-1));
   const list = (curves) => curves.map((each) => endLabel(track, each)).join("<br>");
   const note = { xref: "paper", x: 1, xanchor: "left", xshift: curve + 4, yref: "paper", align: "left" };
+  const keys = track.keyCounts.slice(-1).map(([, count]) => `live keys <b>${count.toLocaleString("en")}</b>`);
+  const backendBottom = keys.length ? KEY_PANEL_SHARE : 0.01;
   const annotations = [
     { text: `<b>At the end</b><br>${list(largest.slice(0, END_LABELS_MAX))}`, y: 0.99, yanchor: "top" },
-    { text: list(lines.reverse()), y: stack.length ? 0.01 : 0.93, yanchor: stack.length ? "bottom" : "top" },
+    { text: list(lines.reverse()), y: stack.length ? backendBottom : 0.93, yanchor: stack.length ? "bottom" : "top" },
+    ...keys.map((text) => ({ text, y: 0.04, yanchor: "bottom" })),
   ].map((each) => ({ ...note, ...each, showarrow: false, font: { color: themed("ink") } }));
   return { shapes, annotations };
 }
@@ -198,6 +202,35 @@ function addTracePanels(track, traces, layout) {
     showlegend: true,
     legend: { orientation: "h", y: -0.1, traceorder: "normal", itemclick: false, itemdoubleclick: false },
   });
+  if (track.keyCounts.length) addKeyPanel(track, traces, layout);
+}
+
+/** Add the number of live keys below the backend. */
+function addKeyPanel({ keyCounts }, traces, layout) {
+  const counts = keyCounts.map(([, count]) => count);
+  traces.push({
+    x: keyCounts.map(([time]) => time),
+    y: counts,
+    name: "live keys",
+    yaxis: "y4",
+    mode: "lines",
+    line: { color: themed("ink"), width: 2, shape: "hv" },
+    showlegend: false,
+    hovertemplate: "live keys: %{y:,}<extra></extra>",
+  });
+  layout.height += 90;
+  layout.xaxis.anchor = "y4";
+  layout.yaxis.domain = [0.54, 1];
+  layout.yaxis3.domain = [KEY_PANEL_SHARE, 0.48];
+  layout.yaxis4 = {
+    ...layout.yaxis3,
+    domain: [0, 0.14],
+    rangemode: "normal",
+    tickvals: [Math.min(...counts), Math.max(...counts)],
+    tickformat: ",d",
+    ticksuffix: "",
+    title: { text: "Live keys", standoff: 8 },
+  };
 }
 
 /** Place the marks again after a zoom or a resize. */
