@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from textwrap import fill, shorten
+from textwrap import fill
 
 from miniet import Server
 from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
@@ -68,11 +68,12 @@ SCREENS = {
         _raft_log,
         "miniet/raft/memory_storage.py",
         "The raft log (MemoryStorage) keeps each recent write, with its value, for "
-        "followers that fall behind. The first few entries are from startup.",
+        "followers that fall behind.",
         "Only more writes free the log. About every 100 entries, the member marks the "
         f"log as applied (a raft snapshot), and keeps only {CATCHUP_ENTRIES} entries "
         "before that mark, whatever their size. The kept number is "
         "--snapshot-catchup-entries; etcd's default is 5,000.",
+        "The first few entries are from startup.",
     ),
     "key-index": Screen(
         "keyIndex",
@@ -152,5 +153,5 @@ def draw(screen: Screen) -> str:
     if largest:
         place = f"{largest.file}:{largest.line}"
         lines.append(f"Allocated most: {size(largest.bytes)} at {place}")
-        lines.append(f"  {shorten(largest.source, _WIDTH - 2)}")
+        lines.append(f"  {largest.source}")
     return "\n".join([*lines, f"Read: {screen.source}"])

@@ -442,7 +442,7 @@ def encode(response: Response, revision: int) -> bytes:
     response.header.member_id = 1
     response.header.raft_term = 1
     response.header.revision = revision
-    return response.SerializeToString()
+    return response.SerializeToString()  # stays until the client has read it
 
 
 def encode_events(taken: watch.WatchResponse) -> bytes:

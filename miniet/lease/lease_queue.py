@@ -58,11 +58,12 @@ class LeaseQueue:
         return found
 
     def push(self, lease_id: int, time_s: float) -> QueueElement:
-        """Add an element. Cost: O(log n)."""
-        element = QueueElement(lease_id, time_s, len(self._heap))
-        self._heap.append(element)
-        self._sift_up(element)
-        return element
+        """Add an element, etcd's `LeaseWithTime`. Cost: O(log n)."""
+        end = len(self._heap)
+        timer = QueueElement(lease_id, time_s, end)  # until popped from the lease heap
+        self._heap.append(timer)
+        self._sift_up(timer)
+        return timer
 
     def pop(self) -> QueueElement:
         """Remove and return the earliest element; the heap must not be empty.
@@ -151,7 +152,9 @@ class LeaseExpiredNotifier:
         """
         element = self._elements.get(lease_id)
         if element is None:
-            self._elements[lease_id] = self._queue.push(lease_id, time_s)
+            timer = self._queue.push(lease_id, time_s)
+            # A keep-alive must find the element; etcd has `LeaseExpiredNotifier.m`.
+            self._elements[lease_id] = timer  # timers by ID, until the dict is resized
         else:
             self._queue.move(element, time_s)
 

@@ -161,9 +161,12 @@ class Lessor:
             raise LeaseTtlTooLargeError(ttl_s)
         if lease_id in self._leases:
             raise LeaseExistsError(lease_id)
-        lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))
+        ttl_s = max(ttl_s, self._min_ttl_s)
+        # As in etcd's `lessor.leaseMap`, every lease is in memory, so that a keep-alive
+        # needs no write to the backend.
+        lease = Lease(lease_id, ttl_s)  # stays until it expires or is revoked
         self._store.save(lease.id, lease.ttl_s, 0)
-        self._leases[lease.id] = lease
+        self._leases[lease.id] = lease  # leases by ID; kept until the dict is resized
         self._lease_count_max = max(self._lease_count_max, len(self._leases))
         self._granted_total += 1
         if self._is_primary:

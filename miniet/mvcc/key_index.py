@@ -96,11 +96,14 @@ class KeyIndex:
         return revision_key(main, sub)
 
     def close(self) -> None:
-        """Move the newest generation, which ends in a tombstone, to `closed`."""
+        """Move the newest generation, which ends in a tombstone, to `closed`.
+
+        Reads at older revisions still need it; etcd keeps it in `keyIndex.generations`.
+        """
         if self.closed:
             self.closed.append(self._newest())
         else:
-            self.closed = [self._newest()]
+            self.closed = [self._newest()]  # a deleted key's past, until compaction
         self.created_main, self.version, self.revisions = 0, 0, packed.EMPTY
 
     def get(self, at: int) -> Found | None:
@@ -179,7 +182,8 @@ class KeyIndex:
         return [*(self.closed or ()), self._newest()]
 
     def _newest(self) -> "Generation":
-        return Generation(self.created_main, self.version, self.revisions)
+        fields = self.created_main, self.version, self.revisions
+        return Generation(*fields)  # one life of a deleted key, until compaction
 
     @property
     def is_empty(self) -> bool:

@@ -38,7 +38,7 @@ class KeyLog:
     def add(self, key: bytes, main: int) -> None:
         """Append a key; revisions must not decrease."""
         if main > self.complete_after:
-            self._keys.append(key)
+            self._keys.append(key)  # recent keys, until compaction or overflow
             self._revisions.append(main)
             if len(self._keys) > self._capacity:
                 self._make_room()

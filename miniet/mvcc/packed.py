@@ -40,15 +40,18 @@ take 24 bytes less than a `bytearray` and reserve no space. Longer histories are
 def append(revisions: Revisions, main: int, sub: int) -> Revisions:
     """Return the revisions with one more; a long list is changed in place.
 
+    Old revisions let clients read and watch the past. etcd appends them to the slice
+    `generation.revs`. The values are in the backend, not here.
+
     Raises:
         InvariantError: the new revision is not above the last one.
     """
-    new = revision_key(main, sub)
-    if revisions[LAST_KEY] >= new:
+    newest = revision_key(main, sub)
+    if revisions[LAST_KEY] >= newest:
         raise _not_newer(revisions, main, sub)
     if len(revisions) >= COPIED_BYTES_MAX and isinstance(revisions, bytes):
         revisions = bytearray(revisions)
-    revisions += new
+    revisions += newest  # a key's history in the keyIndex, until compaction
     return revisions
 
 

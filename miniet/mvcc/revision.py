@@ -27,8 +27,11 @@ _pack: Final = _FORMAT.pack
 
 
 def revision_key(main: int, sub: int) -> bytes:
-    """Encode the backend key of a put; also used as the bound of a range."""
-    return _pack(main, _SEPARATOR, sub)
+    """Encode the backend key of a put; also used as the bound of a range.
+
+    A `KeyIndex` keeps these bytes as its first revision, where etcd's has two integers.
+    """
+    return _pack(main, _SEPARATOR, sub)  # a key's first revision, until its next write
 
 
 def tombstone_key(main: int, sub: int) -> bytes:

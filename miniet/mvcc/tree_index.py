@@ -108,7 +108,10 @@ class TreeIndex:
         """
         entry = self._entries.get(key)
         if entry is None:
-            entry = self._insert(bytes(memoryview(key)), main, sub, main, 1)
+            # The backend is ordered by revision, so only this index can find a key. It
+            # therefore has every key in memory, as etcd has in `keyIndex.key`.
+            key_copy = bytes(memoryview(key))  # until the key is deleted and compacted
+            entry = self._insert(key_copy, main, sub, main, 1)
         else:
             entry.put(main, sub)
             if entry.version == 1:  # this put creates a deleted key again
@@ -135,17 +138,18 @@ class TreeIndex:
         return entry
 
     def _insert(
-        self, key: bytes, main: int, sub: int, created_main: int, version: int
+        self, key: bytes, main: int, sub: int, created: int, version: int
     ) -> KeyIndex:
-        entry = KeyIndex(key, main, sub, created_main, version)
-        self._entries[key] = entry
+        """Add a key. The dict and the sorted list stand in for etcd's B-tree."""
+        new = KeyIndex(key, main, sub, created, version)  # until deleted and compacted
+        self._entries[key] = new  # the table of all keys; kept until Python resizes it
         if self._unsorted is None:
-            self._keys.add(key)
+            self._keys.add(key)  # the sorted keys, each until deleted and compacted
             self._counter.created(key, main)
         else:
             self._unsorted.append(key)
         self._count_new(1, len(key), main)
-        return entry
+        return new
 
     # Ranges
 

@@ -191,16 +191,17 @@ class RawNode:
             node is a follower: the leader gets the proposal.
         Raises:
             ProposalDroppedError: there is no leader, or it takes no proposals now.
-        Memory: keeps a copy of each of `data` until the log is compacted.
+        Memory: each entry has the whole request, with its values, because a follower
+            that falls behind must get the same entries. The store's compaction does not
+            free it. etcd keeps the marshalled request in `raftpb.Entry.Data`.
         """
-        entries = [
-            Entry(
-                data=b"".join(each)
-                if isinstance(each, tuple)
-                else bytes(memoryview(each))
-            )
-            for each in data
-        ]
+        entries = []
+        for request in data:
+            # With a single part, `join` would return the caller's object, not a copy.
+            parts = request if isinstance(request, tuple) else (request, b"")
+            request_copy = b"".join(parts)  # stays until raft log truncation
+            entry = Entry(data=request_copy)  # one per write, until raft log truncation
+            entries.append(entry)
         propose(self._raft, entries)
         return entries[0].index
 

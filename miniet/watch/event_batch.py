@@ -29,8 +29,11 @@ class WatchEvent:
     def __init__(self, event: Event) -> None:
         pair = event.kv
         kind = _TYPE_DELETE if event.type == EventType.DELETE else b""
-        # Without prev_kv. Joined here, so that tracemalloc books it to this package.
-        self.encoded = b"".join((kind, _KV, varint(len(pair)), pair))
+        # A write does not wait for a slow watcher, so the event has its own copy of the
+        # key and value, without prev_kv. etcd queues an `mvccpb.Event` in a channel.
+        parts = kind, _KV, varint(len(pair)), pair
+        event_copy = b"".join(parts)  # queued until its watchers read it or close
+        self.encoded = event_copy
         self.mod_revision = event.mod_revision
         # 0 for a deletion. If equal to mod_revision, the key did not exist before.
         self.create_revision = event.create_revision

@@ -251,7 +251,7 @@ def _evidence(stage: Stage) -> Facts | None:
     if capture.traced and (lines := capture.traced.lines.get(Component.RAFT)):
         traced, line = capture.traced.bytes_by_component[Component.RAFT], lines[0]
         rows.append(("tracemalloc", f"{size(traced)} in the raft log"))
-        rows.append(("allocated at", f"{line.file}:{line.line}, {line.source}"))
+        rows += ("allocated at", f"{line.file}:{line.line}"), ("", line.source)
     if capture.process is not None:
         name = "etcd" if capture.go else "miniet"
         resident = size(capture.process.resident_bytes)

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from html import escape
 from pathlib import PurePosixPath
+from textwrap import wrap
 from typing import Any
 
 from miniet.doctor.parts import Part
@@ -14,6 +15,8 @@ from miniet.memory.traced import Line
 from miniet.report.palette import COLOURS, PART_OF
 from miniet.units import counted, size
 
+_LINE_CHARACTERS_MIN, _LINES_MAX = 24, 6
+"""Enough for any line of miniet, with the comment at its end."""
 _WIDTH_CHARACTERS = 160
 
 
@@ -87,10 +90,10 @@ class _Bar:
             escape(text, quote=False) for text in (self.name, self.source, self.details)
         )
         amount = f"{size(self.bytes)} ({self.bytes / total_bytes:.0%})"
-        # Plotly shrinks a label until it fits, so narrow bars get less source text.
-        room = max(len(amount), _WIDTH_CHARACTERS * self.bytes // total_bytes)
-        start = f"{self.source[:room]}…" if len(self.source) > room else self.source
-        label = (f"<b>{name}</b>", amount, escape(start, quote=False))
+        # Plotly shrinks a label until it fits, so narrow bars get shorter lines.
+        room = max(_LINE_CHARACTERS_MIN, _WIDTH_CHARACTERS * self.bytes // total_bytes)
+        lines = wrap(self.source, room, max_lines=_LINES_MAX, placeholder="…")
+        label = f"<b>{name}</b>", amount, *(escape(x, quote=False) for x in lines)
         return {
             "id": self.id,
             "parent": self.parent,

@@ -94,12 +94,12 @@ def put_response(header: bytes, result: PutResult) -> bytes:
 
 
 def range_response(header: bytes, result: RangeResult) -> bytes:
-    """Encode a RangeResponse."""
+    """Encode a RangeResponse, with a copy of each value; see `large_responses`."""
     parts: list[bytes | memoryview] = [header]
     add_repeated(parts, FIELD_2, result.kvs)
     parts.append(_number(b"\x18", result.more))
     parts.append(_number(b"\x20", result.count))
-    return b"".join(parts)
+    return b"".join(parts)  # a range's response, until the client has read it
 
 
 def range_stream_response(header: bytes, part: RangeResult) -> bytes:

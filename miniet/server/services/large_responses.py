@@ -97,9 +97,14 @@ def _repeated_steps(
 
 
 def _join_steps(parts: list[bytes]) -> Steps[bytes]:
-    """Concatenate the parts of a large response; this empties `parts`."""
-    joined = BytesIO()  # grows in place, and `getvalue` does not copy
+    """Concatenate the parts of a large response; this empties `parts`.
+
+    A response is one gRPC message, so all of its values are in memory together. etcd
+    has them twice: decoded in a `RangeResponse`, and marshalled for gRPC.
+    """
+    response = BytesIO()  # grows in place, and `getvalue` does not copy
     parts.reverse()
     while parts:
-        yield cost(1, joined.write(parts.pop()))
-    return joined.getvalue()
+        size_bytes = response.write(parts.pop())  # a range's values, until sent
+        yield cost(1, size_bytes)
+    return response.getvalue()  # a range's values, until the client reads them

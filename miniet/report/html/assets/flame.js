@@ -29,7 +29,7 @@ function showFlame(selected) {
     marker: { colors: column("colour"), line: { color: themed("card"), width: 1.5 } },
   };
   const layout = {
-    height: 288,
+    height: 360,
     margin: { l: 0, r: 0, t: 0, b: 0 },
     paper_bgcolor: themed("card"),
     font: { family: getComputedStyle(chart).fontFamily, size: 12 },
