@@ -5,17 +5,27 @@
 It prints a row of sizes in MiB whenever one changes. To see each column grow and
 shrink, type these commands into another shell, in order, one line at a time.
 They compact and delete, so make sure that the first one has this node's address.
+A line marked `keep` looks as if it should shrink its column, but does not.
 
   setup:  export ETCDCTL_ENDPOINTS=localhost:2379
   setup:  put_mib() { head -c 1048576 /dev/urandom | etcdctl put "$1"; }
   setup:  revision() { etcdctl get x -w fields | awk '/"Revision"/ {print $3}'; }
   setup:  freeze() { sleep "$1"; kill -STOP $!; }
 
+file: why does etcd hold so much for one key? Overwrite it, and the backend's file and
+the raft log both grow. Compaction frees the pages of old values, and defragmentation
+removes them from the file. But the raft log keeps its copy of every value.
+  grow:   for n in $(seq 30); do put_mib toy; done
+  keep:   etcdctl compact $(revision)
+  shrink: etcdctl defrag
+
 keyIndex: every key, with its revisions. Deleted keys can outlive the first compaction:
 a watch may start at the compacted revision, so a delete at exactly that revision stays.
-That is why `put toy v` makes one more revision before the compaction.
-  grow:   for n in $(seq 100); do etcdctl put /toy/$n v; done
-  shrink: etcdctl del --prefix /toy/; etcdctl put toy v; etcdctl compact $(revision)
+That is why `put toy v` makes one more revision before the compaction. The index holds
+no values, so these keys are 100 kB long.
+  grow:   for n in $(seq 20); do etcdctl put /toy/$(printf %0100000d $n) v; done
+  keep:   etcdctl del --prefix /toy/; etcdctl put toy v
+  shrink: etcdctl compact $(revision)
 
 leases: the leases, and the heap that orders them by expiry. A revoked lease stays in
 the heap until it reaches the top.
@@ -27,16 +37,12 @@ watchers: the events that wait for a slow watcher, which `kill -STOP` simulates.
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: kill -KILL $!
 
-file: the backend. Compaction frees the pages of old values, but only defragmentation
-removes them from the file.
-  grow:   for n in $(seq 30); do put_mib toy; done
-  shrink: etcdctl compact $(revision); etcdctl defrag
-
 mapped: the resident part of the file's mmap. Reads and compaction add to it, and writes
 add a little. Defragmentation maps the whole new file. The kernel can evict these pages.
   setup:  for n in $(seq 30); do put_mib /toy/$n; done
   grow:   etcdctl get --prefix /toy/ >/dev/null
-  shrink: etcdctl del --prefix /toy/; etcdctl compact $(revision); etcdctl defrag
+  keep:   etcdctl del --prefix /toy/; etcdctl compact $(revision)
+  shrink: etcdctl defrag
 
 responses: ranges and watch events that are being sent. This client freezes after it has
 asked, and before it has read everything. If nothing grows in 10 s, vary the 0.2.

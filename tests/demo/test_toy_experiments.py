@@ -17,11 +17,11 @@ from tests.demo.test_toy_node import changed_copy
 from tests.support.binaries import find_binary
 
 PARAGRAPHS = [each for each in toy_node.__doc__.split("\n\n") if "  grow:" in each]
-COMMAND = re.compile(r"(?m)^  (setup|grow|shrink): +(.*)")
-CHANGES_MIN = {"entries": 30, "keyIndex": 10 * KIB, "leases": 8 * KIB}
+COMMAND = re.compile(r"(?m)^  (setup|grow|keep|shrink): +(.*)")
+CHANGES_MIN = {"entries": 30, "keyIndex": 1.8 * MIB, "leases": 8 * KIB}
 """Each other column must change by 15 MiB."""
 # A log of 5,000 entries would need minutes of etcdctl, so the last step shortens it.
-SHORTER_LOG = {"- CATCHUP_ENTRIES": "- (10 if applied > 700 else CATCHUP_ENTRIES)"}
+SHORTER_LOG = {"- CATCHUP_ENTRIES": "- (10 if applied > 620 else CATCHUP_ENTRIES)"}
 
 
 def columns_of(paragraph):
@@ -71,9 +71,19 @@ def run_command(node, type_line, line):
         type_line("freeze 0")
 
 
+def current_row(node, client):
+    client.put("marker")
+    index = client.status().raftIndex
+    return node.row_where(lambda row: row["entries"] >= index)
+
+
 def wait_for_change(node, column, before, sign):
+    def value(row):
+        # Under memory pressure, the kernel can evict mapped pages at any time.
+        return row["RSS"] - (row["mapped"] or 0) if column == "RSS" else row[column]
+
     least = CHANGES_MIN.get(column, 15 * MIB)
-    while sign * (node.rows[-1][column] - before[column]) < least:
+    while sign * (value(node.rows[-1]) - value(before)) < least:
         node.row()
 
 
@@ -92,9 +102,14 @@ def test_each_column_grows_and_shrinks(release, tmp_path):
     ):
         for paragraph in toy_node.__doc__.split("\n\n"):
             for kind, line in COMMAND.findall(paragraph):
-                client.put("marker")  # the row with this entry is current
-                index = client.status().raftIndex
-                before = node.row_where(lambda row, n=index: row["entries"] >= n)
+                before = current_row(node, client)
                 run_command(node, type_line, line)
                 for column in columns_of(paragraph) if kind != "setup" else ():
-                    wait_for_change(node, column, before, 1 if kind == "grow" else -1)
+                    if kind != "keep":
+                        sign = 1 if kind == "grow" else -1
+                        wait_for_change(node, column, before, sign)
+                    elif column != "mapped":  # the kernel can evict those pages
+                        assert current_row(node, client)[column] >= before[column]
+            if paragraph == PARAGRAPHS[0]:
+                row = current_row(node, client)
+                assert row["file"] < 2 * MIB < 30 * MIB < row["raft log"]
