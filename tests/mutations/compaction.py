@@ -140,8 +140,8 @@ ETCD_BUGS = (
         name="mvcc/bulk-restore-forgets-versions",
         breaks="after a restart, the version of a compacted key starts at 1 again",
         file="miniet/mvcc/tree_index.py",
-        old="KeyIndex(key, main, sub, created, version)",
-        new="KeyIndex(key, main, sub, created, 1)",
+        old="entries[key] = KeyIndex(key, main, sub, created, version)",
+        new="entries[key] = KeyIndex(key, main, sub, created, 1)",
     ),
     _bug(
         name="mvcc/deleted-key-forgets-its-creation",

@@ -22,8 +22,8 @@ MUTATIONS = (
     _lessor(
         name="lease/min-ttl",
         breaks="a TTL below the minimum is granted",
-        old="lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))\n",
-        new="lease = Lease(lease_id, max(ttl_s, 1))\n",
+        old="ttl_s = max(ttl_s, self._min_ttl_s)\n",
+        new="ttl_s = max(ttl_s, 1)\n",
     ),
     _lessor(
         name="lease/min-ttl-at-restore",
