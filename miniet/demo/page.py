@@ -8,17 +8,23 @@ from dataclasses import replace
 from miniet.demo.five_structures import STRUCTURES, new_server
 from miniet.demo.screens import SCREENS
 from miniet.memory.components import Component
-from miniet.report.document import BarChart, Block, Document, Paragraph
+from miniet.report.document import BarChart, Document, Paragraph
 from miniet.report.html.page import Mark, Page, Track
 from miniet.report.sheet import Column, Sheet
 from miniet.trace.memory_trace import MemoryTrace, result_of
 from miniet.trace.page import page_of
-from miniet.trace.samples import BACKEND_ROWS
+from miniet.trace.samples import BACKEND_ROWS, FILE
 from miniet.units import signed_size
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6
 """Of the longest step so far."""
+_ABOUT_THE_CHART = (
+    "The chart shows miniet as etcd 3.4 with default flags; the last tables add the "
+    "fix. A compaction of 3.4 reads no values, so the mapped backend hardly grows in "
+    "step 2. One of 3.6 hashes them all, which makes the whole file resident. In a "
+    "real etcd, the puts alone can make most of it resident."
+)
 
 
 class Steps:
@@ -77,22 +83,18 @@ def structure_tabs() -> list[Track]:
                 for step in load(etcd):
                     steps.finish(step.text)
             marks = steps.marks([row, *BACKEND_ROWS])
-            lesson: list[Block] = [
-                Paragraph(screens[name].introduction),
-                Sheet(
-                    title="",
-                    columns=[Column(name="Step", is_text=True), Column(name=row)],
-                    rows=[(mark.text, signed_size(mark.rows[row])) for mark in marks],
-                ),
-                Paragraph(screens[name].note),
-            ]
             (track,) = page_of(result_of(trace)).tracks
             tabs.append(
                 replace(
                     track,
                     name=name,
                     marks=marks,
-                    lesson=lesson,
+                    lesson=[Paragraph(screens[name].lesson)],
+                    notes=[
+                        Paragraph(screens[name].introduction),
+                        _step_table(marks, [*track.lines] if row == FILE else [row]),
+                        Paragraph(screens[name].note),
+                    ],
                     focus=row,
                     key_counts=(),
                 )
@@ -100,20 +102,26 @@ def structure_tabs() -> list[Track]:
     return tabs
 
 
+def _step_table(marks: Sequence[Mark], rows: Sequence[str]) -> Sheet:
+    return Sheet(
+        title="",
+        columns=[Column(name="Step", is_text=True), *(Column(name=r) for r in rows)],
+        rows=[(m.text, *(signed_size(m.rows[row]) for row in rows)) for m in marks],
+    )
+
+
 def demo_page(case_study: Steps, answer: Document, tabs: Sequence[Track]) -> Page:
-    """Return the page, which opens on the case study's answer and fix."""
+    """Return the page, which opens on the case study's answer."""
     page = page_of(result_of(case_study.trace))
     bars = [each for each in answer.blocks if isinstance(each, BarChart)]
-    blocks = [each for each in answer.blocks if each not in bars]
+    cause, *blocks = [each for each in answer.blocks if each not in bars]
+    assert isinstance(cause, Paragraph)
     first = replace(
         page.tracks[0],
         name="case study",
         marks=case_study.marks([Component.RAFT.label, *BACKEND_ROWS]),
-        lesson=[
-            Paragraph(answer.title),
-            *blocks,
-            Paragraph("The chart has default flags; the last table adds the fix."),
-        ],
+        lesson=[Paragraph(f"{answer.title} {cause.text}")],
+        notes=[*blocks, Paragraph(_ABOUT_THE_CHART)],
     )
     peak = page.flames[0]
     return Page(

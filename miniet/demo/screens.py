@@ -24,6 +24,7 @@ class Screen:
     introduction: str
     note: str
     legend: str = ""  # how to read `contents`
+    lesson: str = ""  # what its chart shows, in one sentence
 
 
 def _raft_log(etcd: Server) -> list[str]:
@@ -74,6 +75,8 @@ SCREENS = {
         "before that mark, whatever their size. The kept number is "
         "--snapshot-catchup-entries; etcd's default is 5,000.",
         "The first few entries are from startup.",
+        lesson="Deleting and compacting leave the raft log full; only further writes "
+        "truncate it.",
     ),
     "key-index": Screen(
         "keyIndex",
@@ -85,6 +88,7 @@ SCREENS = {
         "A delete costs more than an overwrite: it also starts an empty generation. "
         "What remains is mostly a Python dict's table, which deletes do not shrink.",
         "Brackets enclose a generation.",
+        lesson="Each write grows the keyIndex, even a delete; compaction frees it.",
     ),
     "backend": Screen(
         "backend",
@@ -96,6 +100,8 @@ SCREENS = {
         "tracemalloc cannot see the backend: the kernel maps its pages, and Python "
         "does not allocate them. Resident pages count in RSS, even if they are free.",
         "Each step lists the newest records.",
+        lesson="Compaction frees pages inside the file; only defragmentation shrinks "
+        "it.",
     ),
     "leases": Screen(
         "lease heap",
@@ -106,6 +112,7 @@ SCREENS = {
         "expire is at the top, so the leader only has to check there.",
         "The demo moves the server's clock instead of waiting. "
         "What remains is mostly Python dicts' tables, which deletes do not shrink.",
+        lesson="A lease holds memory until it expires or is revoked.",
     ),
     "watchers": Screen(
         "watchers",
@@ -117,6 +124,8 @@ SCREENS = {
         "The connection's buffers take the first few events. A victim gets no new "
         "events: once its queue has room, it reads them from the backend, unless they "
         "are compacted.",
+        lesson="A slow watcher holds its events until its client reads them or closes "
+        "the stream.",
     ),
     "range": Screen(
         "range",
@@ -126,6 +135,7 @@ SCREENS = {
         "A range copies its values from the backend into one response, which stays in "
         "memory until the client has read it.",
         "The sizes include the connection. To keep responses small, read in pages.",
+        lesson="Each range holds a copy of its values until its client has read them.",
     ),
 }
 

@@ -39,14 +39,23 @@ def test_each_tab_has_its_answer_and_falls_only_in_the_freeing_step(page, tmp_pa
     path = tmp_path / "demo.html"
     done = CliRunner().invoke(demo.command, ["--scale=0.02", f"--html={path}"])
     assert done.exit_code == 0, done.output
+    page.set_viewport_size({"width": 1280, "height": 720})
     page.goto(path.as_uri())
-    lesson = page.locator("#track-lesson")
+    lesson, notes = page.locator("#track-lesson"), page.locator("#track-notes")
     expect(lesson).to_contain_text("The raft log is the cause.")
-    expect(lesson).to_contain_text("Fix: --snapshot-count=100")
+    expect(notes).to_contain_text("Fix: --snapshot-count=100")
+    expect(page.locator("main")).not_to_contain_text(
+        "compacted raft log", use_inner_text=True
+    )
+    expect(page.locator("#chart")).to_be_in_viewport(ratio=0.8)
     expect(page.locator("#flame-choices button")).to_have_count(1)
     for screen in SCREENS.values():
         page.locator("#tracks").get_by_role("button", name=screen.name).click()
-        expect(lesson).to_contain_text(screen.note)
+        expect(lesson).to_have_text(screen.lesson)
+        expect(notes).to_contain_text(screen.note)
+        expect(page.locator("#chart")).to_be_in_viewport(ratio=0.8)
+        if screen.name == "backend":
+            expect(notes.locator("tr", has_text="resident")).to_contain_text("+")
         expect(page.locator("#flames")).to_be_hidden()
         curve, flat_step, freeing_step = LESSONS[screen.name]
         flat = drawn_during(page, curve, flat_step)

@@ -323,6 +323,8 @@ def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
     def check(text):
         expect(card).to_contain_text(re.compile(text, re.DOTALL), use_inner_text=True)
         assert explorer.fits_height()
+        for code in card.locator("code").all():
+            assert code.evaluate("each => each.scrollWidth <= each.clientWidth")
 
     page.set_viewport_size(DESKTOP)
     explorer, card = ExplorerPage(page, command_url), page.locator("#traced")
@@ -334,6 +336,9 @@ def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
     explorer.back(2)
     check(log)
     expect(page.locator("#projection .column.shown")).to_have_text("defragment")
+    plot = page.locator("#projection svg").bounding_box()
+    label = page.locator("#projection .layer").first.bounding_box()
+    assert label["x"] >= plot["x"] + plot["width"], "it covers the graph"
     expect(page.locator("#projection")).not_to_contain_text("1,000 puts")
     explorer.begin("keyIndex")
     explorer.next()
@@ -344,6 +349,7 @@ def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
     explorer.next(2)
     check(r"Raft log\s+traced 6\d\.\d\sKiB.*miniet/raft/")
     explorer.toggle_free_play()
+    expect(page.get_by_text("The clock is frozen")).to_be_in_viewport()
     explorer.press("Step")
     expect(card.locator("strong")).to_have_count(6)
     page.set_viewport_size(PHONE)

@@ -39,8 +39,8 @@ def test_trace_report_draws_the_peak_and_the_estimated_frees(page, tmp_path):
     page.goto((tmp_path / "trace.html").as_uri())
     held = trace.peak_by_component[Component.SERVER] / trace.peak_bytes
     assert share(page, "connections, requests") == pytest.approx(held, abs=0.02)
-    expect(bar(page, "joined.write")).to_be_visible()
-    expect(bar(page, "joined.write")).to_contain_text(re.compile(r"^\w+:\d+"))
+    expect(bar(page, "response.write")).to_be_visible()
+    expect(bar(page, "response.write")).to_contain_text(re.compile(r"^\w+:\d+"))
     page.get_by_role("button", name="Net decrease").click()
     assert share(page, "older than the trace, estimated") > 0.9
 
@@ -51,7 +51,11 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
         trace.mark("<b>loaded</b>")
         etcd.compact()
     trace.save_report(tmp_path / "trace.html")
+    page.set_viewport_size({"width": 1280, "height": 720})
     page.goto((tmp_path / "trace.html").as_uri())
+    expect(page.locator("#chart")).to_be_in_viewport(ratio=0.8)
+    expect(page.locator("#chart")).to_contain_text("live keys 10")
+    expect(page.locator("#track-notes table")).to_contain_text("/app/*")
     expect(page.get_by_text("<b>loaded</b>").first).to_be_visible()
     expect(page.get_by_text("compaction").first).to_be_visible()
     page.locator("#chart").scroll_into_view_if_needed()

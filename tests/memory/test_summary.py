@@ -132,13 +132,13 @@ def test_many_causes_with_hostile_keys_still_fit():
     assert "(estimated peak)" in summary_of(load, emulate="3.5")
 
 
-def test_report_begins_with_the_summary_as_text(tmp_path):
+def test_report_has_the_summary_as_text_without_scripts(tmp_path):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for _ in range(3):
             etcd.client().put("<img src=x>", bytes(MIB))
     trace.save_report(tmp_path / "trace.html")
     page = (tmp_path / "trace.html").read_text()
-    header = re.search(r"(?s)<header.*?</header>", page)[0]
+    header = re.search(r"(?s)<header.*?</noscript>", page)[0]
     assert "&lt;img src=x&gt;&quot;</td><td>3</td><td>3.0 MiB" in header
     assert "miniet as etcd 3.6" in header
     assert "<img src=x>" not in page

@@ -53,6 +53,11 @@ FREED_SHARE = 0.5
 
 _KEY = "foo"
 _COMPARED = ("loaded", "compacted", "defragmented", "restarted")
+_MOMENTS = {
+    "loaded": "after the puts",
+    "compacted": "after compaction",
+    "defragmented": "after defragmentation",
+}
 _IDLE_MINUTES = (0, 2, 5, 8)
 _MADV_FREE = "3.4.9"
 """A release whose Go keeps freed pages resident, for comparison."""
@@ -208,20 +213,19 @@ def _predicted_rss(stage: Stage) -> int | None:
 def summary(variants: Sequence[Variant]) -> Document:
     """Return the cause, a chart of the stages and the fix, for `miniet demo`."""
     first = variants[0]
-    bars = [
-        bar
+    stages = {
+        _MOMENTS.get(name, name): counts
         for name, counts in _compared_stages(variants).items()
-        for bar in (
-            Bar(f"{name:14}raft log", counts.raft_payload_bytes),
-            Bar(f"{'':14}backend", counts.backend_size_bytes),
-        )
-    ]
+    }
+    log = [Bar(moment, counts.raft_payload_bytes) for moment, counts in stages.items()]
+    file = [Bar(moment, counts.backend_size_bytes) for moment, counts in stages.items()]
     return Document(
         f"What uses the memory after {_puts(first)} of 1 MiB to one key?",
         [
             Paragraph(_cause(first)),
             *filter(None, [_evidence(stage_of(first, "defragmented"))]),
-            BarChart("Size after each stage", bars, is_comparison=True),
+            BarChart("Size of the raft log", log, is_comparison=True),
+            BarChart("Size of the backend", file, is_comparison=True),
             Paragraph(f"{_fix()}. {_caveats(variants)}"),
         ],
     )
@@ -293,8 +297,9 @@ def _caveats(variants: Sequence[Variant]) -> str:
     """Say what the fix costs and needs, and whether this run used other flags."""
     text = (
         f"A follower more than {SMALL_CATCHUP} entries behind is then sent the whole "
-        "backend. The second flag needs etcd 3.6 (--experimental- from 3.5.14); "
-        "on older releases, write smaller values."
+        "backend. The second flag needs etcd 3.6; from 3.5.14, etcd 3.5 has it as "
+        "--experimental-snapshot-catchup-entries. On older releases, write smaller "
+        "values."
     )
     fixed = _fixed(variants)
     if fixed is None:

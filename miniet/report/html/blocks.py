@@ -19,6 +19,7 @@ from miniet.terminal import escape_lines
 from miniet.units import size
 
 _DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")
+_EXPERIMENTAL_FLAG = re.compile(r"--experimental-[a-z-]+")
 
 
 def escape(text: str) -> str:
@@ -27,8 +28,9 @@ def escape(text: str) -> str:
 
 
 def prose(text: str) -> str:
-    """Like `escape`, for running text: a line must not break at a date's hyphens."""
-    return _DATE.sub(r"<time>\g<0></time>", escape(text))
+    """Like `escape`, for running text: a date or a long flag stays on one line."""
+    text = _EXPERIMENTAL_FLAG.sub(r'<span class="flag">\g<0></span>', escape(text))
+    return _DATE.sub(r"<time>\g<0></time>", text)
 
 
 def write_blocks(blocks: Iterable[Block]) -> str:

@@ -52,6 +52,7 @@ def track_json(track: Track) -> dict[str, Any]:
         "name": escape(track.name),
         "summary": timeline.summary,
         "lesson": write_blocks(track.lesson),
+        "notes": write_blocks(track.notes),
         "focus": track.focus,
         "isRelative": bool(track.milestones or track.lines),
         "opensAtPeak": bool(track.lines and not track.lesson)

@@ -68,6 +68,8 @@ class Track:
     """The row of a trace that the chart opens on; empty for all rows."""
     key_counts: Sequence[tuple[float, int]] = ()
     """A trace's number of live keys from each time on."""
+    notes: Sequence[Block] = ()
+    """The explanation below the chart."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

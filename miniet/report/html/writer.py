@@ -70,6 +70,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         charts=write_charts(page.charts, chart_warning(page)),
         folds="\n".join(map(_fold, page.folds)),
         static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
+        static_notes=write_blocks(note for t in page.tracks for note in t.notes),
         chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
         version=MINIET_VERSION,
         data=script_json(data),

@@ -94,6 +94,7 @@ function showReport() {
   }));
   showChoices(byId("tracks"), tabs.length > 1 ? tabs : []);
   showHtml(byId("track-lesson"), track.lesson);
+  showHtml(byId("track-notes"), track.notes);
   byId("memory").classList.toggle("focused", Boolean(track.focus));
   for (const event of track.events) event.point ??= nearest(track.points, event.time);
   byId("memory").hidden = !peakOf(track.points).total;

@@ -218,7 +218,6 @@ function addKeyPanel({ keyCounts }, traces, layout) {
     showlegend: false,
     hovertemplate: "live keys: %{y:,}<extra></extra>",
   });
-  layout.height += 90;
   layout.xaxis.anchor = "y4";
   layout.yaxis.domain = [0.54, 1];
   layout.yaxis3.domain = [KEY_PANEL_SHARE, 0.48];
