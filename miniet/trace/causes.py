@@ -75,10 +75,14 @@ class Causes:
     def unknown(self, component: Component) -> Cause:
         """Describe a component whose growth no counted cause explains."""
         remedy = _REMEDIES.get(component) or self._log_remedy()
-        left_bytes = self._result.by_component.get(component, 0)
-        if 4 * left_bytes < self._result.rises[component.label]:
+        if self.is_temporary(component):
             return Cause("That was temporary.", remedy, {})
         return Cause("No single cause stands out.", remedy, {})
+
+    def is_temporary(self, component: Component) -> bool:
+        """Return whether most of a component's growth was freed by the end."""
+        left_bytes = self._result.by_component.get(component, 0)
+        return 4 * left_bytes < self._result.rises[component.label]
 
     def ranges(self) -> Cause | None:
         """Describe the overlapping ranges that would cost etcd most."""

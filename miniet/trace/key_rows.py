@@ -44,14 +44,14 @@ class KeyRow:
 def key_rows(
     columns: Sequence[Iterable[tuple[Name, int]]],
     stored: Collection[int] = (),
-    key_column: int | None = None,
+    counts: Collection[int] = (),
 ) -> list[KeyRow]:
     """Return the rows, those with the largest shares first; each amount is in one.
 
     Args:
         stored: the columns of what remains. In them, a key stands out from its series
             only if several others remain, too.
-        key_column: the column that counts keys.
+        counts: the columns that count keys.
     """
     entries = [
         (name, column, amount)
@@ -59,7 +59,7 @@ def key_rows(
         for name, amount in amounts
         if amount
     ]
-    return _Table(entries, len(columns), stored, key_column).rows(key_tree(entries))
+    return _Table(entries, len(columns), stored, counts).rows(key_tree(entries))
 
 
 def sums_by_row(
@@ -99,12 +99,12 @@ class _Table:
         entries: list[Entry],
         width: int,
         stored: Collection[int],
-        key_column: int | None,
+        counts: Collection[int],
     ) -> None:
         self._width, self._stored = width, stored
         self._totals = [total or 1 for total in self._sums(entries)]
-        if key_column is not None:
-            self._totals[key_column] = max(self._totals[key_column], _COUNT_TOTAL_MIN)
+        for column in counts:
+            self._totals[column] = max(self._totals[column], _COUNT_TOTAL_MIN)
         self._chosen: dict[Name | None, list[Entry]] = {}
 
     def rows(self, root: Node) -> list[KeyRow]:

@@ -13,8 +13,8 @@ from miniet.units import rough_size, size
 
 HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History", "Live keys")
 COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
-WRITES, WRITTEN, SENT, LIVE, HISTORY, LIVE_KEYS = range(6)
-"""The positions in a row's amounts."""
+WRITES, WRITTEN, SENT, LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS = range(7)
+"""The positions in a row's amounts. The last is not printed."""
 _RISING_SHARE = 0.2
 """A rising row has gained at least this share of what the fastest one has."""
 _LABEL_LENGTH = 64
@@ -25,10 +25,12 @@ def table_rows(usage: Usage) -> dict[str, KeyRow]:
     """Return the rows by their labels; those whose keys were rising come first."""
     written, stored = usage.written, usage.stored
     columns = written.counts(), written.amounts(), usage.sent.amounts()
+    # A few new keys get a row even beside many older ones that were rewritten.
+    new_keys = stored.new_keys if stored.new_keys != stored.keys else []
     rows = key_rows(
-        [*columns, stored.live, stored.history, stored.keys],
-        (LIVE, HISTORY, LIVE_KEYS),
-        LIVE_KEYS,
+        [*columns, stored.live, stored.history, stored.keys, new_keys],
+        stored=(LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS),
+        counts=(LIVE_KEYS, _NEW_KEYS),
     )
     if usage.key_count.is_rising:
         _mark_rising(rows, usage)
@@ -60,7 +62,7 @@ def _mark_rising(rows: list[KeyRow], usage: Usage) -> None:
 
 
 def _figures(row: KeyRow, stored: Stored) -> list[str]:
-    amounts, rough = row.amounts, set(row.uncertain)
+    amounts, rough = row.amounts[:_NEW_KEYS], set(row.uncertain)
     if stored.is_estimate:
         rough |= {column for column in (LIVE, HISTORY) if amounts[column]}
     if stored.are_keys_sampled and amounts[LIVE_KEYS]:

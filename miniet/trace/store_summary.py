@@ -6,7 +6,7 @@ from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS
 from miniet.trace.marks import COMPACTION, NOSPACE
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE
-from miniet.units import counted, duration, size
+from miniet.units import counted, duration, rough_size, size
 
 _FREE_KEYS = "To free a key, delete it or let its lease expire, and then compact."
 _NAMES_MAX = 3
@@ -49,10 +49,10 @@ def rising_keys(result: Result) -> str:
     if not keys.is_rising:
         return ""
     names = _listed([label for label, row in result.key_rows.items() if row.is_rising])
-    text = f"The number of live keys was still rising at the last write, in {names}."
+    text = f"The number of live keys was still rising late in the load, in {names}."
     idle_s = result.samples.all[-1].time_s - keys.last_write_s
     if idle_s > max(keys.writing_s, 1):
-        text += f" That was {duration(idle_s)} before the end."
+        text += f" No write followed in the last {duration(idle_s)}."
     text += f" In all, {counted(keys.final, 'new key')} remained"
     if (leased := result.count_growth("attached_key_count")) > 0:
         text += f", and {counted(leased, 'key')} gained a lease"
@@ -69,9 +69,12 @@ def history(result: Result) -> str:
         return ""
     text = f"{counted(revisions, 'old revision')} remained "
     text += f"after {counted(count, 'compaction')}" if count else "without compaction"
-    # The table lacks the deleted values of older keys, which may be the largest.
-    if size_bytes and len(sizes) > 1 and not result.start.sizes.counts.key_count:
-        text += f", with most bytes in {_listed(largest(sizes))}"
+    if size_bytes:
+        # The table lacks the deleted values of older keys, which may be the largest.
+        bound = "at least" if result.start.sizes.counts.key_count else "about"
+        text += f", with {bound} {rough_size(size_bytes)}"
+        if size_bytes >= NOTICED_BYTES // 4 and len(sizes) > 1:
+            text += f", mostly in {_listed(largest(sizes))}"
     return f"{text}. Compaction frees history; defragmentation then shrinks the file."
 
 

@@ -90,7 +90,9 @@ class StoredPuts:
             name, _, key, size_bytes, weight, count = put
             stored.live.append((name, weight))
             stored.keys.append((name, count))
-            if self._created(put) > late_revision:
+            if self._created(put) > self._start_revision:
+                stored.new_keys.append((name, count))
+            if self._created(put) > max(late_revision, self._start_revision):
                 stored.late_keys.append((name, count))
             # If the key is older than the trace, its value from then is history, too.
             if old_bytes := self._record_bytes(key, self._start_revision):

@@ -56,6 +56,8 @@ def _heap(result: Result, costliest: str) -> Iterator[str]:
         subject = _SUBJECTS.get(component, f"The {row}")
         verb = "grew most:" if not growths and rises[row] > rises[FILE] else "grew by"
         amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
+        if verb == "grew by" and causes.is_temporary(component):
+            verb = "grew by up to"
         growths[cause].append(f"{subject} {verb} {amount}.")
     for cause, sentences in growths.items():
         yield " ".join([*sentences, str(cause)])

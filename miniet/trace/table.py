@@ -123,8 +123,8 @@ def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
     if result.start.sizes.counts.key_count and result.key_rows:
         older = counted(result.start.sizes.counts.key_count, "key")
         notes.append(
-            f"The store began with {older}; `Live` and `Live keys` count only keys "
-            "that were put during the trace."
+            f"The store began with {older}; `Live`, `History` and `Live keys` count "
+            "only keys that were put during the trace."
         )
     notes += [
         f"At {moment}, the member had not caught up with its leader or finished "

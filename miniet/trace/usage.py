@@ -17,6 +17,8 @@ class Stored:
     is_estimate: bool = False
     keys: list[tuple[Name, int]] = field(default_factory=list)
     """The number of live keys."""
+    new_keys: list[tuple[Name, int]] = field(default_factory=list)
+    """Those of them that were created during the trace."""
     late_keys: list[tuple[Name, int]] = field(default_factory=list)
     """Those of them that were created after `KeyCount.earlier_census`."""
     are_keys_sampled: bool = False

@@ -135,8 +135,12 @@ class HiddenCauses(Loads):
         self.start()
         yield self.write(f"{self.prefix}state")
         yield "The raft log grew by {}.", about(self.count * self.size)
-        text = "{} old revisions remained without compaction, with most bytes in "
-        yield f"{text}{self.prefix}state.", self.count - 1
+        text = "{} old revisions remained without compaction, with about {}, mostly in "
+        yield (
+            f"{text}{self.prefix}state.",
+            self.count - 1,
+            about((self.count - 1) * self.size),
+        )
 
     def live_keys(self):
         self.start()

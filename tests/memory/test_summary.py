@@ -230,8 +230,9 @@ def test_rise_is_measured_from_the_start_and_ignores_rewritten_old_keys(monkeypa
         etcd.load({f"/old/{m}": "" for m in range(1000)})
         with etcd.trace_memory() as trace:
             for n in range(30):
-                etcd.client().txn(success={f"/old/{n}": "", f"/new/{n}": ""})
+                old = {f"/old/{m}": "value" for m in range(30 * n, 30 * n + 30)}
+                etcd.client().txn(success=old | {f"/new/{n}": ""})
             n += 90
     text = " ".join(str(trace).split())
-    assert "last write, in /new/*. That was 90 s before the end. In all, 30 new" in text
+    assert "load, in /new/*. No write followed in the last 90 s. In all, 30 new" in text
     assert "live keys" not in trace.timeline

@@ -17,7 +17,7 @@ from tests.memory.outputs.loads import LOADS
 _SIZE = r"(?:~ )?[\d.]+ (?:[KMG]i)?B"
 _VARYING = (
     # Traced sizes depend on Python, and the file's size on the timing of its commits.
-    rf"(grew by|grew most:|by more than|then removed|At the end,|it holds) {_SIZE}",
+    rf"(grew by|by up to|most:|by more than|then removed|At the end,|it holds) {_SIZE}",
     # These depend on the sockets' buffers and on the resident pages.
     rf"(queued up to|would grow by about) {_SIZE}(?! or less)",
 )

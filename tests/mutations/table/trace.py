@@ -255,7 +255,7 @@ MUTATIONS = (
         name="trace/keys-older",
         breaks="rewritten older keys count as rising",
         file="miniet/trace/stored.py",
-        old="self._created(put) > late_revision",
+        old="self._created(put) > max(late_revision, self._start_revision)",
         new="True",
         tests=("tests/memory/test_summary.py",),
     ),
