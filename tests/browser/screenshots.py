@@ -1,7 +1,7 @@
 """Take pictures of `miniet explore` and of a trace.
 
 python -m tests.browser.screenshots           # the pictures in docs/
-python -m tests.browser.screenshots timeline  # only that of the README's `miniet trace`
+python -m tests.browser.screenshots timeline  # only that of the manual's `miniet trace`
 python -m tests.browser.screenshots DIR       # every lesson step: light, dark and phone
 
 The page uses the font Inter if it is installed (Debian: fonts-inter).
@@ -21,7 +21,7 @@ from playwright.sync_api import sync_playwright
 from miniet.explore.lessons import LESSONS
 from tests.browser.conftest import OFFLINE_FLAGS
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
-from tests.docs.examples import ROOT, blocks
+from tests.docs.examples import ROOT, traced_experiment
 from tests.support.view import viewing
 
 DOCS = ROOT / "docs"
@@ -41,13 +41,17 @@ def take_pictures(browser, url):
         explorer.next(step - page.locator("#progress .done").count())
         page.evaluate("lastRequest")  # the traced sizes
         page.mouse.move(0, 0)
-        image = Image.open(BytesIO(page.screenshot())).convert("RGB")
+        # Without its empty part, the picture fits the README's first screen.
+        boxes = (card.bounding_box() for card in page.locator(".card:visible").all())
+        height = max(box["y"] + box["height"] for box in boxes) + 12
+        picture = page.screenshot(clip=DESKTOP | {"x": 0, "y": 0, "height": height})
+        image = Image.open(BytesIO(picture)).convert("RGB")
         image.quantize(256, Image.Quantize.MAXCOVERAGE).save(DOCS / name, optimize=True)
 
 
 def draw_timeline(browser):
-    """Run the README's command, which needs etcdctl and a free port 2379."""
-    (script,) = (b.text for b in blocks(ROOT / "README.md") if "trace.html" in b.text)
+    """Run the manual's command, which needs etcdctl and a free port 2379."""
+    script = traced_experiment()
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     with TemporaryDirectory() as directory:
         subprocess.run(

@@ -53,3 +53,9 @@ def class_of_tour(name: str) -> type:
     names: dict[str, type] = {}
     exec(code, names)
     return names[name]
+
+
+def traced_experiment():
+    """Return the manual's script that overwrites one key under `miniet trace`."""
+    (script,) = (b for b in blocks(ROOT / "docs/tracing.md") if "seq 1000" in b.text)
+    return script.text

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
-from tests.docs.examples import ROOT, blocks, commands
+from tests.docs.examples import ROOT, blocks, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.toy_node import ToyNode
 
@@ -26,16 +26,18 @@ SMALLER = {
     "seq 1000": "seq 10",
     "compact 1001": "compact 11",
     "deadline=None": "deadline=None, max_examples=3",
-    "test_memory_laws.py": "test_memory_laws.py -k nothing_of_the_raft_log",
-    "check compaction": "check compaction --seed=1 --histories=1",
     "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",
 }
 INLINE = {
+    "python -m miniet.demo.toy_node": "",
+    "miniet doctor": "localhost:2379",
+    "miniet check compaction": "--seed=1 --histories=1",
     "miniet inspect": "localhost:2379",
     "miniet predict": "--puts=10",
     "miniet lab": "run write-path --scale=0.01 --out={scratch}/lab",
 }
 """Arguments for the commands that the README only names."""
+LAWS = "pytest tests/property/compaction/test_memory_laws.py -k nothing_of_the_raft_log"
 COMPILED = {
     "make demo ARGS=": "python -m miniet.cli.demo ",
     ". .venv/bin/activate": "miniet --version | grep compiled",
@@ -83,12 +85,14 @@ def scripts(scratch):
     changes = SMALLER | {"trace.html": str(scratch / "trace.html")}
     if is_compiled():
         changes |= COMPILED
-    for block in blocks(ROOT / "README.md"):
-        text = block.text
-        if block.language == "console":
-            text = "\n".join(command.line for command in commands(block))
+
+    def changed(text):
         for old, new in changes.items():
             text = text.replace(old, new)
+        return text
+
+    for block in blocks(ROOT / "README.md"):
+        text = changed(block.text)
         if block.language == "python":
             file = scratch / "example.py"
             file.write_text(text)
@@ -96,8 +100,10 @@ def scripts(scratch):
             if is_compiled() and "trace_memory" in text:
                 program = f"{INTERPRETED_VARIABLE}=1 {program}"
             yield f"{program} {file}"
-        elif block.language in ("sh", "console"):
-            yield from re.split(r"\n(?! )", text.strip())
+        elif block.language == "sh":
+            # CI runs `make test` afterwards, because it installs the development tools.
+            yield from (line for line in text.splitlines() if "make test" not in line)
+    yield from map(changed, (". .venv/bin/activate", LAWS, traced_experiment()))
     yield from re.findall(
         r"`(miniet demo .+?)`", (ROOT / "README.md").read_text("utf-8")
     )

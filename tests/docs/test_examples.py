@@ -15,7 +15,7 @@ from miniet.client import EtcdClient
 from miniet.lab import machine
 from miniet.quantities import parse_size
 from miniet.units import KIB
-from tests.docs.examples import ROOT, blocks, commands
+from tests.docs.examples import ROOT, blocks, commands, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -34,7 +34,8 @@ def session(page):
     return [command for block in consoles for command in commands(block)]
 
 
-DEMO, TOY_NODE, DOCTOR = session("README.md")
+DEMO, TOY_NODE = session("docs/demo.md")
+(DOCTOR,) = session("docs/diagnosing.md")
 
 
 def run(arguments, directory, exit_code=0, timeout_s=240):
@@ -146,7 +147,7 @@ def test_doctor(tmp_path):
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcdctl", "3.6") is None, reason="no etcdctl 3.6")
 def test_case_study_under_miniet_trace(tmp_path):
-    (script,) = (b.text for b in blocks(ROOT / "README.md") if "miniet trace" in b.text)
+    script = traced_experiment()
     script = script.replace("1000", "40").replace("1001", "41")
     # A network namespace has the default port free.
     shell = ["unshare", "--map-root-user", "--net", "sh", "-ec"]

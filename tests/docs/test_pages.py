@@ -78,6 +78,7 @@ def test_readme_repeats_the_headline_results_of_the_manual():
     claims = r"median error of [\d.]+%|[\d.]+ to [\d.]+ times etcd's speed"
     assert len(re.findall(claims, readme)) == 2
     assert set(re.findall(claims, readme)) == set(re.findall(claims, manual))
+    assert all("ten times too high" in page for page in (readme, manual))
     assert not re.search(r"\d", re.sub(claims, "", readme))
 
 
