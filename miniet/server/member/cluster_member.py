@@ -22,6 +22,7 @@ from miniet.backend import (
 )
 from miniet.backend.mapped_file import preload
 from miniet.clock import monotonic
+from miniet.engine.errors import NotLeaderError
 from miniet.engine.versions import check_peer_version
 from miniet.errors import DataError
 from miniet.raft import Message, MessageType, Snapshot
@@ -117,9 +118,12 @@ class ClusterMember(PeerAnswers):
         if not (engine.is_leader and successors) or driver.failed or driver.was_removed:
             return
         target, term = min(successors, key=successors.__getitem__), engine.term
+        try:
+            engine.peers.transfer_leader(target)
+        except NotLeaderError:
+            return  # raft has stepped down; the engine learns that from the next Ready
         # Raft drops proposals during a transfer, and their clients would time out.
         kept = self._kept_proposals = []
-        engine.peers.transfer_leader(target)
         driver.wake()
         deadline_s = monotonic() + engine.config.election_timeout_s
         while target in self._successors() and monotonic() < deadline_s:

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from miniet.engine.errors import NotLeaderError
 from miniet.engine.quorum_checks import QuorumChecks
 from miniet.server.member import cluster_member
 
@@ -66,3 +67,8 @@ def test_wait_ends_when_the_quorum_is_lost(leader):
     leader.on_poll = lambda: leader.connected.pop(3, None)
     assert leader.stop() == 0
     leader.engine.peers.transfer_leader.assert_called_once_with(2)
+
+
+def test_stop_continues_if_raft_has_just_stepped_down(leader):
+    leader.engine.peers.transfer_leader.side_effect = NotLeaderError
+    assert leader.stop() == 0
