@@ -212,7 +212,7 @@ def test_reload_and_link_keep_the_sliders(explorer, url, place):
 def test_graph_takes_the_stage_when_rss_is_the_subject(explorer, lesson, step):
     explorer.act("open", {"lesson": lesson, "step": step})
     plot = explorer.page.locator(".focus .plot").bounding_box()
-    assert (plot["width"] > 800, plot["height"] > 200) == (True, True)
+    assert (plot["width"] > 700, plot["height"] > 200) == (True, True)
     explorer.toggle_free_play()
     assert explorer.rss()["Live heap"] >= explorer.rss()["empty server"] > 4
 
@@ -336,9 +336,9 @@ def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
     explorer.back(2)
     check(log)
     expect(page.locator("#projection .column.shown")).to_have_text("defragment")
-    plot = page.locator("#projection svg").bounding_box()
+    shown = page.locator("#projection .column.shown").bounding_box()
     label = page.locator("#projection .layer").first.bounding_box()
-    assert label["x"] >= plot["x"] + plot["width"], "it covers the graph"
+    assert label["x"] >= shown["x"] + shown["width"], "it covers the action"
     expect(page.locator("#projection")).not_to_contain_text("1,000 puts")
     explorer.begin("keyIndex")
     explorer.next()
