@@ -39,7 +39,7 @@ watchers: the events that wait for a slow watcher, which `kill -STOP` simulates.
 
 mapped: the resident part of the file's mmap. Reads and compaction add to it, and writes
 add a little. Defragmentation maps the whole new file. The kernel can evict these pages.
-  setup:  for n in $(seq 30); do put_mib /toy/$n; done
+  setup:  for n in $(seq 50); do put_mib /toy/$n; done
   grow:   etcdctl get --prefix /toy/ >/dev/null
   keep:   etcdctl del --prefix /toy/; etcdctl compact $(revision)
   shrink: etcdctl defrag
