@@ -62,9 +62,9 @@ class Lease:
     def add_key(self, key: bytes) -> None:
         """Attach `key` and keep it; the caller must have copied it."""
         if self._keys is None:
-            self._keys = {key}
+            self._keys = {key}  # a lease's keys, until the last is detached
         else:
-            self._keys.add(key)
+            self._keys.add(key)  # a lease's keys, until the last is detached
 
     def discard_key(self, key: bytes) -> None:
         """Detach `key`, which must be attached."""

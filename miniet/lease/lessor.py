@@ -233,11 +233,11 @@ class Lessor:
             return
         if holder is not None:
             self.detach(holder.id, key)
-        kept = bytes(memoryview(key))
+        kept = bytes(memoryview(key))  # a leased key, until it leaves its lease
         if not lease.key_count:
             self._keyed_lease_count += 1
         lease.add_key(kept)
-        self._holder_of_key[kept] = lease
+        self._holder_of_key[kept] = lease  # leases by key, until the dict is resized
         self._attached_key_bytes += len(kept)
         if len(self._holder_of_key) > self._attached_key_count_max:
             self._attached_key_count_max = len(self._holder_of_key)
