@@ -37,7 +37,7 @@ def backend(result: Result) -> str:
     is_large = file_bytes >= min(NOTICED_BYTES, rise_bytes) > 0
     if is_large and 2 * _live_share(result) * in_use_bytes > file_bytes:
         names = _listed(largest(_column(result, LIVE)))
-        text += f" What it gained is mostly live data, in {names}."
+        text += f" What remains of that growth is mostly live data, in {names}."
         if not result.usage.key_count.is_rising:  # that sentence has the remedy
             text += f" {_FREE_KEYS}"
     return text
