@@ -56,7 +56,7 @@ class KeyCount:
 
     @property
     def is_rising(self) -> bool:
-        """Whether the count was still rising at the last write."""
+        """Whether the count was still rising in the last quarter."""
         return self.writing_s > 0 and is_clearly_above(self.final, self.earlier_maximum)
 
     def add(self, time_s: float, count: int) -> None:

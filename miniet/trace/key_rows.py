@@ -38,7 +38,7 @@ class KeyRow:
     is_rest: bool = False
     """Whether some keys with this prefix are in other rows."""
     is_rising: bool = False
-    """Whether its number of live keys was still rising at the last write."""
+    """Whether its number of live keys was still rising late in the load."""
 
 
 def key_rows(

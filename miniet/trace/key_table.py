@@ -57,8 +57,11 @@ def _mark_rising(rows: list[KeyRow], usage: Usage) -> None:
         for row, before, late in zip(rows, earlier, created, strict=True)
     ]
     for row, before, gain in zip(rows, earlier, gains, strict=True):
-        is_large = gain >= _RISING_SHARE * max(gains)
-        row.is_rising = is_large and is_clearly_above(before + gain, before)
+        is_fastest = gain == max(gains) > 0
+        is_fast = gain >= _RISING_SHARE * max(gains)
+        row.is_rising = is_fastest or (
+            is_fast and is_clearly_above(before + gain, before)
+        )
 
 
 def _figures(row: KeyRow, stored: Stored) -> list[str]:

@@ -84,11 +84,11 @@ def _old_revisions(result: Result) -> int:
 
 
 def _live_share(result: Result) -> float:
-    """Return the share of live data in the records that the writes have left."""
+    """Return the share of live data in what the writes have added to the store."""
     live, history, keys = (
         sum(_column(result, column).values()) for column in (LIVE, HISTORY, LIVE_KEYS)
     )
-    live += _RECORD_BYTES * keys
+    live += _RECORD_BYTES * keys - result.usage.stored.older_bytes
     history += _RECORD_BYTES * _old_revisions(result)
     return live / (live + history or 1)
 

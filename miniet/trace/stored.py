@@ -96,7 +96,9 @@ class StoredPuts:
                 stored.late_keys.append((name, count))
             # If the key is older than the trace, its value from then is history, too.
             if old_bytes := self._record_bytes(key, self._start_revision):
-                stored.history.append((name, old_bytes * weight // size_bytes))
+                old_weight = old_bytes * weight // size_bytes
+                stored.history.append((name, old_weight))
+                stored.older_bytes += old_weight
         stored.is_estimate = self._is_estimate
         stored.are_keys_sampled = self._are_keys_sampled
         return stored
@@ -168,9 +170,8 @@ class StoredPuts:
             else:
                 weight = totals[stop] - totals[start]
                 byte = totals[start] + self._random.randrange(weight)
-                _, revision, key, size_bytes, _, _ = puts[
-                    bisect_right(totals, byte) - 1
-                ]
+                chosen = puts[bisect_right(totals, byte) - 1]
+                _, revision, key, size_bytes, _, _ = chosen
                 name = common_name(_NAME(min(run)), _NAME(max(run)))
                 yield name, revision, key, size_bytes, weight, sum(map(_COUNT, run))
             start = stop

@@ -22,6 +22,8 @@ class Stored:
     late_keys: list[tuple[Name, int]] = field(default_factory=list)
     """Those of them that were created after `KeyCount.earlier_census`."""
     are_keys_sampled: bool = False
+    older_bytes: int = 0
+    """The part of `history` that was live before the trace."""
 
 
 @dataclass(slots=True)

@@ -223,7 +223,8 @@ def test_sentence_names_the_common_prefix_of_many_rows():
     assert "watchers were open at once, mostly on /cfg/*" in summary_of(load)
 
 
-def test_rise_is_measured_from_the_start_and_ignores_rewritten_old_keys(monkeypatch):
+@pytest.mark.parametrize("prefix", ["/new/", "/old/"])
+def test_rise_ignores_rewritten_old_keys(monkeypatch, prefix):
     n = 0
     monkeypatch.setattr("miniet.trace.sampler.monotonic", lambda: n)
     with miniet.Server() as etcd:
@@ -231,8 +232,18 @@ def test_rise_is_measured_from_the_start_and_ignores_rewritten_old_keys(monkeypa
         with etcd.trace_memory() as trace:
             for n in range(30):
                 old = {f"/old/{m}": "value" for m in range(30 * n, 30 * n + 30)}
-                etcd.client().txn(success=old | {f"/new/{n}": ""})
+                etcd.client().txn(success=old | {f"{prefix}{1000 + 37 * n}": ""})
             n += 90
     text = " ".join(str(trace).split())
-    assert "load, in /new/*. No write followed in the last 90 s. In all, 30 new" in text
+    assert f"load, in {prefix}*. No write followed in the last 90 s. In all, 30" in text
     assert "live keys" not in trace.timeline
+
+
+def test_rewriting_older_keys_grows_history_and_not_live_data():
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": bytes(90 * KIB) for n in range(30)})
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/old/", 30)
+    text = " ".join(str(trace).split())
+    assert "30 old revisions remained" in text
+    assert "live data" not in text
