@@ -104,10 +104,14 @@ def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
 def test_summary_is_short_and_compares_the_stages():
     few = study("few", 100, snapshot_count="100", snapshot_catchup_entries="100")
     text = write(case_study.summary([study(restarted=PUTS), few]))
-    assert len(text.splitlines()) <= 23
+    assert len(text.splitlines()) <= 26
     assert max(map(len, text.splitlines())) <= 80
-    bars = [line.count("#") for line in text.splitlines() if "  raft log" in line]
-    assert bars == [22, 22, 22, 22, 2]
+    log, backend = (
+        [line.count("#") for line in chart.splitlines()[1:6]]
+        for chart in text.split("Size of the ")[1:]
+    )
+    assert log == [24, 24, 24, 24, 2]
+    assert backend == [24, 24, 0, 0, 0]
 
 
 def test_size_of_the_run_decides_what_it_needs() -> None:

@@ -88,7 +88,7 @@ def test_upgrade_replaces_the_experimental_flag():
     configuration = Configuration(settings={old: Setting("500", Form.FLAG)})
     member = replace(scraped("3.5.33"), configuration=configuration)
     text = advice(member, release="3.7", catch_up_count="200")
-    assert f"Remove --{old}" in text
+    assert f'Remove <span class="flag">--{old}</span>' in text
     assert "<pre>--snapshot-catchup-entries=200</pre>" in text
 
 
