@@ -1,7 +1,9 @@
 """What a load leaves behind, by the component to which it is booked."""
 
 import gc
+import tracemalloc
 from collections.abc import Callable
+from dataclasses import replace
 
 from miniet import protowire
 from miniet.memory import tracing
@@ -22,10 +24,17 @@ def growth(load: Callable[[], object]) -> Traced:
         protowire._upper.cache_clear()
         gc.collect()
         found = tracing.read_traced()
+        snapshot = tracemalloc.take_snapshot()
         del kept
-        return found
     finally:
         tracing.stop()
+    # At any time, a thread of pytest-xdist can receive or rebuild a list of tests.
+    runner_bytes = sum(
+        each.size
+        for each in snapshot.statistics("filename")
+        if any(name in each.traceback[0].filename for name in ("/xdist/", "/execnet/"))
+    )
+    return replace(found, other_bytes=max(found.other_bytes - runner_bytes, 0))
 
 
 def share(found: Traced, component: Component) -> float:
