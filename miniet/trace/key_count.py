@@ -23,7 +23,7 @@ def is_clearly_above(count: int, earlier: int) -> bool:
 
 
 class KeyCount:
-    """All counts are relative to the start of the trace; the memory is bounded.
+    """Follows the growth of the live keys since the trace began, in bounded memory.
 
     The *last quarter* is that of the time from the first write to the last, so an idle
     start or end changes nothing.

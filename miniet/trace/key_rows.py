@@ -86,7 +86,7 @@ def largest(amounts: Mapping[_Label, int]) -> list[_Label]:
 
 
 def _covers(row: Name, name: Name) -> bool:
-    # The row "all keys" has only the requests for all keys.
+    # The row "all keys" counts ranges over the whole key space, not single keys.
     is_prefix = row[1] != Kind.KEY and row[0] != b""
     return name[0].startswith(row[0]) if is_prefix else name == row
 

@@ -87,7 +87,7 @@ class Result:
         return [*keys.points, (self.samples.all[-1].time_s, keys.final)]
 
     def event_count(self, event: str) -> int:
-        """Return how often the server has set one of its `marks`."""
+        """Return how often an event of the server occurred, such as a compaction."""
         return sum(m.count for m in self.marks if m.name == event and not m.is_own)
 
     def count_growth(self, count: str) -> int:

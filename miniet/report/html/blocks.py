@@ -28,7 +28,7 @@ def escape(text: str) -> str:
 
 
 def prose(text: str) -> str:
-    """Like `escape`, for running text: a date or a long flag stays on one line."""
+    """Escape running text, and keep each date and experimental flag on one line."""
     text = _EXPERIMENTAL_FLAG.sub(r'<span class="flag">\g<0></span>', escape(text))
     return _DATE.sub(r"<time>\g<0></time>", text)
 
