@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Sequence
 from importlib.machinery import (
+    EXTENSION_SUFFIXES,
     SOURCE_SUFFIXES,
     FileFinder,
     ModuleSpec,
@@ -47,7 +48,7 @@ def heed_environment() -> None:
 def is_compiled() -> bool:
     """Tell whether the core was compiled."""
     spec = find_spec("miniet.protowire")
-    return spec is not None and not str(spec.origin).endswith(".py")
+    return spec is not None and str(spec.origin).endswith(tuple(EXTENSION_SUFFIXES))
 
 
 def restart_interpreted() -> None:
@@ -57,7 +58,8 @@ def restart_interpreted() -> None:
     Interpreting only its servers is not enough: compiled code cannot unpickle their
     objects. Never call it in a library function, which would restart its caller.
     """
-    if is_compiled():
+    # With the finder in place, a module is still compiled only if it has no source.
+    if is_compiled() and _SourceFinder not in sys.meta_path:
         os.environ[INTERPRETED_VARIABLE] = SET_BY_RESTART
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 

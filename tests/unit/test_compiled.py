@@ -1,6 +1,7 @@
 """Which of a module and what was compiled of it is loaded."""
 
 import os
+import py_compile
 import shutil
 import subprocess
 import sys
@@ -46,6 +47,7 @@ def run(directory: Path, code: str, **variables: str) -> tuple[int, str, str]:
         capture_output=True,
         text=True,
         check=False,
+        timeout=30,
     )
     return ended.returncode, ended.stdout, ended.stderr
 
@@ -86,3 +88,16 @@ def test_compiled_program_restarts_once_on_the_sources(compiled):
 
 def test_interpreted_program_does_not_restart(directory):
     assert run(directory, RESTART) == (0, "start\nFalse\n", "")
+
+
+def test_bytecode_without_a_source_is_interpreted(directory):
+    source = directory / "miniet/protowire.py"
+    py_compile.compile(source, source.with_suffix(".pyc"))
+    source.unlink()
+    assert run(directory, RESTART) == (0, "start\nFalse\n", "")
+
+
+def test_compiled_program_without_sources_restarts_at_most_once(compiled):
+    (compiled / "miniet/protowire.py").unlink()
+    assert run(compiled, RESTART) == (0, "start\nstart\nTrue\n", "")
+    assert run(compiled, RESTART, MINIET_INTERPRETED="1") == (0, "start\nTrue\n", "")
