@@ -1,13 +1,20 @@
 """Measures what a test pays for the embedded server.
 
-python benchmarks/embedded.py               # latencies
+python benchmarks/embedded.py               # latencies, and a first pytest run
 python benchmarks/embedded.py --etcd PATH   # memory budgets against a real etcd
 """
 
 import argparse
+import compileall
+import os
 import random
 import re
+import resource
+import shutil
 import statistics
+import subprocess
+import sys
+import tempfile
 import time
 from collections.abc import Callable
 from functools import partial
@@ -20,6 +27,16 @@ from miniet.quantities import parse_size
 from miniet.units import size
 
 ROUNDS = 100
+FIRST_RUN_ROUNDS = 15
+FIRST_RUN_TARGET = 1.2
+"""The most CPU time for a first pytest run, relative to one with `--assert=plain`."""
+FIRST_RUN_FILES = {
+    "test_first.py": "def test_put(etcd):\n    assert etcd.client().put('a') == 2\n",
+    "miniet-0.dist-info/METADATA": "Name: miniet\nVersion: 0\n",
+    "miniet-0.dist-info/RECORD": "miniet/__init__.py,,\n",
+    "miniet-0.dist-info/entry_points.txt": "[pytest11]\nminiet = miniet.pytest_plugin",
+}
+"""One test, and the metadata from which pytest learns of an installed wheel."""
 WORKLOADS = {
     "one hot key, 500 x 100 kB": (500, 1, [100_000]),
     "4,000 keys of 10 kB": (4000, 4000, [10_000]),
@@ -76,6 +93,40 @@ def report(name: str, measure: Callable[[bool], list[float]]) -> None:
     print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
+def pytest_cpu_s(project: Path, *options: str) -> float:
+    """Time a pytest run that has pip's bytecode of miniet, but none from pytest."""
+    for cached in project.rglob("*-pytest-*.pyc"):
+        cached.unlink()
+    command = [sys.executable, "-m", "pytest", "test_first.py", *options]
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    subprocess.check_output(command, cwd=project, env=environment)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
+def report_first_run() -> None:
+    """Print the CPU time of a run of one test, just after miniet's installation."""
+    with tempfile.TemporaryDirectory() as directory:
+        project = Path(directory)
+        shutil.copytree(Path(miniet.__file__).parent, project / "miniet")
+        compileall.compile_dir(project, quiet=1)
+        for name, text in FIRST_RUN_FILES.items():
+            (project / name).parent.mkdir(exist_ok=True)
+            (project / name).write_text(text)
+        pairs = [
+            (pytest_cpu_s(project), pytest_cpu_s(project, "--assert=plain"))
+            for _ in range(FIRST_RUN_ROUNDS)
+        ]
+    first_s, plain_s = map(statistics.median, zip(*pairs, strict=True))
+    ratio = statistics.median(first / plain for first, plain in pairs)
+    print(
+        f"\nA first pytest run takes {first_s:.2f} s of CPU time, or {plain_s:.2f} s "
+        f"with --assert=plain.\nThe median ratio of {len(pairs)} pairs is {ratio:.2f}; "
+        f"the target is at most {FIRST_RUN_TARGET}."
+    )
+
+
 def write(client: EtcdClient, puts: int, keys: int, sizes: list[int]) -> None:
     rng = random.Random(1)
     pairs = ((b"/app/%d" % (n % keys), bytes(rng.choice(sizes))) for n in range(puts))
@@ -113,6 +164,7 @@ def main() -> None:
     }.items():
         report(name, partial(loaded_times_ms, action))
     report("Start and stop a server", start_times_ms)
+    report_first_run()
 
 
 if __name__ == "__main__":

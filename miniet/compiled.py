@@ -1,4 +1,4 @@
-"""Tells whether miniet was compiled (see setup.py), and can run its sources instead."""
+"""Selects how miniet's modules load: compiled (see setup.py), or from their sources."""
 
 import os
 import sys
@@ -8,6 +8,7 @@ from importlib.machinery import (
     SOURCE_SUFFIXES,
     FileFinder,
     ModuleSpec,
+    PathFinder,
     SourceFileLoader,
 )
 from importlib.util import find_spec
@@ -34,6 +35,22 @@ class _SourceFinder:
             if (spec := finder.find_spec(name)) is not None:
                 return spec
         return None
+
+
+class _DefaultFinder:
+    """Finds miniet's modules as Python does without import hooks."""
+
+    @staticmethod
+    def find_spec(
+        name: str, path: Sequence[str] | None = None, target: object = None
+    ) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.startswith("miniet.") else None
+
+
+def skip_import_hooks() -> None:
+    """Keep the import hooks that are already installed away from miniet's modules."""
+    is_interpreted = _SourceFinder in sys.meta_path
+    sys.meta_path.insert(0, _SourceFinder if is_interpreted else _DefaultFinder)
 
 
 def heed_environment() -> None:

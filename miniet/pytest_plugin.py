@@ -26,6 +26,11 @@ from typing import Any
 import pytest
 
 import miniet
+from miniet.compiled import skip_import_hooks
+
+# pytest rewrites the assertions in every module of a plugin's distribution. It would
+# ignore pip's bytecode, and compile the whole server again in each new environment.
+skip_import_hooks()
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
 _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object

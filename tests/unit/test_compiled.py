@@ -101,3 +101,24 @@ def test_compiled_program_without_sources_restarts_at_most_once(compiled):
     (compiled / "miniet/protowire.py").unlink()
     assert run(compiled, RESTART) == (0, "start\nstart\nTrue\n", "")
     assert run(compiled, RESTART, MINIET_INTERPRETED="1") == (0, "start\nTrue\n", "")
+
+
+HOOKED = f"""
+import sys
+from miniet.compiled import skip_import_hooks
+
+class Hook:
+    def find_spec(name, path, target=None):
+        print("hook:", name)
+
+sys.meta_path.insert(0, Hook)
+skip_import_hooks()
+import colorsys
+{IS_COMPILED}
+"""
+
+
+@pytest.mark.parametrize(("variable", "is_compiled"), [("", True), ("1", False)])
+def test_skipping_import_hooks_keeps_the_build(compiled, variable, is_compiled):
+    result = run(compiled, HOOKED, MINIET_INTERPRETED=variable)
+    assert result == (0, f"hook: colorsys\n{is_compiled}\n", "")
