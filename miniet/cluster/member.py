@@ -18,6 +18,7 @@ from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import STOP_S_MAX, Process
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.preload import is_test_run
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError, StartError
@@ -196,8 +197,8 @@ class Member(Controls):
                 environment=self._environment,
             )
         if self._has_pipe:
-            clock = self._is_frozen, self._advanced_s
-            run = self._run = ChildLink(process, self._clients, self.name, clock)
+            setup = self._is_frozen, self._advanced_s, is_test_run()
+            run = self._run = ChildLink(process, self._clients, self.name, setup)
             with suppress(NotRunningError):  # `wait_serving` reports why it has exited
                 for recording in [*self._recordings.values()]:
                     recording.follow(run)

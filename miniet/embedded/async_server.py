@@ -26,6 +26,7 @@ from miniet.embedded.holds import AsyncHold
 from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.preload import preload_http
 from miniet.embedded.recorder import AsyncRecording, Recorder
 from miniet.embedded.results import Failure
 from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
@@ -70,6 +71,8 @@ class AsyncServer(Node):
         self._prepare(options, OwnClients(options.users, options.certificates))
 
     def _prepare(self, options: Options, clients: OwnClients) -> None:
+        if options.preloads_http:
+            preload_http()
         self.certificates = options.certificates
         self._users = options.users
         self._clients = clients

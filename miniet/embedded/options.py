@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.embedded.preload import is_test_run
 from miniet.embedded.security import Certificates, Users
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.config import Config
@@ -33,6 +34,7 @@ class Options:
     certificates: Certificates | None = None
     stop_grace_s: float | None = None
     """See `Node`."""
+    preloads_http: bool = False
 
     @classmethod
     def of(
@@ -69,6 +71,7 @@ class Options:
             snapshot=Path(snapshot).absolute() if snapshot else None,
             users=accounts,
             certificates=certificates,
+            preloads_http=is_test_run(),
         )
 
 

@@ -180,6 +180,91 @@ def test_a_run_that_asks_for_no_server_does_not_import_one(
 
 
 @pytest.mark.extended
+def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytester):
+    # pytest finds the modules to rewrite in an installed wheel's list of files.
+    (project / "site/miniet").symlink_to(ROOT / "miniet")
+    (project / "site/miniet-0.dist-info/RECORD").write_text("miniet/__init__.py,,\n")
+    pytester.makepyfile(
+        """
+        import sys
+        import pytest
+        from miniet.deprecated import MOVED_MODULES
+
+        def is_rewritten(name):
+            return "Rewriting" in type(sys.modules[name].__loader__).__name__
+
+        def test_first(etcd):
+            etcd.client().put("a")
+            with pytest.raises(AssertionError, match="assert 1 == 2"):
+                assert len(etcd.dump()) == 2
+            ours = [name for name in sys.modules if name.startswith("miniet.")]
+            assert {name.split(".")[1] for name in ours if is_rewritten(name)} == {
+                "compiled", "deprecated", "pytest_plugin", "version"
+            }
+            with pytest.deprecated_call():
+                __import__(min(MOVED_MODULES))
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+FIRST_REQUESTS = """
+import encodings.idna, http.client, re
+import pytest
+import miniet
+
+UPGRADE = {
+    "Connection": "Upgrade",
+    "Upgrade": "websocket",
+    "Sec-WebSocket-Key": "A" * 22 + "==",
+    "Sec-WebSocket-Version": "13",
+}
+
+@pytest.fixture
+def own():
+    with miniet.Server() as server:
+        yield server
+
+@pytest.fixture
+def child(etcd_factory):
+    return etcd_factory(process=True)
+
+@pytest.fixture
+def member(etcd_cluster_factory):
+    return etcd_cluster_factory(1).leader
+
+@pytest.mark.parametrize("name", ["own", "child", "member"])
+def test_no_import(capfd, request, name):
+    def imports():
+        log = server.log_path.read_text() if name == "member" else ""
+        return {*re.findall("import time:.* (.+)", log + capfd.readouterr().err)}
+
+    def status(*arguments):
+        connection = http.client.HTTPConnection(server.host, server.port)
+        connection.request(*arguments)
+        return connection.getresponse().status
+
+    server = request.getfixturevalue(name)
+    client = server.client()
+    before = imports()
+    assert "miniet.server.node" in before
+    client.put("a")
+    for path in "/version", "/health", "/metrics":
+        assert status("GET", path) == 200
+    assert status("POST", "/v3/kv/put", '{"key": "YQ=="}') == 200
+    assert status("GET", "/v3/watch", None, UPGRADE) == 101
+    assert imports() - before == set()
+"""
+
+
+@pytest.mark.extended
+def test_first_requests_to_a_fixture_import_nothing(project, pytester, monkeypatch):
+    monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
+    pytester.makepyfile(FIRST_REQUESTS)
+    pytester.runpytest_subprocess().assert_outcomes(passed=3)
+
+
+@pytest.mark.extended
 def test_server_stops_when_a_test_is_interrupted(
     project: Path, pytester: pytest.Pytester
 ) -> None:

@@ -1,9 +1,10 @@
 """The program of a child process: a `HostedServer` with a pipe as standard input.
 
 The first message sets it up. For a `Server`, that is its `Options`. A member of a
-cluster gets only the state of its clock: it takes the flags of `miniet serve`, and
-starts, logs and stops as that command does. Each further message is a call. A member
-starts after the call `begin`, so that a recording can see its first client.
+cluster gets only the state of its clock, and whether to preload the HTTP modules: it
+takes the flags of `miniet serve`, and starts, logs and stops as that command does. Each
+further message is a call. A member starts after the call `begin`, so that a recording
+can see its first client.
 """
 
 import asyncio
@@ -20,6 +21,7 @@ from miniet.embedded.hosting.hosted import HostedServer
 from miniet.embedded.hosting.pipe import HEADER, encode
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import Disconnects, OwnClients
+from miniet.embedded.preload import preload_http
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
@@ -152,7 +154,9 @@ def main() -> NoReturn:
     setup = pickle.loads(pipe.recv(size, socket.MSG_WAITALL))
     if isinstance(setup, Options):
         _run_server(setup, pipe)
-    is_frozen, advanced_s = setup
+    is_frozen, advanced_s, preloads_http = setup
+    if preloads_http:
+        preload_http()
     _run_member(is_frozen, advanced_s, pipe)
 
 
