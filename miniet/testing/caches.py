@@ -4,10 +4,11 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from miniet.keys import key_text, to_bytes
 from miniet.testing.api import (
@@ -16,12 +17,16 @@ from miniet.testing.api import (
     Grant,
     History,
     Put,
+    Range,
+    RangeAnswer,
     Request,
     Revoke,
     Txn,
+    TxnAnswer,
 )
 from miniet.testing.generator import has_default_data, operations_of
 from miniet.testing.outages import (
+    BACKOFF_ADVICE,
     cannot_resume,
     compacted_before_watch,
     cut_after_created,
@@ -62,9 +67,10 @@ def check_cache(
 
     An outage with too few writes repeats some of the history's. It puts the key `-`
     instead if all keys and values look like the defaults of `histories`, such as `a`
-    and `v1`. A key is deleted only if the history deletes it, and ends as the history
-    leaves it. For every outage to have a change to lose, a history needs two keys and a
-    second value or a delete, or else four keys, each in its own request.
+    and `v1`. A key is deleted only if the history deletes it, and ends with the value
+    and the lease that the history leaves it. For every outage to have a change to lose,
+    a history needs two keys and a second value or a delete, or else four keys, each in
+    its own request.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -132,6 +138,7 @@ class _Check:
         for put in _plain_puts(history):
             if stored.get(put.key) == put.value:
                 self._changes_by_key[put.key] = [put]
+        self._result: dict[bytes, Put] = {}  # the keys after the history's last write
         self._random = Random(repr(history))
         self._steps: list[str] = []
         self.has_reconnected = False
@@ -177,7 +184,7 @@ class _Check:
                 deletes.append((puts[-1], DeleteRange(key)))
         if not (deletes or updates):
             return
-        result = [changes[-1] for changes in self._changes_by_key.values()]
+        self._result = self._stored_puts()
         old, new = (deletes or updates)[0]
         with self._compared():  # a second key shows what a cache drops or keeps
             self._restore([old, *[put for put, _ in deletes[1:2]]])
@@ -197,7 +204,9 @@ class _Check:
         if rest and {*rest} <= {delete for _, delete in deletes}:
             self._compact_away(partial(self._restore, rest))
         with self._compared():
-            self._restore(result)
+            self._restore(
+                self._result.get(key, DeleteRange(key)) for key in self._changes_by_key
+            )
 
     def _repeat(
         self, outage: Callable[[_Write], None], old: _Change, new: _Change
@@ -374,9 +383,14 @@ class _Check:
         return any(map(_compares_revisions, self._writes))
 
     def _restore(self, changes: Iterable[_Change]) -> None:
-        """Send those of the changes that have an effect; each has its own key."""
+        """Send those of the changes that have an effect; each has its own key.
+
+        A put gets the lease that its key has at the end of the history.
+        """
         stored = self._data()
         for change in changes:
+            if isinstance(change, Put) and change.key in self._result:
+                change = replace(change, lease=self._result[change.key].lease)
             value = change.value if isinstance(change, Put) else None
             if stored.get(change.key) != value:
                 self._add(change)
@@ -407,6 +421,13 @@ class _Check:
 
     def _data(self) -> dict[bytes, bytes]:
         return self._server.dump(b"")
+
+    def _stored_puts(self) -> dict[bytes, Put]:
+        """Return the put that gives each key its current value and lease."""
+        # In a txn, because the test may count the Range calls of its cache.
+        txn = cast(TxnAnswer, self._remote.send(Txn((), (Range(b"\0", b"\0"),))))
+        pairs = cast(RangeAnswer, txn.answers[0]).pairs
+        return {kv.key: Put(kv.key, kv.value or b"", kv.lease) for kv in pairs}
 
     def _revision(self) -> int:
         return self._server.statistics().store.current_revision
@@ -450,7 +471,7 @@ class _Check:
         if not is_watched(self._server):
             faults.append(
                 "the client is not watching: it has no watcher, or each new one starts "
-                "at a compacted revision"
+                f"at a compacted revision. {BACKOFF_ADVICE}"
             )
         return faults
 

@@ -18,6 +18,10 @@ if TYPE_CHECKING:
 
 PATIENCE_S = 10.0
 """How long a client may take to reconnect, or to catch up."""
+BACKOFF_ADVICE = (
+    "If the client's reconnect backoff grows with each outage, cap the backoff in this "
+    "test, or raise timeout_s."
+)
 _POLL_S_MIN, _POLL_S_MAX = 0.002, 0.05
 _DELIVERY_S = 0.03
 """For a response to reach the client; the server cannot see that."""
@@ -133,7 +137,7 @@ def _await_watch(
     if not eventually(has_watched, timeout_s):
         raise AssertionError(
             f"the client did not watch again within {patience(timeout_s):g} s "
-            f"after {cause}"
+            f"after {cause}. {BACKOFF_ADVICE}"
         )
 
 

@@ -6,6 +6,7 @@ import re
 import threading
 from functools import partial
 from itertools import product
+from operator import attrgetter
 from random import Random
 from types import SimpleNamespace
 
@@ -309,6 +310,60 @@ def test_added_writes_do_not_change_the_result(etcd, second, history):
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
     assert etcd.dump(b"") == result_of(history)
+
+
+def leased(text, lease):
+    return [Put(put.key, put.value, lease) for put in puts(text)]
+
+
+LEASED = {
+    "updated": [*leased("a=1 a=2", 1), *puts("b=1")],
+    "only the lease changes": [*leased("a=1 a=2", 1), *leased("a=2 b=1", 2)],
+    "detached": [*leased("a=1 a=2 b=1", 1), *puts("a=2")],
+    "deleted": [*leased("a=1 b=1", 1), Revoke(1), *leased("a=1 b=2", 2)],
+}
+
+
+@pytest.mark.parametrize("writes", LEASED.values(), ids=LEASED)
+def test_keys_end_with_the_leases_of_the_history(etcd, second, writes):
+    history, model = [Grant(1), Grant(2), *writes], Model()
+    for request in history:
+        model.apply(request)
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, lambda: cache.data)
+    fields = attrgetter("key", "value", "lease")
+    stored = etcd.client().range("/app/", prefix=True).kvs
+    assert [*map(fields, stored)] == [*map(fields, model.pairs(model.revision))]
+
+
+@pytest.mark.parametrize("during", ["_repeat_changes", "_compact_away"])
+def test_key_whose_lease_expires_during_the_check_stays_deleted(
+    etcd, second, monkeypatch, during
+):
+    def expire_first(*arguments):
+        etcd.advance(601)
+        step(*arguments)
+
+    step = getattr(caches._Check, during)
+    monkeypatch.setattr(caches._Check, during, expire_first)
+    history = [Grant(1, 600), *leased("a=1 a=2", 1), *puts("b=1 b=2")]
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert etcd.dump("/app/") == {"/app/b": "2"}
+
+
+@pytest.mark.parametrize("outage", ["_reconnect", "_compacted_before_watch"])
+def test_timeout_of_a_waiting_client_names_backoff(etcd, second, outage):
+    class BacksOff(Resuming):
+        def on_disconnection(self):
+            self.done.wait()
+
+    with running(BacksOff, second.endpoint) as cache:
+        outages.wait_for_watcher(etcd, second)
+        check = caches._Check([], etcd, second, lambda: cache.data, timeout_s=1)
+        check._random.choice = lambda options: options[0]  # a plain reconnection
+        with pytest.raises(AssertionError, match=r"backoff .* raise timeout_s"):
+            getattr(check, outage)()
 
 
 def test_history_may_have_text(etcd, second):
