@@ -17,6 +17,7 @@ _FIRST = ("basics", "retained", "engine", "retention", "histories", "interleavin
 _FILES = [f"test_{name}.py" for name in _FIRST]
 _FILES += sorted({path.name for path in (ROOT / _FOLDER).glob("test_*.py")} - {*_FILES})
 _TESTS = tuple(f"{_FOLDER}/{file}" for file in _FILES)
+_LAWS = f"{_FOLDER}/test_memory_laws.py"
 _bug = partial(Mutation, tests=_TESTS)
 
 ETCD_BUGS = (
@@ -85,6 +86,22 @@ ETCD_BUGS = (
         file="miniet/mvcc/key_index.py",
         old="drop_first(revisions, count - 1)",
         new="drop_first(revisions, count - isinstance(revisions, bytes))",
+    ),
+    _bug(
+        name="mvcc/restart-keeps-an-old-lease",
+        breaks="after a restart, a key is deleted with a lease that it no longer has",
+        file="miniet/mvcc/restore.py",
+        old="            else:\n                leases.pop(key, None)\n",
+        new="",
+        tests=(f"{_LAWS}::test_restart_changes_no_structure",),
+    ),
+    _bug(
+        name="server/restart-replays-everything",
+        breaks="no raft snapshot reaches the disk, so a restart replays the whole WAL",
+        file="miniet/server/member/driver.py",
+        old="self._executor, self._log.save_snapshot, snapshot",
+        new="self._executor, id, snapshot",
+        tests=(f"{_LAWS}::test_restart_replays_at_most_the_snapshot_count",),
     ),
     _bug(
         name="engine/watchers-miss-the-database",

@@ -7,6 +7,7 @@ from miniet.engine.conf_changes import addition_of_member
 from miniet.engine.membership import Member
 from miniet.releases import SNAPSHOT_HOLD_S
 from miniet.testing import api
+from miniet.testing.etcdctl import line
 from tests.property.engine_stream import EngineStream
 from tests.property.engine_target import ALL, EngineTarget, Guarded
 from tests.support.engine_cluster import EngineCluster, member
@@ -30,7 +31,21 @@ class ClusterTarget(EngineTarget):
         self.is_cut_off = cycle(
             [n % 2 == 1 for n, span in enumerate(spans) for _ in range(span)]
         )
+        self.outages = []  # for each, the requests that the member has missed
         super().__init__(setup)
+
+    def describe_outages(self, history):
+        """Play a history, and return what the member missed before a violation."""
+        next(self.violations(history), None)
+        lines = [f"The client uses a {self.role}, or the leader while that is cut off."]
+        if self.may_get_snapshots:
+            lines.append("The raft log is so short that it may be sent the backend.")
+        for missed in self.outages:
+            lines.append(f"The {self.role} was cut off during:")
+            lines += [
+                f"    {line(each):.100}  # from revision {n}" for each, n in missed
+            ]
+        return lines if self.outages else [f"The {self.role} was never cut off."]
 
     def _start(self, **config):
         config |= dict.fromkeys(("snapshot_count", "catchup_entries"), self.log_entries)
@@ -53,6 +68,9 @@ class ClusterTarget(EngineTarget):
     def _guarded(self, carry_out, request):
         with self._running():
             if next(self.is_cut_off) and not isinstance(request, api.Restart):
+                if not self.cluster.cut_off:
+                    self.outages.append([])
+                self.outages[-1].append((request, self.model.revision))
                 self.cluster.cut_off, self.rig = {self.own_id}, self.leader
             else:
                 self._connect()

@@ -32,8 +32,11 @@ class Counterexample(AssertionError):
     """Its message is the whole report."""
 
 
-def require(history, violations, setup):
-    """Fail with the shortest history for which `violations` still yields one."""
+def require(history, violations, setup, explain=lambda history: []):
+    """Fail with the shortest history for which `violations` still yields one.
+
+    `explain` returns further lines about that history.
+    """
 
     def attempt(candidate):
         return next(violations(candidate), None)
@@ -46,7 +49,7 @@ def require(history, violations, setup):
         for _ in shrinker.fully():
             if monotonic() > deadline_s:
                 break
-        notes = [f"With {setup}"]
+        notes = [*explain(shrinker.violation.history), f"With {setup}"]
         if shrinker.violation.property is Property.AVAILABILITY:
             notes.append("An exception or a failed internal check counts as a crash.")
         TRACE.reports[example] = violation_text(shrinker.violation, notes)

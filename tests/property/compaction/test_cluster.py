@@ -53,13 +53,26 @@ def test_member_that_falls_behind_keeps_every_property(
     """Its watchers stay open, also when the leader sends it the database."""
     # Watchers from the start, and from the future: the generator's may come too late.
     first = [OpenWatcher(-1, b"a", b"\0"), OpenWatcher(-2, b"b", b"\0", 9, True)]
-    cluster = role, spans, log_entries
+    target = partial(ClusterTarget, setup, role, spans, log_entries)
     history = [*first, *history, Defragment(), *read_back(history), Defragment()]
     require(
         history,
-        lambda history: ClusterTarget(setup, *cluster).violations(history),
-        (setup, *cluster),
+        lambda history: target().violations(history),
+        f"{setup}, {role=}, {spans=}, {log_entries=}",
+        lambda history: target().describe_outages(history),
     )
+
+
+def test_failure_lists_the_requests_of_each_outage():
+    history = [Put(key) for key in "abcde"]
+    lines = ClusterTarget(Setup(), "learner", [1, 2], ALL).describe_outages(history)
+    assert lines[1:] == [
+        "The learner was cut off during:",
+        '    test_etcdctl put b ""  # from revision 2',
+        '    test_etcdctl put c ""  # from revision 3',
+        "The learner was cut off during:",
+        '    test_etcdctl put e ""  # from revision 5',
+    ]
 
 
 def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():

@@ -14,7 +14,9 @@ This file uses only miniet's public API, so you can copy it and add your own law
 
 import gc
 import time
+from dataclasses import replace
 from mmap import PAGESIZE
+from tempfile import TemporaryDirectory
 
 from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
@@ -35,6 +37,7 @@ KIB, MIB = 1024, 1024 * 1024
 KEYS = st.sampled_from([Padded(digit.zfill(8 * KIB)) for digit in "1234"])
 VALUES = st.just(Padded("1".zfill(64 * KIB)))
 HISTORIES = histories(min_steps=5, keys=KEYS, values=VALUES, restarts=False)
+RELEASES = st.sampled_from(["3.4", "3.5", "3.6", "3.7"])
 
 law = settings(
     max_examples=settings().max_examples // 10,  # 10 by default
@@ -85,7 +88,7 @@ def test_raft_log_stays_within_its_settings(history, count, catchup):
 
 
 @law
-@given(HISTORIES, st.sampled_from(["3.4", "3.5", "3.6", "3.7"]))
+@given(HISTORIES, RELEASES)
 def test_raft_log_is_truncated_every_100_entries_from_etcd_3_6_on(history, release):
     with miniet.Server(emulate=release, snapshot_catchup_entries=5) as etcd:
         check_history(history, etcd)
@@ -215,7 +218,72 @@ def test_closed_watches_leave_nothing_behind(history, key, prefix):
         assert heap(etcd)["watchers"] <= 4 * KIB
 
 
+# ---- a restart
+
+SMALL_HISTORIES = histories(min_steps=5, restarts=False)
+# Each has a key, and one of two leases or none. A history rarely has long runs of puts.
+PUTS = st.lists(st.tuples(st.sampled_from("abx"), st.integers(0, 2)), min_size=10)
+
+
+@law
+@given(SMALL_HISTORIES, PUTS, RELEASES)
+@example([], [("a", 1), ("b", 1)] * 4 + [("a", 0), ("b", 2)], "3.6")
+def test_restart_changes_no_structure(history, puts, release):
+    with miniet.Server(emulate=release) as etcd:
+        check_history(history, etcd)
+        client = etcd.client()
+        leases = [0, client.lease(ttl_s=600), client.lease(ttl_s=900)]
+        for key, number in puts:
+            client.put(key, lease=leases[number])
+        wait_until(lambda: etcd.statistics().store.compaction_count == 0)
+        before = structures(etcd)
+
+        etcd.restart()  # rebuilds the keyIndex and the leases from the backend
+
+        assert structures(etcd) == before
+        # A put takes its version and create revision from the rebuilt keyIndex.
+        for old in etcd.client().range("", prefix=True).kvs:
+            etcd.client().put(old.key)
+            [new] = etcd.client().range(old.key).kvs
+            assert new.version == old.version + 1
+            assert new.create_revision == old.create_revision
+
+
+@law
+@given(SMALL_HISTORIES, st.integers(1, 20), st.integers(0, 50), RELEASES)
+@example([], 150, 400, "3.6")  # its snapshots of every 100 entries stay in memory
+def test_restart_replays_at_most_the_snapshot_count(history, count, puts, release):
+    settings = {"emulate": release, "snapshot_count": count, "unsafe_no_fsync": True}
+    with TemporaryDirectory() as path, miniet.Server(path, **settings) as etcd:
+        check_history(history, etcd)
+        etcd.client().put_all([(b"busy", b"")] * puts)
+        last_index = raft_log(etcd).last_index
+
+        etcd.restart()  # reads the WAL from the last raft snapshot on disk
+
+        replayed = range(raft_log(etcd).first_index, last_index + 1)
+        assert len(replayed) <= count
+
+
 # ---- helpers
+
+
+def structures(etcd):
+    """Return the keyIndex, the backend's records and the leases with their keys.
+
+    It omits what etcd itself changes: a restart commits the open write transaction,
+    renews every lease, and drops the heap elements of revoked leases.
+    """
+    found = etcd.inspect(limit=1000)
+    keys = [each.key for each in found.index.keys]
+    leases = [each for each in found.leases.leases if not each.is_revoked]
+    return {
+        "revisions": (found.revision, found.compact_revision),
+        "counts": (found.index.live_key_count, found.index.revision_count),
+        "keyIndex": [etcd.inspect(key, limit=1000).index.keys for key in keys],
+        "records": [replace(each, is_committed=True) for each in found.backend.records],
+        "leases": {each.id: (each.ttl_s, each.keys) for each in leases},
+    }
 
 
 def raft_log(etcd):
