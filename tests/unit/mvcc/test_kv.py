@@ -1,10 +1,13 @@
+from dataclasses import asdict
+
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from miniet.mvcc import Event, EventType, KeyValue
 from miniet.mvcc.bulk import BarePairs
 from miniet.mvcc.kv import encode_deleted, encode_tombstone
+from miniet.pb import kv_pb2
 
 POSITIVE = st.integers(1, 2**63 - 1)
 PAIRS = st.builds(
@@ -59,7 +62,10 @@ def test_deleted_pair_is_key_and_revision() -> None:
 
 
 @given(PAIRS)
+@example(KeyValue(bytes(127), 127, 128, 129, bytes(128), -(2**63)))
+@example(KeyValue(bytes(2**14), 2**14 - 1, 2**14, 2**21, bytes(2**14 - 1), 2**63 - 1))
 def test_decoded_is_what_was_encoded(pair: KeyValue) -> None:
+    assert pair.encode() == kv_pb2.KeyValue(**asdict(pair)).SerializeToString()
     assert KeyValue.decode(memoryview(pair.encode())) == pair
 
 

@@ -1,12 +1,20 @@
-from hypothesis import given
+from collections.abc import Sequence
+from itertools import pairwise
+
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.watch.messages import WatchResponse
+from miniet.protowire import varint
+from miniet.watch.messages import _ENVELOPE_BYTES_MAX, WatchResponse
 
 
 def pieces(sizes: list[int], limit: int) -> list[WatchResponse]:
     events = [bytes(size) for size in sizes]
     return list(WatchResponse(3, 9, events=events).fragments(limit))
+
+
+def size_of(events: Sequence[bytes]) -> int:
+    return _ENVELOPE_BYTES_MAX + sum(1 + len(varint(len(e))) + len(e) for e in events)
 
 
 def test_response_below_the_limit_stays_whole() -> None:
@@ -24,6 +32,8 @@ def test_last_piece_alone_is_not_marked() -> None:
 
 
 @given(st.lists(st.integers(0, 400), min_size=1, max_size=30), st.integers(100, 2000))
+@example([127, 128, 127, 127], _ENVELOPE_BYTES_MAX + 260)
+@example([2**14 - 1, 2**14, 2**14 - 1, 2**14 - 1], _ENVELOPE_BYTES_MAX + 2**15 + 6)
 def test_pieces_stay_below_the_limit_and_join_to_the_whole(
     sizes: list[int], limit: int
 ) -> None:
@@ -32,5 +42,6 @@ def test_pieces_stay_below_the_limit_and_join_to_the_whole(
     assert [part.fragment for part in parts] == [True] * (len(parts) - 1) + [False]
     for part in parts:
         assert (part.watch_id, part.revision) == (3, 9)
-        encoded = sum(len(e) + 2 + (len(e) > 127) for e in part.events)
-        assert encoded < limit or len(part.events) == 1
+        assert size_of(part.events) < limit or len(part.events) == 1
+    for part, following in pairwise(parts):
+        assert size_of([*part.events, following.events[0]]) >= limit
