@@ -1,7 +1,6 @@
 """Batches of records give the same results and errors as single records."""
 
 from dataclasses import replace
-from random import Random
 
 import pytest
 
@@ -10,11 +9,10 @@ from miniet.mvcc.bulk import BarePairs, decode_columns
 from miniet.mvcc.revision import revision_key
 from miniet.pb import rpc_pb2
 from miniet.schema import KEY_BUCKET
-from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 from tests.support.small_steps import small_steps
-from tests.support.stores import compact, delete, new_store, put
+from tests.support.stores import new_store
 
 PAIRS = [
     KeyValue(b"a", 2, 300, 7, b"\x30\x00" * 100),
@@ -56,21 +54,6 @@ def restored(backend, step_items):
         for each in store.index.entries()
     ]
     return entries, store.statistics()
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("seed", range(5))
-def test_restore_in_batches_builds_the_same_index(seed):
-    random, store = Random(seed), new_store(None, LeaseStub(1, 2))
-    for _ in range(300):
-        key = b"k%d" % random.randrange(60)
-        if random.random() < 0.05:
-            delete(store, key)
-        else:
-            put(store, key, random.randbytes(5), random.choice((0, 0, 1, 2)))
-    compact(store, random.randrange(2, 200))
-    assert restored(store.backend, 64) == restored(store.backend, 1)
-    check_invariants(new_store(store.backend, LeaseStub(1, 2)))
 
 
 @pytest.mark.parametrize("position", [0, 4, 8])

@@ -1,0 +1,49 @@
+"""The same properties with the server's step size and limits, and enough data."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+
+from miniet.watch.passes import PASS_BYTES_MAX
+from tests.property.machines import effort
+from tests.property.shortcuts import test_backend, test_lease, test_mvcc, test_watch
+from tests.property.shortcuts.histories import FULL_STEP, SEEDS, History
+
+pytestmark = pytest.mark.extended
+
+# A step of a compaction visits twice as many keys as other steps.
+MANY_KEYS = History(key_count=2 * FULL_STEP + 50, large_bytes=300)
+LARGE_VALUES = History(key_count=40, large_bytes=PASS_BYTES_MAX // 16)
+
+PROPERTIES = {
+    "writes": (test_mvcc.test_writes_and_compactions_match_the_model,),
+    "restore": (test_mvcc.test_restored_store_matches_the_model,),
+    "ranges": (test_mvcc.test_ranges_match_the_model,),
+    "counts": (test_mvcc.test_counts_match_the_model,),
+    "hashes": (test_mvcc.test_hashes_match_the_model,),
+    "commits": (test_backend.test_background_commits_do_not_change_the_store,),
+    "copies": (test_backend.test_copies_of_the_file_have_the_same_records,),
+    "live": (test_watch.test_live_watchers_match_the_model, {}),
+    "catch_up": (test_watch.test_watchers_that_catch_up_together_match_the_model, {}),
+}
+"""Each property, with its arguments after the history."""
+
+
+@pytest.mark.parametrize("history", [MANY_KEYS, LARGE_VALUES], ids=["keys", "values"])
+@pytest.mark.parametrize("name", PROPERTIES)
+@effort(1, shrink=False)
+@given(seed=SEEDS)
+def test_property_holds_with_full_steps(name, history, seed):
+    test, *arguments = PROPERTIES[name]
+    test.hypothesis.inner_test(replace(history, seed=seed), *arguments)
+
+
+def test_very_large_batch_with_full_steps():
+    test = test_watch.test_very_large_batches_match_the_model
+    test.hypothesis.inner_test(step_items=FULL_STEP, excess=1)
+
+
+def test_role_changes_with_full_steps():
+    test = test_lease.test_role_changes_match_the_model
+    test.hypothesis.inner_test(History(), count=2 * FULL_STEP + 10)
