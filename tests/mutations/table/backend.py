@@ -20,6 +20,7 @@ _read_tx = partial(
 _batch_tx = partial(
     Mutation, file="miniet/backend/batch_tx.py", tests=(_UNIT + "test_backend.py",)
 )
+_shortcut = partial(Mutation, tests=("tests/property/shortcuts/test_backend.py",))
 
 MUTATIONS = (
     _batch_tx(
@@ -100,5 +101,40 @@ MUTATIONS = (
         breaks="bytes read by a walk are not counted",
         old="                self.read_bytes += len(pair[1])\n",
         new="",
+    ),
+    _shortcut(
+        name="backend/bulk-append-count",
+        breaks="a bulk append counts as one operation",
+        file="miniet/backend/batch_tx.py",
+        old="+= added",
+        new="+= 1",
+    ),
+    _shortcut(
+        name="backend/defragment-full-batch",
+        breaks="defragmentation loses the last record of a full batch",
+        file="miniet/backend/defragment.py",
+        old="            yield batch\n",
+        new="            yield batch[: count_max - 1]\n",
+    ),
+    _shortcut(
+        name="backend/extent-of-large-value",
+        breaks="the size of a value wraps at 64 KiB",
+        file="miniet/backend/extents.py",
+        old="+ value, low | high << 16",
+        new="+ value, low",
+    ),
+    _shortcut(
+        name="backend/import-full-batch",
+        breaks="an import loses the last record of a full batch",
+        file="miniet/backend/bolt_import.py",
+        old="                yield batch\n",
+        new="                yield batch[:-1]\n",
+    ),
+    _shortcut(
+        name="backend/long-names-order",
+        breaks="a snapshot has long names in the order of their hashes",
+        file="miniet/backend/long_names.py",
+        old="return sorted(",
+        new="return list(",
     ),
 )

@@ -17,6 +17,7 @@ _lease = partial(
     file="miniet/lease/lease.py",
     tests=(_UNIT + "test_lease.py", _UNIT + "test_lessor.py"),
 )
+_shortcut = partial(Mutation, tests=("tests/property/shortcuts/test_lease.py",))
 
 MUTATIONS = (
     _lessor(
@@ -153,5 +154,19 @@ MUTATIONS = (
         breaks="keys of a lease are deleted from the last to the first",
         old="return sorted(self._keys or ())",
         new="return sorted(self._keys or (), reverse=True)",
+    ),
+    _shortcut(
+        name="lease/postponed-by-granted-ttl",
+        breaks="a promotion of many leases orders them without their checkpoints",
+        file="miniet/lease/lessor.py",
+        old='attrgetter("full_ttl_s")',
+        new='attrgetter("ttl_s")',
+    ),
+    _shortcut(
+        name="lease/expiry-during-demotion",
+        breaks="leases expire on a follower that has not stopped all timers yet",
+        file="miniet/lease/lessor.py",
+        old="while self._is_primary and len(expired)",
+        new="while len(expired)",
     ),
 )

@@ -58,6 +58,7 @@ _hash = partial(Mutation, file="miniet/mvcc/hash.py", tests=(_UNIT + "test_hash.
 _restore = partial(
     Mutation, file="miniet/mvcc/restore.py", tests=(_UNIT + "test_restore.py",)
 )
+_shortcut = partial(Mutation, tests=("tests/property/shortcuts/test_mvcc.py",))
 
 MUTATIONS = (
     _key_index(
@@ -390,5 +391,47 @@ MUTATIONS = (
         new="        if sub == 127:\n            return main\n"
         "        entry = store.index.put(key, main, sub)\n",
         tests=("tests/property/compaction/test_histories.py",),
+    ),
+    _shortcut(
+        name="mvcc/bulk-run-without-leases",
+        breaks="after a restart, a run of puts without leases detaches no key",
+        file="miniet/mvcc/restore.py",
+        old="if leases or any(puts.leases):",
+        new="if any(puts.leases):",
+    ),
+    _shortcut(
+        name="mvcc/scan-skips-successor",
+        breaks="a resumed scan skips a key that ends in a zero byte",
+        file="miniet/mvcc/tree_index.py",
+        old='batch[-1].key + b"\\x00"',
+        new='batch[-1].key + b"\\x01"',
+    ),
+    _shortcut(
+        name="mvcc/range-after-byte-limit",
+        breaks="a range skips keys if large values end its first step",
+        file="miniet/mvcc/range_query.py",
+        old="del keys[: len(pairs)]",
+        new="del keys[: step_items()]",
+    ),
+    _shortcut(
+        name="mvcc/count-from-incomplete-log",
+        breaks="a count uses a log that has dropped its older half",
+        file="miniet/mvcc/counting.py",
+        old="at < max(created",
+        new="at < min(created",
+    ),
+    _shortcut(
+        name="mvcc/joined-hash-restarts",
+        breaks="a large batch of records discards the hash so far",
+        file="miniet/mvcc/hash.py",
+        old="(records)), crc)",
+        new="(records)), EMPTY_HASH)",
+    ),
+    _shortcut(
+        name="mvcc/compaction-stops-at-large-values",
+        breaks="a compaction ends at the first step that reaches its byte limit",
+        file="miniet/mvcc/compaction.py",
+        old="limit = len(records)",
+        new="pass",
     ),
 )

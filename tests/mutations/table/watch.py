@@ -31,6 +31,7 @@ _stream = partial(
     file="miniet/watch/watch_stream.py",
     tests=(_UNIT + "test_watch_stream.py",),
 )
+_shortcut = partial(Mutation, tests=("tests/property/shortcuts/test_watch.py",))
 
 MUTATIONS = (
     _store(
@@ -255,5 +256,33 @@ MUTATIONS = (
         "                self.held_event_count += 1",
         new="            if event:\n                self.held_event_count += 1",
         tests=(_UNIT + "test_outbox.py", _UNIT + "test_watchable_store.py"),
+    ),
+    _shortcut(
+        name="watch/latecomer-duplicates",
+        breaks="a watcher created during a transaction gets some events twice",
+        file="miniet/watch/matching.py",
+        old="                batches.pop(watcher, None)\n",
+        new="",
+    ),
+    _shortcut(
+        name="watch/copy-of-full-batch",
+        breaks="a watcher with a copy of a full batch skips the next revisions",
+        file="miniet/watch/event_batch.py",
+        old="        batch.more_revision = self.more_revision\n",
+        new="",
+    ),
+    _shortcut(
+        name="watch/large-batch-shared",
+        breaks="a very large batch is emptied before its next watcher gets it",
+        file="miniet/watch/catch_up.py",
+        old="return batch.copy()",
+        new="return batch",
+    ),
+    _shortcut(
+        name="watch/cached-prev-kv-compacted",
+        breaks="the cache returns a previous value that was just compacted",
+        file="miniet/watch/registry.py",
+        old="revision >= store.compact_revision and",
+        new="revision + 1 >= store.compact_revision and",
     ),
 )
