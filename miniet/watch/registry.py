@@ -154,7 +154,8 @@ class WatchRegistry(ABC):
             # FutureRevisionError: the store was emptied for a leader's snapshot.
             return None
         pair = bytes(pairs[0]) if pairs else None
-        if pair and is_shared:
+        # The events of a very large batch look shared until its release has run.
+        if pair and is_shared and self._undelivered.has_events():
             cache.add(key, revision, pair)
         return pair
 

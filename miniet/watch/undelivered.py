@@ -111,8 +111,12 @@ class Undelivered:
         if self.backlog and self.backlog[0].step():
             self.backlog.popleft()
 
+    def has_events(self) -> bool:
+        """Return whether any event waits in an outbox or with a victim."""
+        return self.pending_event_count > 0 or self.victim_event_count > 0
+
     def _drop_unneeded_pairs(self) -> None:
-        if not (self.pending_event_count or self.victim_event_count):
+        if not self.has_events():
             self.previous_pairs.clear()
 
     def _hold(self, batch: EventBatch) -> None:

@@ -4,7 +4,6 @@ from dataclasses import replace
 from itertools import groupby
 from random import Random
 
-import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -347,7 +346,6 @@ def test_cached_previous_values_match_the_model(sizes, back):
         assert not cache.byte_count
 
 
-@pytest.mark.xfail(reason="the batch fills the cache after the cache was emptied")
 def test_very_large_batch_leaves_no_previous_values_cached():
     history = History(key_count=_EVENTS_PER_ITEM + 1, step_items=1)
     with open_member(history) as member:
