@@ -23,7 +23,7 @@ from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import over_time
-from miniet.doctor.raft_findings import raft_log
+from miniet.doctor.raft_findings import large_or_filling_log
 from miniet.doctor.release_findings import release_leak
 from miniet.doctor.retention import growth_note
 from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
@@ -70,7 +70,7 @@ RULES = (
     Rule("Go's settings", go.garbage, _RUNNING),
     Rule("Go's settings", go.frequent_collections, _RUNNING),
     Rule("Go's settings", go.ineffective_limit, _RUNNING),
-    Rule("the raft log", raft_log, _MEMBER),
+    Rule("the raft log", large_or_filling_log, _MEMBER),
     Rule("history", storage.history),
     Rule("free pages", storage.free_pages),
     Rule("keys", storage.many_keys),

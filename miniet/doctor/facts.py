@@ -21,6 +21,7 @@ from miniet.doctor.thresholds import (
     RECENT_S,
 )
 from miniet.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
+from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Cgroup, Evidence, KeySize, RecordSizes, RequestGroup
 from miniet.evidence.traffic import FROM_WAL, Traffic
@@ -37,12 +38,11 @@ from miniet.predict.calibration import (
 from miniet.predict.go_model import parse_go_limit, parse_gogc
 from miniet.predict.limit import CACHE_BYTES, DEFRAGMENTED_COPIES
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
-from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
+from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS, release_of
 
 DEFAULT_HEAP_FACTOR = 2.0
 """With the default GOGC, the heap grows to twice its live size."""
-_RECENT_ENTRIES = 500
-"""Enough to average out single large writes, and a tenth of the shortest usual log."""
+_TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RECORD_BYTES = 50
 """What bbolt and the KeyValue message add to each stored key and value."""
 _PAGE_FACTOR = 1.3
@@ -111,6 +111,7 @@ class Facts(Traffic):
             self._typical_counts(),
             self.profile.release,
             is_miniet=capture.product.startswith("miniet"),
+            log=evidence.log,
         )
 
     def setting(self, name: str) -> str:
@@ -407,7 +408,7 @@ class Facts(Traffic):
         """Whether `snapshot_count` was read, or agrees with the snapshots written."""
         # One snapshot fits up to two intervals, and batches lengthen each of them.
         most = 3 * self.raft_snapshots * self.snapshot_count
-        return bool(self.setting("snapshot-count")) or self.new_entry_count < most
+        return bool(self.setting("snapshot-count")) or self.applied_count < most
 
     @property
     def knows_catch_up(self) -> bool:
@@ -441,13 +442,24 @@ class Facts(Traffic):
         That happens once, after the flag is lowered. The replay triggers more raft
         snapshots than the writes since startup explain.
         """
-        due = self.proposal_count // self.snapshot_count + 1
+        due = self.applied_count // self.snapshot_count + 1
         return self.is_restarted and self.raft_snapshots > due
 
     @property
-    def proposal_count(self) -> int:
-        """`applied_count`, or more if transactions failed, which changes no key."""
-        return max(self.applied_count, self.calls("Txn") + self.calls("Put"))
+    def applied_count_min(self) -> int:
+        """The fewest raft entries that can hold the writes since startup."""
+        if self.knows_applied_count:
+            return self.applied_count
+        keys = go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
+        txns = self.sample.get(*_TXNS_OF_SEVERAL_OPERATIONS)
+        txns = self.calls("Txn") if txns is None else int(txns)
+        interval = go_integer(self.setting("snapshot-count")) or 0
+        return max(
+            self.write_count // keys,
+            self.applied_count - (keys - 1) * txns,
+            self.total("etcd_disk_wal_fsync_duration_seconds_count"),
+            (self.raft_snapshots - 1) * interval,
+        )
 
     @property
     def has_low_log_flags(self) -> bool:
@@ -523,7 +535,7 @@ class Facts(Traffic):
     @property
     def _earlier_wal_bytes(self) -> int:
         """The most WAL data from before startup; the heap's peak included all of it."""
-        count = 0 if self.raft_snapshots else self._wal_count - self.new_entry_count
+        count = 0 if self.raft_snapshots else self._wal_count - self.applied_count
         return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
 
     @property
@@ -538,17 +550,31 @@ class Facts(Traffic):
         unread = self.wal_replay_bytes - known
         return self.evidence.wal is None and unread > self.least_limit_bytes
 
+    @property
+    def recent_count(self) -> int:
+        """How many entries show the present load, which a restart may have changed."""
+        if self.applied_count < CHUNK_ENTRIES:
+            return RECENT_ENTRIES
+        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.applied_count_min))
+
     @cached_property
     def recent_entry_bytes(self) -> int:
         """Mean size of the newest raft entries; 0 without the WAL."""
-        return next(self.tail_entry_bytes(), 0)
+        counts = self.recent_count, RECENT_ENTRIES
+        return max(next(self.tail_entry_bytes(count), 0) for count in counts)
 
-    def tail_entry_bytes(self) -> Iterator[int]:
-        """Yield the mean size of the newest N raft entries, for increasing N."""
+    @property
+    def sustained_entry_bytes(self) -> int:
+        """The same for the present load, apart from a few large entries."""
+        means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
+        return means[: self.recent_count // CHUNK_ENTRIES][-1] if means else 0
+
+    def tail_entry_bytes(self, least: int = RECENT_ENTRIES) -> Iterator[int]:
+        """Yield the mean size of the newest N raft entries, for N from `least` up."""
         wal = self.evidence.wal
         if wal is None or not wal.entry_count:
             return
-        shortest = max(1, _RECENT_ENTRIES // wal.chunk_entry_count)
+        shortest = max(1, least // wal.chunk_entry_count)
         for chunks, total in enumerate(accumulate(wal.chunk_bytes), 1):
             if chunks >= min(shortest, len(wal.chunk_bytes)):
                 yield total // min(wal.entry_count, chunks * wal.chunk_entry_count)

@@ -48,6 +48,7 @@ from miniet.predict.calibration import SEGMENT_BYTES
 from miniet.predict.limit import (
     DEFRAGMENTED_COPIES,
     LEARNT_ENTRIES,
+    MARGIN,
     Observed,
     Situation,
     rounded_limit,
@@ -88,8 +89,8 @@ MEMORY_VOLUME = (
     "`miniet doctor` on the running member's host, or move the data to a disk"
 )
 VALUE_SIZES = (
-    "the sizes of the values, which decide what a defragmentation needs; diagnose one "
-    "member again, and also pass its data directory or a new snapshot file"
+    "the sizes of the values, which decide what a defragmentation needs; run `miniet "
+    "doctor` on one member, and also pass its data directory or a new snapshot file"
 )
 _ON_HOST = "run `miniet doctor` as root on the member's host"
 _UNREAD_WAL = f"the size of the WAL; {_ON_HOST}"
@@ -372,6 +373,26 @@ def _unread_log(case: Case) -> str:
 
 
 def _unknown_growth(case: Case) -> str:
+    """Name what is missing to know the size of a full raft log."""
+    return _unknown_flags(case) or _uncounted_entries(case)
+
+
+def _uncounted_entries(case: Case) -> str:
+    """Name the entries' size if txns of many keys could use up the limit's reserve."""
+    facts = case.facts
+    if facts.is_log_read or facts.applied_count_min >= facts.applied_count:
+        return ""
+    largest = facts.written_bytes // max(1, facts.applied_count_min)
+    excess = largest - MARGIN * entry_bytes(case)
+    if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
+        return ""
+    log = ", or with the log of etcd's latest startup" * facts.has_all_entries
+    return (
+        f"the size of the raft entries, which may each hold many keys; {_ON_HOST}{log}"
+    )
+
+
+def _unknown_flags(case: Case) -> str:
     """Name the flags if they were not read, and a full raft log doubles the limit."""
     facts, each = case.facts, entry_bytes(case)
     has_cycled = facts.applied_count > facts.full_log_count
@@ -380,14 +401,14 @@ def _unknown_growth(case: Case) -> str:
         return ""
     if not facts.knows_catch_up:  # the log may have fewer and larger entries
         each = max(each, facts.mean_entry_bytes)
-    full = each * max(facts.full_log_count, facts.snapshot_count, facts.new_entry_count)
+    full = each * max(facts.full_log_count, facts.snapshot_count, facts.applied_count)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
     return _flags(facts) * (is_large and case.is_running and not case.is_miniet)
 
 
 def _flags(facts: Facts) -> str:
-    host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
-    return f"the raft log flags; {host}also pass etcd's startup log"
+    host = "as root on the member's host, or " * (facts.evidence.wal is None)
+    return f"the raft log flags; run `miniet doctor` {host}with etcd's startup log"
 
 
 def _startup_bytes(case: Case, steps: int) -> int | None:

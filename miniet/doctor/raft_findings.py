@@ -1,15 +1,16 @@
-"""The rule for a large raft log, and the settings that shorten it."""
+"""The rule for a large or filling raft log, and the settings that shorten it."""
 
 from dataclasses import replace
 from math import ceil, prod
 
 from miniet.doctor.case import Case, NotKnownError
-from miniet.doctor.finding import Finding, Severity, by_hand
+from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
 from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
-from miniet.doctor.usage import Usage, usage_of
+from miniet.doctor.usage import Usage, is_large, usage_of
+from miniet.evidence.entry_sizes import outlier_count
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES, is_learnt
 from miniet.predict.raft_log import (
@@ -27,14 +28,20 @@ _SAVED_SHARE_MIN = 0.25
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
 """Advised flags aim at a mean, and the log varies. A second fix must free this much."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
+_MORE_WRITES = f"{LEARNT_ENTRIES} writes"
+_NOT_BY_COMPACTION = "Compaction and defragmentation do not shrink the raft log."
+
+
+def large_or_filling_log(case: Case) -> Finding | None:
+    """Find a raft log that is large now, or will outgrow a known memory limit."""
+    return raft_log(case) or _filling_log(case)
 
 
 def raft_log(case: Case) -> Finding | None:
     """Find a large raft log: it keeps whole requests until it is truncated."""
     usage, facts = usage_of(case, Part.RAFT_LOG), case.facts
-    is_capped = facts.is_miniet and facts.setting("max-raft-log-bytes")
     least = _TUNED_BYTES_MIN if facts.has_low_log_flags else LOG_BYTES_MIN
-    if usage is None or usage.size_bytes < least or is_capped:
+    if usage is None or usage.size_bytes < least or _is_capped(case):
         case.require("raft_entry_count")
         return None
     each, flags = _written_entry_bytes(case), advised_flags(case)
@@ -70,16 +77,96 @@ def raft_log(case: Case) -> Finding | None:
             _growth(case, each),
             _assumed_defaults(case),
             _writer(case),
-            "Compaction and defragmentation do not shrink the raft log.",
+            _NOT_BY_COMPACTION,
         ),
         steps=steps,
-        price=" ".join(
-            filter(None, (price, _catch_up_reason(case, shorter), _byte_limit(case)))
-        ),
+        price=_price(case, price, shorter),
         remaining_bytes=remaining,
         condition=condition,
     )
     return finding if usage.candidate else replace(finding, flags=flags)
+
+
+def _is_capped(case: Case) -> bool:
+    return case.is_miniet and bool(case.facts.setting("max-raft-log-bytes"))
+
+
+def _filling_log(case: Case) -> Finding | None:
+    """Find a raft log that more of the same writes would grow past the memory limit."""
+    facts, limit = case.facts, case.ledger.limit_bytes
+    if not (limit and case.is_running) or _is_capped(case):
+        return None
+    if facts.is_restarted and not knows_entry_bytes(case):
+        raise NotKnownError(_MORE_WRITES)
+    mean_max = facts.written_bytes // max(1, facts.applied_count_min)
+    each = facts.log_heap_bytes(facts.sustained_entry_bytes or mean_max, 1)
+    full = each * facts.full_log_count
+    if not _outgrows(case, full, limit):
+        return None
+    _require_growth_facts(case, full, limit)
+    flags = advised_flags(case)
+    shorter = facts.log_length.with_flags(flags)
+    steps = change_settings(case, flags) if flags else []
+    if _outgrows(case, each * shorter.longest, limit):
+        steps.append(by_hand("Raise the memory limit, or make the writes smaller."))
+    effect = _effect(case, shorter) if flags else _ONLY_CLIENTS
+    held = case.ledger.size(Part.RAFT_LOG)
+    return Finding(
+        kind="raft-log",
+        title="If the same writes continue, the raft log will take the member past its "
+        f"memory limit of {size(limit)}",
+        evidence=[
+            f"The raft log holds about {rough_size(held)} now. etcd keeps up to "
+            f"{number(facts.full_log_count)} entries, which would take about "
+            f"{rough_size(full)} at {size(each)} each.",
+            "With its other memory and garbage, the member would then reach about "
+            f"{rough_size(_usage_with_log(case, full, facts.cost_factor))}.",
+            *filter(None, [_writer(case)]),
+            _NOT_BY_COMPACTION,
+        ],
+        steps=steps,
+        price=_price(case, effect, shorter),
+        confidence=Confidence.LIKELY,
+        resident_bytes=round(facts.cost_factor * held),
+        flags=flags,
+    )
+
+
+def _usage_with_log(case: Case, log_bytes: int, heap_factor: float) -> float:
+    """Return the heap that the member reaches with a raft log of another size."""
+    others = case.ledger.live_bytes - case.ledger.size(Part.RAFT_LOG)
+    return case.facts.with_garbage(others + log_bytes, heap_factor)
+
+
+def _outgrows(case: Case, log_bytes: int, limit: int) -> bool:
+    """Return whether such a log exceeds the limit, with its growth as a main cause."""
+    factor, growth = case.facts.cost_factor, log_bytes - case.ledger.size(Part.RAFT_LOG)
+    is_cause = log_bytes >= LOG_BYTES_MIN and is_large(case, factor * growth)
+    return is_cause and _usage_with_log(case, log_bytes, factor) > limit
+
+
+def _require_growth_facts(case: Case, full_bytes: int, limit: int) -> None:
+    """Raise `NotKnownError` if an unknown fact could keep the log within the limit."""
+    facts = case.facts
+    if not knows_entry_bytes(case):
+        raise NotKnownError(_MORE_WRITES)
+    if not facts.sustained_entry_bytes:  # a few large writes may explain the mean
+        outliers = outlier_count(facts.applied_count) * facts.request_bytes_max
+        is_counted = facts.applied_count_min >= facts.applied_count
+        if facts.written_bytes <= outliers or not is_counted:
+            raise NotKnownError("the WAL")
+    if not (
+        facts.knows_release and facts.knows_snapshot_count and facts.knows_catch_up
+    ):
+        raise NotKnownError("the raft log flags")
+    knows_go = case.evidence.process or facts.setting("GOGC")
+    if not knows_go and _usage_with_log(case, full_bytes, 1) <= limit:
+        raise NotKnownError("Go's settings")
+
+
+def _price(case: Case, effect: str, shorter: LogLength) -> str:
+    sentences = effect, _catch_up_reason(case, shorter), _byte_limit(case)
+    return " ".join(filter(None, sentences))
 
 
 def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
@@ -153,8 +240,7 @@ def entry_bytes(case: Case) -> int:
     mean = mean_entry_bytes(case, held)
     if facts.has_replayed_log and not facts.is_log_read and knows_entry_bytes(case):
         # The log's length is a guess, but the writes since the startup were measured.
-        count = max(1, facts.proposal_count)
-        written = max(facts.written_bytes // count, facts.mean_put_bytes)
+        written = max(facts.mean_entry_bytes, facts.mean_put_bytes)
         mean = max(mean, facts.log_heap_bytes(written, 1))
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
     return max(1, min(mean, most), facts.recent_entry_bytes)

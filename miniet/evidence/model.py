@@ -167,8 +167,9 @@ class LogEvent:
     `token_deleted` or `v2_store_loaded`."""
     time_s: float | None = None
     value: int | None = None
-    """Revision of a compaction, index of a snapshot or log compaction, member ID
-    of an alarm, anonymous RSS in bytes at an OOM kill, or bytes of a v2 store."""
+    """Commit index at startup, revision of a compaction, index of a snapshot or log
+    compaction, member ID of an alarm, anonymous RSS in bytes at an OOM kill, or bytes
+    of a v2 store."""
     stamp: str = ""
     """The time as it was logged, if it has no year and no other source shows one."""
 
@@ -321,6 +322,9 @@ class WalFacts:
     """Older entries that are still in memory, but whose WAL segments were deleted."""
     replay_bytes: int = 0
     """What a restart reads, if that includes entries that have left the raft log."""
+    sustained_entry_bytes: Sequence[int] = ()
+    """Mean size of the newest 100, 200, ... 500 entries, apart from a few large ones.
+    Empty in evidence that a release before 0.12 saved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

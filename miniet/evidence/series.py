@@ -59,7 +59,7 @@ METRICS = (
     ),
     *_family(
         "etcd_mvcc",
-        "put_total delete_total range_total db_total_size_in_bytes "
+        "put_total delete_total range_total txn_total db_total_size_in_bytes "
         "db_total_size_in_use_in_bytes",
     ),
     *_family(
@@ -77,7 +77,8 @@ METRICS = (
     *_family(
         "etcd_disk",
         "wal_write_bytes_total backend_commit_duration_seconds_count "
-        "backend_defrag_duration_seconds_count defrag_inflight",
+        "backend_defrag_duration_seconds_count defrag_inflight "
+        "wal_fsync_duration_seconds_count",
     ),
     *_family(
         "etcd_network",
@@ -85,6 +86,7 @@ METRICS = (
         "peer_received_bytes_total peer_sent_bytes_total disconnected_peers_total "
         "snapshot_send_inflights_total snapshot_send_success",
     ),
+    "etcd_snap_db_fsync_duration_seconds_count",
     "kubernetes_build_info",
 )
 """The metrics that the doctor reads, besides `CALL_METRICS` for `METHODS`."""

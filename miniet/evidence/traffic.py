@@ -8,7 +8,8 @@ assumed to be the log's here; only the ledger weighs that against the other cand
 from functools import cached_property
 from math import inf
 
-from miniet.evidence.metrics import MetricSample
+from miniet.evidence.metrics import STARTED, MetricSample
+from miniet.evidence.model import LogDigest
 from miniet.memory.counts import Counts
 from miniet.releases import Release
 
@@ -21,6 +22,13 @@ ALLOCATION_FACTOR = 1.07
 FROM_WAL = "the WAL"
 """How the basis begins if the sizes were read, and only the first index is not."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
+_SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
+_STARTUP_S = 60
+"""A process logs its startup within this time, even if another program embeds etcd."""
+_EQUAL_SHARE = 0.99
+"""Counters that are this close are equal: they are not read at the same instant."""
+_OWN_ENTRIES = 10
+"""Entries without a request: one for each election and each membership change."""
 _PAGE_BYTES = 8192
 """The most that Go rounds an allocation up by."""
 _V2_OWN_WRITES = 200
@@ -44,11 +52,13 @@ class Traffic:
         release: Release,
         *,
         is_miniet: bool = False,
+        log: LogDigest | None = None,
     ) -> None:
         self.sample = sample
         self.counts = counts
         self.release = release
         self.is_miniet = is_miniet
+        self._events = log.events if log else ()
 
     def total(self, *names: str, **labels: str) -> int:
         """Return a metric, or 0 if it is missing."""
@@ -68,10 +78,46 @@ class Traffic:
         """Puts and deletes."""
         return self.counts.put_total + self.total(*DELETE_TOTAL)
 
+    @cached_property
+    def request_count(self) -> int:
+        """Requests applied, one per raft entry; 0 before etcd 3.5, which has no metric.
+
+        The operation `unknown` counts replayed entries that the backend already had.
+        """
+        return self.total(_APPLIES) - self.total(_APPLIES, op="unknown")
+
+    @property
+    def has_all_entries(self) -> bool:
+        """Whether the metrics show that no snapshot from a leader replaced entries."""
+        return self.sample.get(_SNAPSHOTS_RECEIVED) == 0
+
+    @cached_property
+    def startup_index(self) -> int | None:
+        """The commit index that this process logged at startup, if it is usable."""
+        started_s, last = self.sample.get(STARTED), self.counts.raft_last_index
+        if started_s is None or not self.has_all_entries:
+            return None
+        running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
+        for event in reversed(self._events):
+            if event.kind == "stop" and (event.time_s or inf) < running_s:
+                return None  # an earlier process wrote the remaining lines
+            is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
+            index = event.value if event.kind == "start" and is_near else None
+            if index is not None and index < last:  # not that of a later process
+                return index if self._may_have_applied(last - index) else None
+        return None
+
+    def _may_have_applied(self, entry_count: int) -> bool:
+        return not 0 < self.request_count < _EQUAL_SHARE * entry_count - _OWN_ENTRIES
+
     @property
     def is_restarted(self) -> bool:
-        """Whether the process started on existing data."""
-        return self.write_count < 0.99 * (self.counts.current_revision - 1)
+        """Whether the process started on existing data, or has received a snapshot."""
+        if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
+            return True
+        # Each revision takes a request, and a put or a delete.
+        created = min(self.write_count, self.request_count or inf)
+        return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
 
     @cached_property
     def written_bytes(self) -> int:
@@ -111,24 +157,29 @@ class Traffic:
         count = self.total("etcd_debugging_store_writes_total")
         return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
 
+    @property
+    def knows_applied_count(self) -> bool:
+        """Whether `applied_count` is a count, and not an upper bound."""
+        revisions = self.counts.current_revision - 1
+        has_single_writes = _EQUAL_SHARE * self.write_count <= revisions
+        is_first_run = has_single_writes and not self.is_restarted
+        return is_first_run or self.startup_index is not None or self.request_count > 0
+
     @cached_property
     def applied_count(self) -> int:
-        """The approximate number of raft entries applied."""
-        if not self.is_restarted:
-            return self.counts.raft_last_index
-        leases = self.lease_grants + self.total(LEASES_REVOKED)
-        others = leases + self.login_count + self.v2_write_count
-        return min(self.counts.raft_last_index, self.write_count + others)
+        """Raft entries added since startup.
 
-    @property
-    def new_entry_count(self) -> int:
-        """The approximate number of raft entries added since startup.
-
-        Txns with many puts can make `applied_count` include earlier entries. The
-        metric of applied requests corrects that on 3.6; on 3.5 and 3.7, it also counts
-        the entries that the startup replayed.
+        Without `knows_applied_count`, each key of a txn may count as an entry.
         """
-        return min(self.applied_count, self.total(_APPLIES) or self.applied_count)
+        last = self.counts.raft_last_index
+        if self.startup_index is not None:
+            return last - self.startup_index
+        if not self.is_restarted and self._may_have_applied(last):
+            return last
+        leases = self.lease_grants + self.total(LEASES_REVOKED)
+        changes = self.write_count + leases + self.login_count + self.v2_write_count
+        calls = self.calls("Put") + self.calls("Txn")  # a failed txn changes nothing
+        return min(last, self.request_count or max(changes, calls))
 
     @property
     def mean_entry_bytes(self) -> int:

@@ -255,9 +255,9 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
         scope = f"for this data and a full raft log on etcd {limit.profile}"
     elif needed := diagnosis.limit_during_fixes:
         scope = "for the load so far"
-        if diagnose_again(diagnosis):
-            scope += " and the fixes"
         is_shortened = any(each.flags for each in diagnosis.findings)
+        if is_shortened or diagnose_again(diagnosis):
+            scope += " and the fixes"
         if needed.log_entry_count < limit.log_entry_count and not is_shortened:
             scope += ", but the raft log is not full yet"
         limit = needed

@@ -13,6 +13,7 @@ from tests.support.ablation.members import (
     LOG_SEED,
     MIXED_SEED,
     SHAPES,
+    TXN_SEED,
     filled_etcd,
     record,
     restart,
@@ -29,6 +30,7 @@ ETCDCTL = find_binary("etcdctl", "3.6")
 BULK_SEEDS = range(1001, 1071, len(SHAPES))
 MIXED_SEEDS = range(MIXED_SEED, MIXED_SEED + 5)
 LOG_SEEDS = range(LOG_SEED, LOG_SEED + 8)
+TXN_SEEDS = range(TXN_SEED + 3, TXN_SEED + 11)
 
 
 def slow(seeds):
@@ -36,7 +38,7 @@ def slow(seeds):
 
 
 @pytest.mark.parametrize(
-    "seed", [119, *slow([*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS])]
+    "seed", [119, *slow([*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS, *TXN_SEEDS])]
 )
 def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(seed, tmp_path):
     assert violations(record(seed, tmp_path)) == []

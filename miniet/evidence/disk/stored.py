@@ -14,6 +14,7 @@ from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
 from miniet.evidence.endpoint.raft_log import list_snapshots
+from miniet.evidence.entry_sizes import CHUNK_ENTRIES, sustained_entry_bytes
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
 from miniet.evidence.model import (
     Configuration,
@@ -36,7 +37,6 @@ _HEAD_BYTES = 768
 """Enough of an entry for a comparison and a put with long keys."""
 _ENVELOPE_BYTES = 512
 """What a header, a comparison and a read on failure add to a single write."""
-_CHUNK_ENTRIES = 100
 _CHUNKS_MAX = 2000
 _REQUEST_HEADER = 100
 _TYPES = {
@@ -159,7 +159,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     except (OSError, MinietError):
         return None
     sizes.reverse()
-    step = _CHUNK_ENTRIES * (1 + len(sizes) // (_CHUNK_ENTRIES * _CHUNKS_MAX))
+    step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
     return WalFacts(
         first_index=after + 1,
         purged_entry_count=after + 1 - max(first_index, 1),
@@ -174,6 +174,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         batches=batches.shares(),
         snapshot_file_bytes=snapshot_bytes,
         replay_bytes=replay_bytes,
+        sustained_entry_bytes=sustained_entry_bytes(sizes),
     )
 
 

@@ -113,6 +113,7 @@ TEXT_EVENT = re.compile(
 TEXT_STARTUP = re.compile(
     r"etcd Version: (?P<version>\S+)|Go Version: go(?P<go>\S+)"
     r"|(?:re)?starting member (?P<member>\w+) in cluster (?P<cluster>\w+)"
+    r"(?: at commit index (?P<commit>\d+))?"
     r"|(?P<flag>name|data dir|snapshot count|advertise client URLs) = (?P<value>\S+)"
 )
 _TEXT_VARIABLE = re.compile(r"recognized and used environment variable (\w+)=(\S*)")
@@ -128,7 +129,7 @@ FIELDS = (
     *sorted({field for _, field in _EVENTS.values() if field}),
     "local-member-id", "cluster-id", "alarm", "output", "from", "snapshot-size",
     "etcd-version", "go-version", "quota-size-bytes", "remote", "time spent", "took",
-    "prefix", "request size", "response (type|size|count)",
+    "prefix", "request size", "response (type|size|count)", "commit-index",
 )  # fmt: skip
 """The zap messages and fields that are read. The collector keeps no others."""
 _decode = json.JSONDecoder().raw_decode
@@ -341,6 +342,8 @@ class _Stream:
             self._start(str(get("etcd-version", "")))
             self._go_version = str(get("go-version", "")).removeprefix("go")
             self._report(record)
+        elif message in ("starting local member", "restarting local member"):
+            self._start_member(message, get("commit-index"))
         elif message.startswith("raft.node: ") and TEXT_EVENT.match(message):
             self._event("election")
 
@@ -365,6 +368,7 @@ class _Stream:
                 self._go_version = found["go"]
             elif found["member"]:
                 self._member(found["member"], found["cluster"])
+                self._start_member(message, found["commit"])
             else:
                 self._report({found["flag"].lower().replace(" ", "-"): found["value"]})
         elif found := _TEXT_VARIABLE.match(message):
@@ -388,6 +392,14 @@ class _Stream:
         given = Settings.read(self._words[1:], self._variables, lambda _: None)
         self._given = replace(given, is_whole=given.is_whole and bool(self._words))
         self._words, self._variables, self._reported = [], {}, {}
+
+    def _start_member(self, message: str, commit_index: str | int | None) -> None:
+        """Add the commit index to the event of this startup; a new member has 0."""
+        index = commit_index if message.startswith("restarting") else 0
+        starts = self._events["start"]
+        if index is not None and starts and starts[-1][1].value is None:
+            line, event = starts.pop()
+            starts.append((line, replace(event, value=int(index))))
 
     def _report(self, values: Mapping[str, Any]) -> None:
         for flag, value in values.items():

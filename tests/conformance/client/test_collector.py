@@ -177,6 +177,7 @@ def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number,
     assert saved.rate("etcd_mvcc_put_total") == 0
     assert saved.heap
     assert saved.log.event_counts["start"] == 1
+    assert [each.value for each in saved.log.events if each.kind == "start"] == [0]
     # The third member has a config file, beside the flags that every test etcd gets.
     assert ["have no effect" in note for note in saved.notes] == [True] * (number == 2)
     assert saved.process.started_s == pytest.approx(live.process.started_s, abs=1.1)

@@ -23,7 +23,7 @@ from miniet.evidence.etcd_flags import Settings
 from miniet.evidence.series import ALARMS
 from miniet.pb import rpc_pb2
 from miniet.predict.raft_log import LogLength, Replication, advise_flags
-from miniet.releases import release_of
+from miniet.releases import CURRENT, release_of
 from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -36,6 +36,8 @@ MIXED_SEED = 100_000
 LOG_FLAGS = ("advised", "low catch-up", "default", "high snapshot count")
 """The flags of members with a large WAL, for the seeds from `LOG_SEED` on."""
 LOG_SEED = 200_000
+TXN_SEED = 300_000
+"""From this seed on, members write txns of 1 to 128 keys before and after a restart."""
 _WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
@@ -65,6 +67,8 @@ class Member:
     """A defragmentation after a compaction, under Go's defaults."""
     restart_bytes: dict[str, int] = field(default_factory=dict)
     """A startup with little garbage, after the `running` and `restarted` readings."""
+    full_log_bytes: dict[str, int] = field(default_factory=dict)
+    """The values in a raft log that is full of the txns since each startup."""
 
     def save(self, path):
         text = json.dumps(vars(self), default=Evidence.to_json)
@@ -80,6 +84,8 @@ class Member:
 
 def record(seed, folder):
     """Run the member of a seed, with its files in `folder`."""
+    if seed >= TXN_SEED:
+        return _record_txns(seed, folder)
     if seed >= LOG_SEED:
         return _record_large_wal(seed, folder)
     rng = random.Random(seed)
@@ -116,6 +122,43 @@ def _record_large_wal(seed, folder):
             restart(etcd)
     least = min(restarts.values())
     return Member(**readings, needed_bytes=least, steps_bytes=0, restart_bytes=restarts)
+
+
+def _record_txns(seed, folder):
+    """Write equal txns after each of two restarts, too few to fill the raft log."""
+    rng, release = random.Random(seed), CURRENT[seed % len(CURRENT)]
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    count = rng.choice((10_000, 100_000))
+    length = LogLength.of(release_of(release), {"snapshot-count": str(count)})
+    flags = (*_FLAGS, f"--snapshot-count={count}")
+    readings, full = {}, {}
+    with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
+        _send(etcd, _heartbeats(rng.choice((0, 150, 3000, 12_000))))
+        for moment in ("running", "restarted"):
+            etcd.stop()
+            older = etcd.log
+            etcd.start()
+            full[moment] = length.longest * _send_txns(etcd, rng)
+            readings[moment] = _readings(etcd, folder)
+            logs = {"an older log": older, "a log of two startups": older + etcd.log}
+            for name, text in logs.items():
+                (folder / "saved.log").write_text(text)
+                evidence = collect(folder / "metrics.txt", folder / "saved.log")
+                readings[moment][f"all but a scrape and {name}"] = evidence
+    return Member(**readings, needed_bytes=0, steps_bytes=0, full_log_bytes=full)
+
+
+def _send_txns(etcd, rng):
+    """Write 20 to 400 equal txns, and return the size of the values in one."""
+    keys = rng.choice((1, 128, rng.randint(2, 20), rng.randint(2, 127)))
+    size = rng.choice((300, rng.randint(2000, 30_000), rng.randint(30_000, 200_000)))
+    txn = put_batch((b"/app/%d" % n, size // keys, 0) for n in range(keys))
+    with EtcdClient(etcd.client_url, timeout_s=60) as client:
+        for _ in range(rng.randint(1, 20)):
+            _send(etcd, [txn] * 20)
+            client.compact(client.status().header.revision)
+    return size // keys * keys
 
 
 def _log_flags(kind, line, size, rng):

@@ -28,7 +28,8 @@ _STORED = {"leases", "history", "keys", "free-pages"}
 def violations(member):
     """Return a line for each broken rule, without a limit and under one that kills."""
     found = []
-    for limit in (None, member.needed_bytes * 9 // 10):
+    fatal = max([member.needed_bytes, *member.full_log_bytes.values()])
+    for limit in (None, fatal * 9 // 10):
         before = _causes(diagnose(_limited(member.running[""], limit)))
         for moment in ("running", "restarted"):
             readings = getattr(member, moment)
@@ -41,6 +42,7 @@ def violations(member):
                 report = " ".join(text.write(page).split())
                 problems = (
                     *_wrong_limits(needed, full, less, report),
+                    *_wrong_worst_case(member.full_log_bytes.get(moment, 0), less),
                     *_wrong_steps(member, less, report),
                     *_wrong_findings(causes, full, less),
                 )
@@ -80,6 +82,12 @@ def _wrong_limits(needed, full, less, report):
         yield "no limit and no reason"
     if WITHHELD in report and (DEMAND.search(report) or any(limits)):
         yield "both a limit and none"
+
+
+def _wrong_worst_case(full_log, less):
+    for size in (limit.limit_bytes for limit in less.limits):
+        if size < full_log:
+            yield f"worst case of {size // MIB} < {full_log // MIB} MiB of raft log"
 
 
 def _wrong_steps(member, less, report):

@@ -1,0 +1,29 @@
+"""Separates a member's usual raft entries from its occasional large ones."""
+
+from collections.abc import Sequence
+from heapq import nlargest
+from statistics import fmean
+
+CHUNK_ENTRIES = 100
+RECENT_ENTRIES = 500
+"""Enough to average out single large writes, and a tenth of the shortest usual log."""
+_OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 100
+
+
+def outlier_count(entry_count: int) -> int:
+    """Return how many large entries are too few to be part of the usual load."""
+    return min(_OUTLIERS_MAX, int(_OUTLIER_SHARE * entry_count))
+
+
+def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
+    """Return the mean size of the newest 100, 200, ... entries, with outliers capped.
+
+    Args:
+        sizes: of all entries in the raft log, newest first.
+    """
+    if not sizes:
+        return ()
+    cap = nlargest(outlier_count(len(sizes)) + 1, sizes)[-1]
+    capped = [min(size, cap) for size in sizes[:RECENT_ENTRIES]]
+    counts = range(CHUNK_ENTRIES, RECENT_ENTRIES + 1, CHUNK_ENTRIES)
+    return tuple(round(fmean(capped[:count])) for count in counts)

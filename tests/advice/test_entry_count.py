@@ -1,0 +1,100 @@
+"""The count of raft entries, and the warning of a filling raft log, on real etcds."""
+
+from dataclasses import replace
+from urllib.request import urlopen
+
+import pytest
+
+import miniet
+from miniet.doctor.facts import Facts
+from miniet.evidence import collect
+from miniet.units import MIB
+from tests.support.binaries import find_binary
+
+pytestmark = pytest.mark.etcd
+
+RELEASES = ["3.4", "3.6"]
+RELEASES += [pytest.param(each, marks=pytest.mark.slow) for each in ("3.5", "3.7")]
+TXN_COUNT, TXN_BYTES = 120, 100_000
+
+
+def cluster_of(size, release, *flags):
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    return miniet.Cluster(size, command=[binary], flags=flags, has_gates=False)
+
+
+def write_txns(cluster):
+    client = cluster.client()
+    for _ in range(TXN_COUNT):
+        client.put_together((b"/app/%d" % n, bytes(TXN_BYTES // 20)) for n in range(20))
+    client.compact(client.status().header.revision)
+
+
+def saved(member, log, folder):
+    member.client().get("any")  # a follower catches up
+    with urlopen(f"{member.url}/metrics") as response:
+        (folder / "metrics.txt").write_bytes(response.read())
+    (folder / "etcd.log").write_text(log)
+    return collect(folder / "metrics.txt", folder / "etcd.log")
+
+
+def covers_full_log(evidence):
+    full = Facts(evidence).full_log_count * TXN_BYTES
+    return [limit.limit_bytes > full for limit in miniet.diagnose(evidence).limits]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_follower_counts_each_txn_as_one_entry(release, tmp_path):
+    with cluster_of(3, release, "--snapshot-count=1000") as cluster:
+        follower = next(each for each in cluster.members if each is not cluster.leader)
+        cluster.client().put_all([(b"small", b"")] * 700)
+        evidence = saved(follower, follower.log_path.read_text(), tmp_path)
+        assert Facts(evidence).startup_index == 0
+        follower.stop()
+        older = follower.log_path.read_text()
+        follower.start()
+        write_txns(cluster)
+
+        evidence = saved(follower, older + follower.log_path.read_text(), tmp_path)
+        facts = Facts(evidence)
+        assert facts.startup_index > 700
+        assert TXN_COUNT < facts.applied_count < TXN_COUNT + 10
+        assert covers_full_log(evidence) == [True]
+
+        # From 3.5 on, a metric replaces the log.
+        without_log = [] if release == "3.4" else [True]
+        evidence = saved(follower, older, tmp_path)
+        assert Facts(evidence).startup_index is None
+        assert covers_full_log(evidence) == without_log
+
+        follower.stop()
+        cluster.client().put_all([(b"small", b"")] * 7000)
+        follower.start()  # the leader has to send a snapshot
+        write_txns(cluster)
+        evidence = saved(follower, follower.log_path.read_text(), tmp_path)
+        assert not Facts(evidence).has_all_entries
+        assert covers_full_log(evidence) == without_log
+
+
+def findings_under(limit_mib, member):
+    evidence = collect(member.url, interval_s=0)
+    limited = replace(
+        evidence,
+        process=replace(evidence.process, cgroup=None),
+        configuration=replace(
+            evidence.configuration, memory_limit_bytes=limit_mib * MIB
+        ),
+    )
+    return [(each.kind, each.title) for each in miniet.diagnose(limited).findings]
+
+
+def test_filling_log_is_found_only_once_the_large_writes_are_usual():
+    with cluster_of(1, "3.5") as cluster:
+        client = cluster.client()
+        client.put_all([(b"small", b"")] * 1000 + [(b"large", bytes(MIB))] * 5)
+        assert findings_under(256, cluster.leader) == []
+        write_txns(cluster)
+        [(kind, title)] = findings_under(256, cluster.leader)
+        assert kind == "raft-log"
+        assert title.startswith("If the same writes continue")
