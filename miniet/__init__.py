@@ -7,7 +7,8 @@ with miniet.Server() as etcd:
 
 Public names and the subpackages `client` and `evidence` are imported on first use,
 because pytest loads this package for its plugin on every run, and importing grpcio and
-the server takes a third of a second.
+the server takes a third of a second. PYTEST_DONT_REWRITE keeps pytest from warning if a
+program has imported this package before it calls `pytest.main`.
 """
 
 from importlib import import_module

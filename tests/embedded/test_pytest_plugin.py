@@ -206,6 +206,9 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
         """
     )
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
+    pytester.makepyfile(test_other="def test_empty(etcd): assert not etcd.dump()")
+    main = "import miniet, pytest; pytest.main(['test_other.py'])"
+    pytester.runpython_c(main).assert_outcomes(passed=1, warnings=0)
 
 
 FIRST_REQUESTS = """
