@@ -29,9 +29,11 @@ def member_with_leases(history, count):
             [left_s] = rng.choices([400, 401, 402, 500], weights=[85, 8, 4, 3])
             has_checkpoint = rng.random() < 0.2
             member.apply(Grant(lease_id, 900 if has_checkpoint else left_s))
-            if has_checkpoint:
-                member.lessor.checkpoint(lease_id, left_s)
-                member.model.checkpoint(lease_id, left_s)
+            # A renewal resets the checkpoint to 0.
+            checkpoints = [left_s] if has_checkpoint else rng.choice([[], [100, 0]])
+            for remaining_s in checkpoints:
+                member.lessor.checkpoint(lease_id, remaining_s)
+                member.model.checkpoint(lease_id, remaining_s)
         yield member
 
 
