@@ -26,6 +26,7 @@ from miniet.doctor.parts import Part
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import kind_of
 from miniet.doctor.raft_findings import (
+    RAISE_FOR_LOG,
     advised_flags,
     burst_bytes,
     entry_bytes,
@@ -72,6 +73,7 @@ _FREED_BY = {
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
 RAISE_FIRST = "The fixes need more memory, so first"
+SET_FIRST = "First set the memory limit to at least"
 _FIND_OUT = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
@@ -336,14 +338,25 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     needed = max((each.observed_workload() for each in raised), key=_size)
     findings = _in_agreement(case, findings, needed)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
-    findings = _raising_first(case, findings, steps, is_too_low * needed.limit_bytes)
+    must_rise = is_too_low or any(RAISE_FOR_LOG in each.steps for each in findings)
+    findings = _raising_first(case, findings, steps, must_rise * needed.limit_bytes)
     lacks_writes = all(map(_unmeasured_writes, period.peaks))
     if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
     # With new flags, the raft log never reaches the length of the worst case.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
+    findings = [_naming_limit(each, advised or limits[0]) for each in findings]
     return Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+
+
+def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
+    """Put the advised limit into the step that makes room for a filling raft log."""
+    if not finding.steps or finding.steps[0].text != RAISE_FOR_LOG.text:
+        return finding
+    advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
+    step = Step(How.BY_HAND, f"{SET_FIRST} {advised}.", demands_limit=True)
+    return replace(finding, steps=[step, *finding.steps[1:]])
 
 
 def _unknown_fact(period: Period) -> str:

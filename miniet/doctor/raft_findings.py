@@ -8,7 +8,7 @@ from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
-from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
+from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN, NOISE_BYTES
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.evidence.entry_sizes import outlier_count
 from miniet.evidence.traffic import ALLOCATION_FACTOR
@@ -28,13 +28,25 @@ _SAVED_SHARE_MIN = 0.25
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
 """Advised flags aim at a mean, and the log varies. A second fix must free this much."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
+RAISE_FOR_LOG = by_hand("Raise the memory limit, or make the writes smaller.")
 _MORE_WRITES = f"{LEARNT_ENTRIES} writes"
 _NOT_BY_COMPACTION = "Compaction and defragmentation do not shrink the raft log."
 
 
 def large_or_filling_log(case: Case) -> Finding | None:
     """Find a raft log that is large now, or will outgrow a known memory limit."""
-    return raft_log(case) or _filling_log(case)
+    finding = raft_log(case) or _filling_log(case)
+    if finding is None and _may_be_large(case):
+        raise NotKnownError("the WAL")
+    return finding
+
+
+def _may_be_large(case: Case) -> bool:
+    """Return whether unexplained memory may be entries that the startup replayed."""
+    facts, unexplained = case.facts, case.ledger.size(Part.UNEXPLAINED)
+    if facts.is_log_read or facts.profiled or unexplained <= NOISE_BYTES:
+        return False
+    return facts.has_replayed_log or not facts.knows_applied_count
 
 
 def raft_log(case: Case) -> Finding | None:
@@ -106,9 +118,11 @@ def _filling_log(case: Case) -> Finding | None:
     _require_growth_facts(case, full, limit)
     flags = advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
+    if shorter.longest >= facts.full_log_count:  # they would only shorten a replay
+        flags = {}
     steps = change_settings(case, flags) if flags else []
     if _outgrows(case, each * shorter.longest, limit):
-        steps.append(by_hand("Raise the memory limit, or make the writes smaller."))
+        steps.insert(0, RAISE_FOR_LOG)
     effect = _effect(case, shorter) if flags else _ONLY_CLIENTS
     held = case.ledger.size(Part.RAFT_LOG)
     return Finding(

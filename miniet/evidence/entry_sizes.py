@@ -7,7 +7,7 @@ from statistics import fmean
 CHUNK_ENTRIES = 100
 RECENT_ENTRIES = 500
 """Enough to average out single large writes, and a tenth of the shortest usual log."""
-_OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 100
+_OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 50
 
 
 def outlier_count(entry_count: int) -> int:

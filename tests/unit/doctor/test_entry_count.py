@@ -8,7 +8,10 @@ import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence.entry_sizes import sustained_entry_bytes
 from miniet.evidence.model import LogDigest, LogEvent, WalFacts
+from miniet.report.cluster_page import MemberReport, cluster_page
+from miniet.report.text import write
 from miniet.units import MIB
+from tests.support.ablation.rules import DEMAND
 from tests.unit.doctor.members import (
     STARTED_S,
     configured,
@@ -108,12 +111,12 @@ SMALL, LARGE = [200], [100_000]
 FILLING = "If the same writes continue, the raft log will take the member past its"
 
 
-def with_puts(sizes, version="3.6.14", *, has_wal=True):
+def with_puts(sizes, version="3.6.14", *, has_wal=True, **values):
     """Return a new member with default flags, and these writes, oldest first."""
     count, total, newest = len(sizes), sum(sizes), sizes[::-1]
-    written = dict.fromkeys(("put_bytes", "wal", "received"), total)
+    values |= dict.fromkeys(("put_bytes", "wal", "received"), total)
     live = 4 + total / MIB
-    evidence = scraped(version, puts=count, compacted=count, live=live, **written)
+    evidence = scraped(version, puts=count, compacted=count, live=live, **values)
     wal = WalFacts(
         first_index=1,
         entry_count=count,
@@ -132,10 +135,10 @@ def with_puts(sizes, version="3.6.14", *, has_wal=True):
         with_puts(LARGE * 400),
         with_puts(LARGE * 400, has_wal=False),
         with_puts(SMALL * 3000 + LARGE * 400),
-        with_puts((SMALL * 9 + LARGE) * 300, "3.5.33"),
+        with_puts((SMALL * 29 + LARGE) * 80, "3.5.33"),
         with_puts([MIB] * 40),
     ],
-    ids=["equal", "remote", "just begun", "every tenth", "only large"],
+    ids=["equal", "remote", "just begun", "every 30th", "only large"],
 )
 def test_writes_that_would_exceed_a_known_limit_are_a_finding(evidence):
     [finding] = miniet.diagnose(limited(evidence, 256)).findings
@@ -182,7 +185,35 @@ def test_garbage_counts_unless_gomemlimit_bounds_it(go_limit, is_found):
     assert (FILLING in report) == is_found
 
 
-@pytest.mark.parametrize(("version", "suffice"), [("3.4.23", False), ("3.6.14", True)])
-def test_higher_limit_is_advised_if_flags_do_not_suffice(version, suffice):
-    report = page(limited(with_puts(LARGE * 400, version), 256))
-    assert ("Raise the memory limit, or make" not in report) == suffice
+def test_no_higher_limit_is_demanded_if_flags_suffice():
+    assert not DEMAND.search(page(limited(with_puts(LARGE * 400), 256)))
+
+
+@pytest.mark.parametrize(
+    ("evidence", "has_flags"),
+    [
+        (with_puts(LARGE * 400, "3.4.23"), True),
+        (with_puts(LARGE * 400, peers=2, uptime_s=9), True),
+        (with_puts(LARGE * 400, peers=2, uptime_s=1), False),
+    ],
+    ids=["no catch-up flag", "cluster", "busy cluster"],
+)
+def test_first_step_has_the_whole_limit_if_flags_do_not_suffice(evidence, has_flags):
+    evidence = limited(evidence, 256)
+    report = page(evidence, is_brief=True)
+    [finding] = (f for f in miniet.diagnose(evidence).findings if f.kind == "raft-log")
+    [demanded] = set(DEMAND.findall(report))
+    assert f"Memory limit: {demanded} MiB" in report
+    assert finding.steps[0].demands_limit
+    assert bool(finding.flags) == has_flags
+
+
+def test_cluster_report_names_the_limit_of_each_member():
+    reports = []
+    for name, size in {"a": 100_000, "b": 80_000}.items():
+        evidence = limited(with_puts([size] * 400, peers=2, uptime_s=9), 256)
+        evidence = replace(evidence, identity=replace(evidence.identity, name=name))
+        reports.append(MemberReport(evidence, miniet.diagnose(evidence)))
+    report = " ".join(write(cluster_page(reports, is_brief=True)).split())
+    for each in reports:
+        assert f"On {each.name}: {each.diagnosis.findings[0].steps[0].text}" in report
