@@ -463,6 +463,9 @@ class _Captured:
         # Without any raft log, the page already calls the limit a lower bound.
         is_measured = self.capture.product and case.knows("raft_entry_count")
         reason = unmeasured_load(case) if is_measured else ""
+        # Such a reason ends with a second source, which this command cannot take.
+        if "also pass " in reason or "or pass " in reason:
+            reason += " to `miniet doctor`"
         return reason and withheld_note(reason)
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:

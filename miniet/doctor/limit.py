@@ -91,8 +91,8 @@ MEMORY_VOLUME = (
     "`miniet doctor` on the running member's host, or move the data to a disk"
 )
 VALUE_SIZES = (
-    "the sizes of the values, which decide what a defragmentation needs; run `miniet "
-    "doctor` on one member, and also pass its data directory or a new snapshot file"
+    "the sizes of the values, which decide what a defragmentation needs; diagnose one "
+    "member again, and also pass its data directory or a new snapshot file"
 )
 _ON_HOST = "run `miniet doctor` as root on the member's host"
 _UNREAD_WAL = f"the size of the WAL; {_ON_HOST}"
@@ -399,7 +399,7 @@ def _uncounted_entries(case: Case) -> str:
     excess = largest - MARGIN * entry_bytes(case)
     if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
         return ""
-    log = ", or with the log of etcd's latest startup" * facts.has_all_entries
+    log = ", or also pass the log of etcd's latest startup" * facts.has_all_entries
     return (
         f"the size of the raft entries, which may each hold many keys; {_ON_HOST}{log}"
     )
@@ -420,8 +420,8 @@ def _unknown_flags(case: Case) -> str:
 
 
 def _flags(facts: Facts) -> str:
-    host = "as root on the member's host, or " * (facts.evidence.wal is None)
-    return f"the raft log flags; run `miniet doctor` {host}with etcd's startup log"
+    host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
+    return f"the raft log flags; {host}also pass etcd's startup log"
 
 
 def _startup_bytes(case: Case, steps: int) -> int | None:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.cli.predict import _Captured
 from miniet.doctor.facts import Facts
 from miniet.evidence.entry_sizes import sustained_entry_bytes
 from miniet.evidence.model import LogDigest, LogEvent, WalFacts
@@ -103,6 +104,12 @@ def test_applied_requests_exclude_the_replayed_entries(startups):
     applies = {f'{APPLIES}{{op="Txn"}}': 200, f'{APPLIES}{{op="unknown"}}': 300}
     facts = Facts(with_startups(with_txns("3.7.1", before=300, **applies), startups))
     assert (facts.applied_count, facts.is_restarted) == (200, True)
+
+
+def test_predict_names_the_command_that_takes_the_log():
+    evidence = configured(with_txns("3.5.33", keys=1), {})
+    note = _Captured(evidence, evidence.capture, {}, "a server", None).why_no_limit()
+    assert note.endswith("also pass etcd's startup log to `miniet doctor`.")
 
 
 # ---- a raft log that is still filling

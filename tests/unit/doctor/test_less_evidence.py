@@ -146,7 +146,6 @@ def test_limit_for_large_writes_needs_the_flags(version, count, values, flags):
     evidence = rewritten(version, count, 40_000, live=40, **values)
     assert not miniet.diagnose(evidence).limits
     assert "depends on the raft log flags" in page(evidence)
-    assert "miniet doctor` as root on the member's host, or with" in page(evidence)
     if count < 10_000:  # otherwise, the WAL may have the largest of the writes
         assert miniet.diagnose(configured(evidence, flags)).limits
 
