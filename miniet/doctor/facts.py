@@ -442,7 +442,8 @@ class Facts(Traffic):
         That happens once, after the flag is lowered. The replay triggers more raft
         snapshots than the writes since startup explain.
         """
-        due = self.applied_count // self.snapshot_count + 1
+        calls = 0 if self.knows_applied_count else self.write_call_count
+        due = max(self.applied_count, calls) // self.snapshot_count + 1
         return self.is_restarted and self.raft_snapshots > due
 
     @property
@@ -460,6 +461,11 @@ class Facts(Traffic):
             self.total("etcd_disk_wal_fsync_duration_seconds_count"),
             (self.raft_snapshots - 1) * interval,
         )
+
+    @property
+    def may_overcount_entries(self) -> bool:
+        """Whether txns of many keys may have inflated `applied_count`."""
+        return self.applied_count_min < self.applied_count
 
     @property
     def has_low_log_flags(self) -> bool:

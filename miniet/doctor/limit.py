@@ -393,15 +393,15 @@ def _unknown_growth(case: Case) -> str:
 def _uncounted_entries(case: Case) -> str:
     """Name the entries' size if txns of many keys could use up the limit's reserve."""
     facts = case.facts
-    if facts.is_log_read or facts.applied_count_min >= facts.applied_count:
+    if facts.is_log_read or not facts.may_overcount_entries:
         return ""
     largest = facts.written_bytes // max(1, facts.applied_count_min)
-    excess = largest - MARGIN * entry_bytes(case)
+    excess = largest - MARGIN * max(entry_bytes(case), facts.mean_entry_bytes)
     if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
         return ""
     log = ", or also pass the log of etcd's latest startup" * facts.has_all_entries
     return (
-        f"the size of the raft entries, which may each hold many keys; {_ON_HOST}{log}"
+        f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}"
     )
 
 

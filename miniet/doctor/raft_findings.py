@@ -46,7 +46,7 @@ def _may_be_large(case: Case) -> bool:
     facts, unexplained = case.facts, case.ledger.size(Part.UNEXPLAINED)
     if facts.is_log_read or facts.profiled or unexplained <= NOISE_BYTES:
         return False
-    return facts.has_replayed_log or not facts.knows_applied_count
+    return facts.has_replayed_log or facts.may_overcount_entries
 
 
 def raft_log(case: Case) -> Finding | None:
@@ -166,8 +166,7 @@ def _require_growth_facts(case: Case, full_bytes: int, limit: int) -> None:
         raise NotKnownError(_MORE_WRITES)
     if not facts.sustained_entry_bytes:  # a few large writes may explain the mean
         outliers = outlier_count(facts.applied_count) * facts.request_bytes_max
-        is_counted = facts.applied_count_min >= facts.applied_count
-        if facts.written_bytes <= outliers or not is_counted:
+        if facts.written_bytes <= outliers or facts.may_overcount_entries:
             raise NotKnownError("the WAL")
     if not (
         facts.knows_release and facts.knows_snapshot_count and facts.knows_catch_up

@@ -78,6 +78,11 @@ class Traffic:
         """Puts and deletes."""
         return self.counts.put_total + self.total(*DELETE_TOTAL)
 
+    @property
+    def write_call_count(self) -> int:
+        """Put and Txn calls to this member, including txns that change nothing."""
+        return self.calls("Put") + self.calls("Txn")
+
     @cached_property
     def request_count(self) -> int:
         """Requests applied, one per raft entry; 0 before etcd 3.5, which has no metric.
@@ -160,10 +165,7 @@ class Traffic:
     @property
     def knows_applied_count(self) -> bool:
         """Whether `applied_count` is a count, and not an upper bound."""
-        revisions = self.counts.current_revision - 1
-        has_single_writes = _EQUAL_SHARE * self.write_count <= revisions
-        is_first_run = has_single_writes and not self.is_restarted
-        return is_first_run or self.startup_index is not None or self.request_count > 0
+        return self.startup_index is not None or self.request_count > 0
 
     @cached_property
     def applied_count(self) -> int:
@@ -178,7 +180,10 @@ class Traffic:
             return last
         leases = self.lease_grants + self.total(LEASES_REVOKED)
         changes = self.write_count + leases + self.login_count + self.v2_write_count
-        calls = self.calls("Put") + self.calls("Txn")  # a failed txn changes nothing
+        # A failed txn changes nothing, but is in the WAL; a read-only txn is not.
+        calls = self.write_call_count
+        if put_bytes := self.counts.put_bytes_total:
+            calls = min(calls, self.counts.put_total * self.written_bytes // put_bytes)
         return min(last, self.request_count or max(changes, calls))
 
     @property

@@ -70,6 +70,7 @@ UNCOUNTED = {
     "no log": with_txns(),
     "two keys": with_txns(keys=2),
     "hidden restart": with_txns(before=300),
+    "as many puts as revisions": with_txns(before=3800),
     "older log": with_startups(with_txns(), {-5: 300}),
     "older log of the same second": with_startups(with_txns(), {0.1: 9}, stop_s=0.5),
     "older log in local time": with_startups(with_txns(), {3000: 300}),
@@ -91,6 +92,11 @@ def test_single_puts_get_the_same_limit_without_the_log(writes):
     evidence = with_txns(**writes)
     [limit] = miniet.diagnose(evidence).limits
     assert [limit] == miniet.diagnose(with_startups(evidence, {1: 6000})).limits
+
+
+def test_read_only_txns_are_not_counted_as_entries():
+    reads = {'grpc_server_started_total{grpc_method="Txn"}': 50_000}
+    assert Facts(with_txns(keys=1, **reads)).applied_count == 200
 
 
 def test_small_txns_get_a_limit_without_a_count():
