@@ -387,10 +387,10 @@ def _unread_log(case: Case) -> str:
 
 def _unknown_growth(case: Case) -> str:
     """Name what is missing to know the size of a full raft log."""
-    return _unknown_flags(case) or _uncounted_entries(case)
+    return _unknown_flags(case) or uncounted_entries(case)
 
 
-def _uncounted_entries(case: Case) -> str:
+def uncounted_entries(case: Case) -> str:
     """Name the entries' size if txns of many keys could use up the limit's reserve."""
     facts = case.facts
     if facts.is_log_read or not facts.may_overcount_entries:

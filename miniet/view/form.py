@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.doctor.case import Case
-from miniet.doctor.limit import unmeasured_contents, withheld_note
+from miniet.doctor.limit import uncounted_entries, unmeasured_contents, withheld_note
 from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
@@ -176,14 +176,20 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     reasons = list(_reasons_for_lower_limit(outcome))
-    if reasons and not unmeasured_contents(case):
+    if reasons and not _why_no_limit(case, scenario):
         yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
     yield from step_blocks(outcome.steps)
 
 
+def _why_no_limit(case: Case, scenario: Scenario) -> str:
+    """Name what the limit would have to guess; a typed write size needs no count."""
+    is_typed = scenario.value_bytes != present_scenario(case).value_bytes
+    return unmeasured_contents(case) or ("" if is_typed else uncounted_entries(case))
+
+
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
     """Yield the limit, after the condition under which it is safe."""
-    if reason := unmeasured_contents(case):
+    if reason := _why_no_limit(case, scenario):
         yield withheld_note(reason)
         return
     # A restart resets the peak, but earlier samples still show it.

@@ -12,7 +12,8 @@ from miniet.evidence.model import LogDigest, LogEvent, WalFacts
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write
 from miniet.units import MIB
-from tests.support.ablation.rules import DEMAND
+from miniet.view.form import submit
+from tests.support.ablation.rules import DEMAND, WITHHELD
 from tests.unit.doctor.members import (
     STARTED_S,
     configured,
@@ -110,6 +111,11 @@ def test_applied_requests_exclude_the_replayed_entries(startups):
     applies = {f'{APPLIES}{{op="Txn"}}': 200, f'{APPLIES}{{op="unknown"}}': 300}
     facts = Facts(with_startups(with_txns("3.7.1", before=300, **applies), startups))
     assert (facts.applied_count, facts.is_restarted) == (200, True)
+
+
+def test_what_if_has_no_limit_without_a_count_or_a_typed_size():
+    assert WITHHELD in submit(with_txns(), {"snapshot_count": "50000"})["advice"]
+    assert WITHHELD not in submit(with_txns(), {"value_bytes": "20kB"})["advice"]
 
 
 def test_predict_names_the_command_that_takes_the_log():
