@@ -46,7 +46,8 @@ def check_range(member, request):
         expected.more,
         expected.revision,
     ), request
-    if isinstance(result.kvs, BarePairs):  # the server sends the chunks as they are
+    # In the compiled build, `isinstance` takes any sequence for `BarePairs`.
+    if type(result.kvs) is BarePairs:  # the server sends the chunks as they are
         encoded = rpc_pb2.RangeResponse(kvs=messages).SerializeToString()
         assert b"".join(result.kvs.chunks) == encoded, request
     return result
@@ -156,7 +157,7 @@ def test_ranges_match_the_model(history):
         check_range(member, Range(*ALL_KEYS))
         bare = check_range(member, Range(*ALL_KEYS, keys_only=True))
         if member.release.reads_values_for_keys:
-            assert isinstance(bare.kvs, BarePairs) == (bare.count > history.step_items)
+            assert (type(bare.kvs) is BarePairs) == (bare.count > history.step_items)
         versions = finish(member.store.read().find_steps(*ALL_KEYS, VERSION))
         assert versions == [pair.version for pair in member.model.pairs(now)]
 
