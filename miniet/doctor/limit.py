@@ -351,7 +351,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
 
 
 def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
-    """Put the advised limit into the step that makes room for a filling raft log."""
+    """Replace the step "Raise the memory limit" with one that states `limit`."""
     if not finding.steps or finding.steps[0].text != RAISE_FOR_LOG.text:
         return finding
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)

@@ -6,7 +6,8 @@ from statistics import fmean
 
 CHUNK_ENTRIES = 100
 RECENT_ENTRIES = 500
-"""Enough to average out single large writes, and a tenth of the shortest usual log."""
+"""How many of the newest raft entries represent the present load. This many average out
+single large writes, but are only a tenth of the 5,000 that etcd keeps by default."""
 _OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 50
 
 
@@ -16,7 +17,9 @@ def outlier_count(entry_count: int) -> int:
 
 
 def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
-    """Return the mean size of the newest 100, 200, ... entries, with outliers capped.
+    """Return the mean size of the newest 100, 200, ... 500 entries.
+
+    The `outlier_count` largest entries count only as much as the next largest one.
 
     Args:
         sizes: of all entries in the raft log, newest first.

@@ -93,7 +93,10 @@ class Traffic:
 
     @property
     def has_all_entries(self) -> bool:
-        """Whether the metrics show that no snapshot from a leader replaced entries."""
+        """Whether the member has received no snapshot since startup; False if unknown.
+
+        A snapshot from the leader raises the commit index without adding entries.
+        """
         return self.sample.get(_SNAPSHOTS_RECEIVED) == 0
 
     @cached_property

@@ -154,7 +154,7 @@ class WatchRegistry(ABC):
             # FutureRevisionError: the store was emptied for a leader's snapshot.
             return None
         pair = bytes(pairs[0]) if pairs else None
-        # The events of a very large batch look shared until its release has run.
+        # `is_shared` can be stale: a very large batch updates its holder counts later.
         if pair and is_shared and self._undelivered.has_events():
             cache.add(key, revision, pair)
         return pair
