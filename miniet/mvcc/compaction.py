@@ -15,6 +15,7 @@ second at start-up, the store runs the compaction again.
 Source: etcd v3.4.9 mvcc/kvstore_compaction.go.
 """
 
+from bisect import bisect_left
 from typing import Final
 
 from miniet.mvcc.hash import EMPTY_HASH, add_records
@@ -48,6 +49,7 @@ class CompactionJob:
         when the compaction ends. None: it is not computed.
     hashed_from: revision of the compaction before, which this hash starts from.
     deleted_count: backend records deleted so far.
+    kept_tombstone_count: tombstones at the compaction revision that it has kept.
     is_pause_due: whether the last step completed a full batch.
     """
 
@@ -60,6 +62,7 @@ class CompactionJob:
         "hash",
         "hashed_from",
         "is_pause_due",
+        "kept_tombstone_count",
         "revision",
     )
 
@@ -74,6 +77,7 @@ class CompactionJob:
         self.hash = None if hashed_from is None else EMPTY_HASH
         self.hashed_from = -1 if hashed_from is None else hashed_from
         self.deleted_count = 0
+        self.kept_tombstone_count = 0
         self.is_pause_due = False
         self._batch_left = 0  # records that the current batch has yet to visit
         self._keep: set[bytes] = set()
@@ -133,6 +137,9 @@ class CompactionJob:
         for key in doomed:
             tx.delete(KEY_BUCKET, key)
         self.deleted_count += len(doomed)
+        for key in keys[bisect_left(keys, revision_key(self.revision, 0)) :]:
+            if key in self._keep and is_deletion_at(self.revision, key):
+                self.kept_tombstone_count += 1
         if len(keys) < limit:
             return False
         self._batch_left -= len(keys)

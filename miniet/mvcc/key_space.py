@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.kv import Event
-from miniet.mvcc.ports import Backend, LeaseAttacher
+from miniet.mvcc.ports import Backend, KeyObserver, LeaseAttacher
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
 from miniet.steps import Steps
@@ -27,6 +27,7 @@ class KeySpace:
         runs in steps. It receives the events before their revision is published, and
         returns a function to call right afterwards.
     history_observers: get the first and last revision before `Store.read_events`.
+    key_observers: are called for each key that is created or deleted.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the pairs.
@@ -44,6 +45,7 @@ class KeySpace:
         self.on_changes: Callable[[int, list[Event]], None] | None = None
         self.prepare_changes: PrepareChanges | None = None
         self.history_observers: list[Callable[[int, int], None]] = []
+        self.key_observers: list[KeyObserver] = []
         self.is_loading = False
         # The compact revision that each open `PinnedTxn` saw, oldest first.
         self._pins: list[int] = []
@@ -67,6 +69,8 @@ class KeySpace:
         self.copied_bytes_total += size_bytes
 
     def _clear(self) -> None:
+        for observer in self.key_observers:
+            observer.on_clear()
         self.index = TreeIndex(keeps_deletes=self.keeps_deletes)
         self.current_revision = 1
         self.compact_revision = -1

@@ -1,4 +1,4 @@
-"""Protocols of the backend and the lessor, as the store uses them."""
+"""Protocols of the backend, the lessor and the observers, as the store uses them."""
 
 from collections.abc import Iterator, Sequence
 from typing import Protocol
@@ -101,6 +101,22 @@ class ClosingReadTx(ReadTx, Protocol):
 
     def close(self) -> None:
         """End the transaction, so that the backend can reuse the pages."""
+        ...
+
+
+class KeyObserver(Protocol):
+    """Follows which keys exist. It must neither change the store nor keep a key."""
+
+    def on_create(self, key: bytes, revision: int, size_bytes: int) -> None:
+        """A put has created a key, with a record of this size."""
+        ...
+
+    def on_delete(self, key: bytes, create_revision: int) -> None:
+        """A key is about to be deleted, by a request or with its lease."""
+        ...
+
+    def on_clear(self) -> None:
+        """The store is about to be emptied. Keys that it restores are not reported."""
         ...
 
 

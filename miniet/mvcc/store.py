@@ -85,6 +85,7 @@ class Store(KeySpace):
     `step_compaction` regularly to compact in the background.
 
     finished_compact_revision: revision of the last finished compaction, -1 for none.
+    kept_tombstone_count: tombstones that this compaction kept; 0 after a restore.
 
     Invariant: finished_compact_revision <= compact_revision <= current_revision.
     """
@@ -110,6 +111,7 @@ class Store(KeySpace):
         """Like `reset`, but even during a write: for a member that has stopped."""
         self._clear()
         self.finished_compact_revision = -1
+        self.kept_tombstone_count = 0
         self._compactions: deque[CompactionJob] = deque()
         # Hashes at the last compactions, oldest first; see `Release`.
         self._hashes: deque[HashJob] = deque(maxlen=_HASHES_KEPT)
@@ -243,6 +245,7 @@ class Store(KeySpace):
         else:
             write_mark(self.batch_tx, FINISHED_COMPACT_KEY, job.revision)
             self.finished_compact_revision = job.revision
+            self.kept_tombstone_count = job.kept_tombstone_count
             self._compactions.popleft()
             if job.hash is not None:
                 self._hashes.append(self._known_hash(job, job.hash))

@@ -275,6 +275,9 @@ class WriteTxn(ReadTxn):
         changes.append(Event(_PUT, key, main, created, kv))
         store.put_total += 1
         store.put_size_bytes_total += len(key) + len(value)
+        if store.key_observers and entry.version == 1:
+            for observer in store.key_observers:
+                observer.on_create(key, main, len(kv))
         return main
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> tuple[int, int]:
@@ -323,6 +326,9 @@ class WriteTxn(ReadTxn):
             return
         self._is_dirty = self._has_deletions = True
         store, lessor = self._store, self._store.lessor
+        for observer in store.key_observers:
+            for entry in entries:
+                observer.on_delete(entry.key, entry.created_main)
         keys = [entry.key for entry in entries]
         backend_keys = store.index.tombstone_all(
             entries, self.revision + 1, len(self._changes)
