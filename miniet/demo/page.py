@@ -96,7 +96,7 @@ def structure_tabs() -> list[Track]:
                         Paragraph(screens[name].note),
                     ],
                     focus=row,
-                    key_counts=(),
+                    key_lines=(),
                 )
             )
     return tabs

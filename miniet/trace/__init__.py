@@ -12,10 +12,12 @@ allocations count for no component.
         ├── responses     the bytes that are sent to readers and watchers
         ├── stored        whether the written values are live data or history
         ├── logged        whose writes the raft log still holds
-        ├── key_count     the number of live keys over time
+        ├── key_count     the number of all live keys over time
+        ├── new_keys      the same by name, for the keys that were created meanwhile
         └── etcd_reads    what etcd would load for a read
 
 Reading needs no server. `key_tree` finds the prefixes, `key_rows` selects the large
-ones, and `key_table` formats them. `summary` describes the `causes`, and adds the
-`store_summary` and the estimate of `etcd_growth`. `layout` fits the text to a terminal.
+ones, `key_table` formats them, and `key_shapes` follows each over time. `summary`
+describes the `causes`, and adds the `store_summary` and the estimate of `etcd_growth`.
+`layout` fits the text to a terminal.
 """

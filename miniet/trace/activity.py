@@ -55,29 +55,34 @@ class Activity:
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
         self._clock, self._start_key_count = clock, start.key_count
-        self._revision = self._engine.store.current_revision
-        # The time of the last request, and whether that was a client's write.
-        self._applied_s, self._is_write = 0.0, False
+        self._applied_s = 0.0  # the time of the last request
+        new_keys = self._usage.new_keys
+        self.on_create, self.on_delete = new_keys.on_create, new_keys.on_delete
 
     def finish(self) -> Usage:
         """Return what the clients did."""
         usage = self._usage
         self._responses.find_peak()
-        self._note_outcome()
-        usage.stored = self._stored.split(usage.key_count.earlier_census[0])
+        self._note_key_count()
+        usage.stored = self._stored.split()
+        usage.new_keys.finish()
         usage.logged, usage.logged_at_peak = self._logged.held(), self._logged.at_peak
         return usage
 
     def on_apply(self, request: Request) -> None:
         """Count a request that is about to be applied."""
-        self._note_outcome()
-        self._applied_s, self._is_write = self._clock(), False
+        self._stored.confirm()
+        self._begin_change()
         if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
-            self._is_write = True
             self._logged.begin_entry(self._engine.applied_index + 1)
             self._count_writes(request)
         else:
             self._usage.keyless_count += 1
+
+    def on_clear(self) -> None:
+        """Note a reset, or a snapshot from the leader; neither is a request."""
+        self._begin_change()
+        self._usage.new_keys.on_clear()
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
@@ -98,16 +103,15 @@ class Activity:
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
 
-    def _note_outcome(self) -> None:
-        """Note what the last request has changed in the store."""
-        self._stored.confirm()
-        store, keys = self._engine.store, self._usage.key_count
-        count = store.index.live_count - self._start_key_count
-        if self._is_write and store.current_revision == self._revision + 1:
-            keys.add_write(self._applied_s, count, self._stored.census)
-        else:
-            keys.add(self._applied_s, count)
-        self._revision = store.current_revision
+    def _begin_change(self) -> None:
+        self._note_key_count()
+        self._applied_s = self._clock()
+        self._usage.new_keys.advance(self._applied_s)
+
+    def _note_key_count(self) -> None:
+        """Note the number of keys that the last change has left."""
+        count = self._engine.store.index.live_count - self._start_key_count
+        self._usage.key_count.add(self._applied_s, count)
 
     def _count_written(self, name: Name, size_bytes: int, count: int = 1) -> None:
         self._usage.written.add(name, size_bytes, count)

@@ -114,6 +114,8 @@ class Block:
         hooks.callback(engine.observers.remove, activity)
         engine.store.history_observers.append(activity.on_history)
         hooks.callback(engine.store.history_observers.remove, activity.on_history)
+        engine.store.key_observers.append(activity)
+        hooks.callback(engine.store.key_observers.remove, activity)
         return self._handle
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
@@ -153,6 +155,7 @@ class Block:
             usage=usage,
             truncation=truncation_of(self._member.engine.config),
             log_bytes_max=self._member.engine.config.log_bytes_max,
+            kept_tombstone_count=self._member.engine.store.kept_tombstone_count,
         )
 
     def mark(self, label: str) -> dict[str, int]:

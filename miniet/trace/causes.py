@@ -9,7 +9,7 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
-from miniet.trace.key_rows import key_rows, largest
+from miniet.trace.key_rows import MAIN_SHARE, SIMILAR_SHARE, key_rows, largest
 from miniet.trace.key_table import labels
 from miniet.trace.key_tally import KeyTally, Name, common_name
 from miniet.trace.marks import TRUNCATION
@@ -17,6 +17,8 @@ from miniet.trace.result import Result
 from miniet.units import KIB, MIB, counted, rough_size, size
 
 NOTICED_BYTES = 2 * MIB
+MOST_SHARE = 0.5
+"""A part must have this share of a whole to be named as its cause, or with "mostly"."""
 _MANY = 200
 """This many new watchers, leases or connections are notable."""
 _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
@@ -215,15 +217,18 @@ class Causes:
     def _keys(self) -> Cause:
         count = self._new("keys")
         text = f"The number of indexed keys rose by {count:,}."
-        grown = self._result.count_growth
-        if 2 * (deleted := grown("index_key_count") - grown("key_count")) > count:
-            text += f" {deleted:,} are deleted, but not compacted."
+        before, deleted = self._result.deleted_key_counts()
+        if deleted - before > MOST_SHARE * count:
+            is_kept = self._result.kept_tombstone_count > 0
+            state = "still indexed" if is_kept else "not compacted"
+            text += f" {deleted:,} are deleted, but {state}."
         key_bytes = self._rise("index_key_bytes", "index_key_count")
-        if count and 2 * key_bytes > self._result.rises[_INDEX]:
+        if count and key_bytes > MOST_SHARE * self._result.rises[_INDEX]:
             text += f" Their mean length is {rough_size(key_bytes / count)}."
         return Cause(
             text,
-            "A key stays in the keyIndex until it is deleted and then compacted.",
+            "A key stays in the keyIndex until it is deleted and its tombstone is "
+            "compacted.",
             _sizes(
                 index_key_count=count,
                 index_key_bytes=key_bytes,
@@ -297,19 +302,23 @@ class Causes:
             tally.add(read.name)
         kinds = {read.kind for read in reads}
         kind = kinds.pop() if len(kinds) == 1 else mixed
-        names = self._names(tally.amounts(), 0.8) or "various keys"
+        names = self._names(tally.amounts(), MAIN_SHARE) or "various keys"
         return len(reads), kind, names + " over HTTP" * all(r.is_json for r in reads)
 
-    def _names(self, tally: list[tuple[Name, int]], share: float = 0.5) -> str:
+    def _names(self, tally: list[tuple[Name, int]], share: float = MOST_SHARE) -> str:
         """Return the keys or prefixes that have this share of a tally, if a few do."""
         amounts = {r.name: r.amounts[0] for r in key_rows([tally]) if r.name}
-        names, least = [*amounts][:_NAMES_MAX], share * _total(tally)
-        if sum(amounts.values()) < least:
+        names, sizes, least = [*amounts], [*amounts.values(), 0], share * _total(tally)
+        if not names or sum(sizes) < least:
             return ""
-        if sum(amounts[name] for name in names) < least:
-            (common,) = key_rows([[(common_name(min(amounts), max(amounts)), 1)]])
-            names = [common.name] if common.name else []
-        return " and ".join(labels(names))
+        for count in range(min(len(names), _NAMES_MAX), 0, -1):
+            stands_out = sizes[count] <= SIMILAR_SHARE * sizes[count - 1]
+            if stands_out and sum(sizes[:count]) >= least:
+                return " and ".join(labels(names[:count]))
+        (common,) = key_rows([[(common_name(min(names), max(names)), 1)]])
+        if common.name:
+            return labels([common.name])[0]
+        return f"{labels(names)[0]} and {len(names) - 1} more keys or prefixes"
 
     def _main_names(self, tally: list[tuple[Name, int]]) -> str:
         """Like `_names`, without the minor ones."""

@@ -5,7 +5,7 @@ row if it has a large part of any column; otherwise its amounts go to its parent
 """
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
@@ -16,6 +16,10 @@ from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
 
 _Label = TypeVar("_Label")
 
+MAIN_SHARE = 0.8
+"""The main rows of a column together have this share of it."""
+SIMILAR_SHARE = 2 / 3
+"""A sentence that names a row leaves out none with more than this share of its size."""
 _LARGE_SHARE = 0.05
 _OUTLIER_SHARE, _OUTLIER_FACTOR = 0.15, 4
 """One of a series, like `node-7`, needs this share, and this multiple of the rest."""
@@ -37,8 +41,20 @@ class KeyRow:
     """The columns in which merged keys may have counted for the wrong row."""
     is_rest: bool = False
     """Whether some keys with this prefix are in other rows."""
-    is_rising: bool = False
-    """Whether its number of live keys was still rising late in the load."""
+
+
+@dataclass(slots=True)
+class RowPart:
+    """The amounts that `divide` has assigned to one row."""
+
+    amounts: list[tuple[Name, int]] = field(default_factory=list)
+    is_uncertain: bool = False
+    """Whether merged keys may have counted for the wrong row."""
+
+    @property
+    def total(self) -> int:
+        """The sum of the amounts."""
+        return sum(amount for _, amount in self.amounts)
 
 
 def key_rows(
@@ -62,26 +78,33 @@ def key_rows(
     return _Table(entries, len(columns), stored, counts).rows(key_tree(entries))
 
 
-def sums_by_row(
+def divide(
     rows: Sequence[KeyRow], amounts: Iterable[tuple[Name, int]]
-) -> list[int]:
+) -> list[RowPart]:
     """Divide further amounts among finished rows, by the longest name that matches."""
     names = sorted(
         (row.name for row in rows if row.name), key=lambda n: (-len(n[0]), n)
     )
-    sums = Counter[Name | None]()
+    parts = defaultdict[Name | None, RowPart](RowPart)
     for name, amount in amounts:
-        sums[next((each for each in names if _covers(each, name)), None)] += amount
-    return [sums[row.name] for row in rows]
+        owner = next((each for each in names if _covers(each, name)), None)
+        parts[owner].amounts.append((name, amount))
+        if name[1] == Kind.MERGED:
+            for row in _under(name[0], rows):
+                if row.name != owner:
+                    parts[owner].is_uncertain = parts[row.name].is_uncertain = True
+    return [parts[row.name] for row in rows]
 
 
 def largest(amounts: Mapping[_Label, int]) -> list[_Label]:
-    """Return the fewest rows that have four fifths of the total, largest first."""
-    labels, missing = [], 0.8 * sum(amounts.values())
+    """Return the fewest rows that have most of the total, and any of similar size."""
+    labels, missing, smallest = [], MAIN_SHARE * sum(amounts.values()), 0
     for label in sorted(amounts, key=amounts.__getitem__, reverse=True):
         if missing > 0:
+            smallest = amounts[label]
+            missing -= smallest
+        if amounts[label] > SIMILAR_SHARE * smallest:
             labels.append(label)
-            missing -= amounts[label]
     return labels
 
 
@@ -175,7 +198,7 @@ class _Table:
         return sums
 
 
-def _under(prefix: bytes, rows: list[KeyRow]) -> list[KeyRow]:
+def _under(prefix: bytes, rows: Sequence[KeyRow]) -> list[KeyRow]:
     return [row for row in rows if row.name and row.name[0].startswith(prefix)]
 
 

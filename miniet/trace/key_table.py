@@ -5,8 +5,7 @@ from itertools import takewhile
 from operator import eq
 
 from miniet.keys import key_text
-from miniet.trace.key_count import is_clearly_above
-from miniet.trace.key_rows import KeyRow, key_rows, sums_by_row
+from miniet.trace.key_rows import KeyRow, divide, key_rows
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.usage import Stored, Usage
 from miniet.units import rough_size, size
@@ -15,28 +14,35 @@ HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History", "Live keys")
 COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
 WRITES, WRITTEN, SENT, LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS = range(7)
 """The positions in a row's amounts. The last is not printed."""
-_RISING_SHARE = 0.2
-"""A rising row has gained at least this share of what the fastest one has."""
+OTHER = "other"
+_WRITTEN_SHARE_MIN = 0.8
+"""A row with less `Written` than this share of its stored bytes has lost writes."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
 
 
 def table_rows(usage: Usage) -> dict[str, KeyRow]:
-    """Return the rows by their labels; those whose keys were rising come first."""
+    """Return the rows by their labels."""
     written, stored = usage.written, usage.stored
     columns = written.counts(), written.amounts(), usage.sent.amounts()
     # A few new keys get a row even beside many older ones that were rewritten.
-    new_keys = stored.new_keys if stored.new_keys != stored.keys else []
+    new_keys = (
+        usage.new_keys.counts() if stored.older_keys or stored.are_keys_sampled else []
+    )
     rows = key_rows(
         [*columns, stored.live, stored.history, stored.keys, new_keys],
         stored=(LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS),
         counts=(LIVE_KEYS, _NEW_KEYS),
     )
-    if usage.key_count.is_rising:
-        _mark_rising(rows, usage)
-    rows.sort(key=lambda row: (not row.name, not row.is_rising))
+    if stored.are_keys_sampled:
+        _correct_live_keys(rows, usage)
+    return labelled(rows)
+
+
+def labelled(rows: Sequence[KeyRow]) -> dict[str, KeyRow]:
+    """Return rows by their labels; a row without a name must be the last."""
     names = labels([row.name for row in rows if row.name])
-    names.append("other" if names else "various keys")
+    names.append(OTHER if names else "various keys")
     return {
         f"{name} (rest)" if row.is_rest else name: row
         for name, row in zip(names, rows, strict=False)
@@ -48,33 +54,33 @@ def key_cells(rows: dict[str, KeyRow], stored: Stored) -> list[list[str]]:
     return [[label, *_figures(row, stored)] for label, row in rows.items()]
 
 
-def _mark_rising(rows: list[KeyRow], usage: Usage) -> None:
-    earlier = sums_by_row(rows, usage.key_count.earlier_census[1])
-    created = sums_by_row(rows, usage.stored.late_keys)
-    # The first put to a key from before the trace adds to its row, but creates nothing.
-    gains = [
-        min(row.amounts[LIVE_KEYS] - before, late)
-        for row, before, late in zip(rows, earlier, created, strict=True)
-    ]
-    for row, before, gain in zip(rows, earlier, gains, strict=True):
-        is_fastest = gain == max(gains) > 0
-        is_fast = gain >= _RISING_SHARE * max(gains)
-        row.is_rising = is_fastest or (
-            is_fast and is_clearly_above(before + gain, before)
-        )
+def _correct_live_keys(rows: list[KeyRow], usage: Usage) -> None:
+    """Use the counted number of new keys instead of the sample's, where it is exact."""
+    new, older = (
+        divide(rows, keys)
+        for keys in (usage.new_keys.counts(), usage.stored.older_keys)
+    )
+    for row, counted, sampled in zip(rows, new, older, strict=True):
+        if not counted.is_uncertain:
+            row.amounts[LIVE_KEYS] = counted.total + sampled.total
+        if row.amounts[LIVE_KEYS]:
+            row.uncertain.add(LIVE)  # even 0: the sample may have missed these keys
+            if counted.is_uncertain or usage.stored.older_keys:
+                row.uncertain.add(LIVE_KEYS)
 
 
 def _figures(row: KeyRow, stored: Stored) -> list[str]:
     amounts, rough = row.amounts[:_NEW_KEYS], set(row.uncertain)
     if stored.is_estimate:
         rough |= {column for column in (LIVE, HISTORY) if amounts[column]}
-    if stored.are_keys_sampled and amounts[LIVE_KEYS]:
-        rough.add(LIVE_KEYS)
     if row.name and row.name[1] == Kind.KEY and amounts[LIVE_KEYS]:
         rough.discard(LIVE_KEYS)  # a single key that is live
     cells = [_cell(n, column, column in rough) for column, n in enumerate(amounts)]
     stored_bytes = max(amounts[LIVE], amounts[HISTORY])
-    if WRITTEN in row.uncertain and amounts[WRITTEN] < 0.8 * stored_bytes:
+    if (
+        WRITTEN in row.uncertain
+        and amounts[WRITTEN] < _WRITTEN_SHARE_MIN * stored_bytes
+    ):
         cells[:2] = "?", "?"  # many of its writes were merged into a shorter prefix
     return cells
 

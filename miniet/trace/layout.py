@@ -9,6 +9,7 @@ from textwrap import wrap
 from rich.cells import cell_len
 
 from miniet.terminal import escape
+from miniet.trace.key_shapes import FREEING, KeyShape
 from miniet.trace.key_table import COSTS, HEADER
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample, Samples
@@ -66,32 +67,58 @@ def write(
     notes: Sequence[str],
     keys: Sequence[Sequence[str]],
     summary: Sequence[str],
+    shapes: Sequence[KeyShape] = (),
 ) -> str:
     """Return the table, its notes, the keys and the summary, within 80 columns."""
     lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
     lines += _wrapped(notes)
     if keys:
         lines += ["", *_key_lines([HEADER, *keys]), COSTS]
+    if shapes:
+        lines += ["", *_shape_lines(shapes), FREEING]
     lines += ["", *_wrapped(summary)]
     return "\n".join(line.rstrip() for line in lines)
 
 
 def _key_lines(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    """Align the columns. A long name gets a line of its own, above its figures."""
+    """Align the columns."""
     _, *widths = (2 + max(map(len, column)) for column in zip(*rows, strict=True))
-    names = [_printable(row[0]) for row in rows]
-    room = min(max(map(cell_len, names)), _WIDTH - sum(widths))
-    for name, (_, *figures) in zip(names, rows, strict=True):
-        if cell_len(name) > room:
-            yield from _wrapped([name])
-            name = ""
-        padding = " " * (room - cell_len(name))
-        yield name + padding + "".join(map(str.rjust, figures, widths))
+    longest = max(cell_len(_printable(name)) for name, *_ in rows)
+    room = min(longest, _WIDTH - sum(widths))
+    for name, *figures in rows:
+        yield from _named(name, room, "".join(map(str.rjust, figures, widths)))
+
+
+def _shape_lines(shapes: Sequence[KeyShape]) -> Iterator[str]:
+    """Draw the new keys from zero, in the same columns as the shapes of the table."""
+    bars = _ASCII_BARS if needs_ascii() else _BARS
+    end_s, _ = shapes[0].points[-1]
+    rows = [("New keys", "At the end", f"Number over {end_s:.2f} s")]
+    for shape in shapes:
+        times_s, counts = zip(*shape.points, strict=True)
+        rows.append((shape.label, shape.growth, _shape(times_s, counts, bars)))
+    for name, growth, drawing in rows:
+        rest = f"  {growth}  {drawing:<{_SHAPE_WIDTH}}"
+        yield from _named(name, _WIDTH - len(rest), rest)
+
+
+def _named(name: str, room: int, rest: str) -> Iterator[str]:
+    """Pad a name to `room` columns. A longer one gets a line of its own."""
+    name = _printable(name)
+    if cell_len(name) > room:
+        yield from _wrapped([name])
+        name = ""
+    yield name + " " * (room - cell_len(name)) + rest
 
 
 def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
     for text in map(_printable, paragraphs):
-        yield from wrap(text, _WIDTH, subsequent_indent="  ", break_on_hyphens=False)
+        # textwrap counts characters, but a wide one takes two columns.
+        for width in range(_WIDTH, _WIDTH // 2 - 1, -1):
+            lines = wrap(text, width, subsequent_indent="  ", break_on_hyphens=False)
+            if all(cell_len(line) <= _WIDTH for line in lines):
+                break
+        yield from lines
 
 
 def _printable(text: str) -> str:

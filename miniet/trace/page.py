@@ -11,13 +11,14 @@ from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.compare import untraced_bytes
 from miniet.memory.components import Component
 from miniet.memory.stacks import with_source
-from miniet.report.document import Paragraph
+from miniet.report.document import Block, Heading, Paragraph
 from miniet.report.html import page
 from miniet.report.html.flame import Flame, grown
 from miniet.report.html.memory import diff_page
-from miniet.report.html.page import Fold, Page, Track
+from miniet.report.html.page import Fold, KeyLine, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
+from miniet.trace.key_shapes import FREEING
 from miniet.trace.key_table import COSTS, HEADER, key_cells
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
@@ -50,12 +51,14 @@ def page_of(result: Result, command: str | None = None) -> Page:
     is_named = program not in ("", "-", "-c", "__main__.py")
     duration_s = result.samples.all[-1].time_s
     lead, *others = map(Paragraph, summarize(result))
+    freeing = [Paragraph(FREEING)] if result.key_shapes else []
+    below: list[Block] = [*freeing, Heading("Summary"), *others, keys]
     return replace(
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
         summary=[lead],
-        tracks=[replace(_track(result), notes=[*others, keys])],
+        tracks=[replace(_track(result), notes=below)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[
             Fold("Growth and maximum of each row", [sheet, *map(Paragraph, notes)]),
@@ -91,16 +94,24 @@ def _track(result: Result) -> Track:
             )
             for mark in _by_effect(samples, result.marks)
         ],
-        key_counts=_key_counts(result),
+        key_lines=_key_lines(result),
     )
 
 
-def _key_counts(result: Result) -> list[tuple[float, int]]:
-    """Return the number of live keys over time; a change by one key gets no panel."""
-    points, older = result.key_counts(), result.start.sizes.counts.key_count
-    if max(abs(count) for _, count in points) <= 1:
-        return []
-    return [(time_s, older + count) for time_s, count in points]
+def _key_lines(result: Result) -> list[KeyLine]:
+    """Return the shapes, after all live keys if those changed by more than one."""
+    lines = [
+        KeyLine(f"new keys in {shape.label}", shape.growth, shape.points)
+        for shape in result.key_shapes
+    ]
+    growths, older = result.key_counts(), result.start.sizes.counts.key_count
+    has_changed = any(abs(count) > 1 for _, count in growths)
+    if (has_changed or lines) and not result.is_one_shape_enough:
+        points = [(time_s, older + count) for time_s, count in growths]
+        counts = [count for _, count in points]
+        final = f"{counts[-1]:,} (range {min(counts):,} to {max(counts):,})"
+        lines.insert(0, KeyLine("all live keys", final, points))
+    return lines
 
 
 def _peak_flame(peak: Peak) -> Flame:

@@ -1,22 +1,68 @@
-"""The sentences on what the store holds: the backend, rising live keys and history."""
+"""The sentences on what the store holds: the backend, history and new keys."""
 
-from miniet.trace.causes import NOTICED_BYTES
+from collections.abc import Iterator
+
+from miniet.memory.counts import Counts
+from miniet.trace.causes import MOST_SHARE, NOTICED_BYTES
 from miniet.trace.key_rows import largest
-from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS
+from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS, OTHER
 from miniet.trace.marks import COMPACTION, NOSPACE
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE
-from miniet.units import counted, duration, rough_size, size
+from miniet.units import KIB, counted, rough_size, size
 
-_FREE_KEYS = "To free a key, delete it or let its lease expire, and then compact."
 _NAMES_MAX = 3
 _RECORD_BYTES = 50
 """About what the backend needs for a revision, besides its key and value."""
+_MENTIONED_SHARE = 0.25
+"""Free or removed pages are mentioned above this share of the file's growth."""
+_NAMED_HISTORY_BYTES = 512 * KIB
+"""The keys of less history are not named, unless the backend is full."""
 
 
-def backend(result: Result) -> str:
+def paragraphs(result: Result) -> Iterator[tuple[int, str]]:
+    """Yield each paragraph on the store, after the bytes of it that remain."""
+    backend, history = _backend(result), _history(result)
+    if backend and _fills_file(result, 1 - _live_share(result)):
+        backend, history = f"{backend} {history}".strip(), ""
+    if backend:
+        yield _growth(result, "backend_size_bytes"), backend
+    if history:
+        yield _history_bytes(result), history
+    if (count := result.kept_tombstone_count) and result.event_count(COMPACTION):
+        yield _RECORD_BYTES * count, _kept_tombstones(count)
+
+
+def new_keys(result: Result) -> str:
+    """Give the number of new keys that remained, and the rows that have most."""
+    shapes = sorted(result.key_shapes, key=lambda shape: -shape.count)
+    if not shapes:
+        return ""
+    text = f"{counted(result.new_key_count, 'new key')} remained"
+    if shapes[0].count == result.new_key_count:
+        text += f", all in {_listed([shapes[0].label])}"
+    else:
+        parts = [
+            f"{'~ ' * s.is_estimate}{s.count:,} in {_name(s.label)}" for s in shapes
+        ]
+        if len(parts) > _NAMES_MAX:
+            rest = result.new_key_count - sum(s.count for s in shapes[:_NAMES_MAX])
+            parts[_NAMES_MAX:] = [f"{rest:,} in further rows"]
+        text += f", with {_joined(parts)}"
+    return f"{text}. {older_keys_deleted(result)}".strip()
+
+
+def older_keys_deleted(result: Result) -> str:
+    """Count the older keys that are gone; new keys may only have replaced them."""
+    count = result.new_key_count - result.usage.key_count.final
+    if count <= 0:
+        return ""
+    return f"{counted(count, 'older key was', 'older keys were')} deleted."
+
+
+def _backend(result: Result) -> str:
     """Describe the file's growth, if it is noticeable."""
-    rise_bytes, grown = result.rises[FILE], result.count_growth
+    rise_bytes, end = result.rises[FILE], result.end.sizes.counts
     text = f"The backend grew by {size(rise_bytes)}."
     if result.event_count(NOSPACE):
         text = f"{text[:-1]} and raised the NOSPACE alarm."
@@ -25,81 +71,109 @@ def backend(result: Result) -> str:
         text += " Puts fail until space is freed and the alarm is disarmed."
     elif rise_bytes < NOTICED_BYTES:
         return ""
-    file_bytes = max(grown("backend_size_bytes"), 0)
-    in_use_bytes = max(grown("backend_in_use_bytes"), 0)
-    if 4 * (rise_bytes - file_bytes) > rise_bytes:
-        text += f" Defragmentation then removed {size(rise_bytes - file_bytes)}."
-    if 4 * (free_bytes := file_bytes - in_use_bytes) > rise_bytes:
+    removed_bytes = rise_bytes - result.count_growth("backend_size_bytes")
+    if removed_bytes > _MENTIONED_SHARE * rise_bytes:
+        text += f" Defragmentation then removed {size(removed_bytes)}."
+    free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
+    if free_bytes > _MENTIONED_SHARE * rise_bytes > 0:
         text += (
             f" At the end, {size(free_bytes)} is free pages: later writes reuse them, "
             "and defragmentation removes them."
         )
-    is_large = file_bytes >= min(NOTICED_BYTES, rise_bytes) > 0
-    if is_large and 2 * _live_share(result) * in_use_bytes > file_bytes:
+    if _fills_file(result, _live_share(result)):
         names = _listed(largest(_column(result, LIVE)))
         text += f" What remains of that growth is mostly live data, in {names}."
-        if not result.usage.key_count.is_rising:  # that sentence has the remedy
-            text += f" {_FREE_KEYS}"
     return text
 
 
-def rising_keys(result: Result) -> str:
-    """Name the rows whose live keys were rising; a leak and a bulk load look alike."""
-    keys = result.usage.key_count
-    if not keys.is_rising:
-        return ""
-    names = _listed([label for label, row in result.key_rows.items() if row.is_rising])
-    text = f"The number of live keys was still rising late in the load, in {names}."
-    idle_s = result.samples.all[-1].time_s - keys.last_write_s
-    if idle_s > max(keys.writing_s, 1):
-        text += f" No write followed in the last {duration(idle_s)}."
-    text += f" In all, {counted(keys.final, 'new key')} remained"
-    if (leased := result.count_growth("attached_key_count")) > 0:
-        text += f", and {counted(leased, 'key')} gained a lease"
-    return f"{text}. {_FREE_KEYS}"
+def _fills_file(result: Result, share: float) -> bool:
+    """Return whether this share of the new data is most of a lasting growth."""
+    file_bytes = _growth(result, "backend_size_bytes")
+    is_large = file_bytes >= min(NOTICED_BYTES, result.rises[FILE]) > 0
+    part_bytes = share * _growth(result, "backend_in_use_bytes")
+    return is_large and part_bytes > MOST_SHARE * file_bytes
 
 
-def history(result: Result) -> str:
-    """Describe the old revisions that remained."""
-    revisions, count = _old_revisions(result), result.event_count(COMPACTION)
-    sizes = _column(result, HISTORY)
-    size_bytes = sum(sizes.values())
-    # The tombstones that a compaction keeps at its own revision are no sign of growth.
-    if not revisions or (count and not size_bytes):
+def _history(result: Result) -> str:
+    """Describe the old revisions that remained, if the trace has added any."""
+    start, end = result.start.sizes.counts, result.end.sizes.counts
+    sizes, count = _column(result, HISTORY), result.event_count(COMPACTION)
+    size_bytes, revisions = sum(sizes.values()), _old_revisions(end)
+    has_added = size_bytes > 0 or _added_revisions(result) > 0
+    if not has_added or revisions <= result.kept_tombstone_count:
         return ""
     text = f"{counted(revisions, 'old revision')} remained "
     text += f"after {counted(count, 'compaction')}" if count else "without compaction"
     if size_bytes:
         # The table lacks the deleted values of older keys, which may be the largest.
-        bound = "at least" if result.start.sizes.counts.key_count else "about"
+        bound = "at least" if start.index_key_count else "about"
         text += f", with {bound} {rough_size(size_bytes)}"
-        if size_bytes >= NOTICED_BYTES // 4 and len(sizes) > 1:
+        is_named = size_bytes >= _NAMED_HISTORY_BYTES and len(sizes) > 1
+        if is_named or result.event_count(NOSPACE):
             text += f", mostly in {_listed(largest(sizes))}"
+    if _added_revisions(result) < revisions:
+        text += (
+            f". The store began with {counted(_old_revisions(start), 'old revision')}"
+        )
     return f"{text}. Compaction frees history; defragmentation then shrinks the file."
 
 
-def _old_revisions(result: Result) -> int:
-    grown = result.count_growth
-    return max(grown("index_revision_count") - grown("key_count"), 0)
+def _kept_tombstones(count: int) -> str:
+    return (
+        f"The last compaction kept {counted(count, 'tombstone')} in the keyIndex, "
+        "because a watch from its revision must still see that delete. After any "
+        f"write, the next compaction frees {'it' if count == 1 else 'them'}."
+    )
+
+
+def _old_revisions(counts: Counts) -> int:
+    return counts.index_revision_count - counts.key_count
+
+
+def _added_revisions(result: Result) -> int:
+    """Return at least how many of the final old revisions arose during the trace."""
+    start, end = result.start.sizes.counts, result.end.sizes.counts
+    if end.compact_revision >= start.current_revision and result.event_count(
+        COMPACTION
+    ):
+        return _old_revisions(end)  # the older history is gone
+    return max(_old_revisions(end) - _old_revisions(start), 0)
+
+
+def _history_bytes(result: Result) -> int:
+    return _total(result, HISTORY) + _RECORD_BYTES * _added_revisions(result)
 
 
 def _live_share(result: Result) -> float:
     """Return the share of live data in what the writes have added to the store."""
-    live, history, keys = (
-        sum(_column(result, column).values()) for column in (LIVE, HISTORY, LIVE_KEYS)
-    )
-    live += _RECORD_BYTES * keys - result.usage.stored.older_bytes
-    history += _RECORD_BYTES * _old_revisions(result)
-    return live / (live + history or 1)
+    live = _total(result, LIVE) + _RECORD_BYTES * _total(result, LIVE_KEYS)
+    live -= result.usage.stored.older_bytes
+    return live / (live + _history_bytes(result) or 1)
+
+
+def _growth(result: Result, count: str) -> int:
+    return max(result.count_growth(count), 0)
 
 
 def _column(result: Result, column: int) -> dict[str, int]:
     return {label: row.amounts[column] for label, row in result.key_rows.items()}
 
 
+def _total(result: Result, column: int) -> int:
+    return sum(_column(result, column).values())
+
+
+def _name(label: str) -> str:
+    return "other keys" if label == OTHER else label
+
+
 def _listed(labels: list[str]) -> str:
-    names = ["other keys" if label == "other" else label for label in labels]
+    names = [*map(_name, labels)]
     if len(names) > _NAMES_MAX:
         names[_NAMES_MAX - 1 :] = [f"{len(names) - _NAMES_MAX + 1} more rows"]
-    *others, last = names or ["various keys"]
+    return _joined(names or ["various keys"])
+
+
+def _joined(parts: list[str]) -> str:
+    *others, last = parts
     return f"{', '.join(others)} and {last}" if others else last

@@ -16,7 +16,6 @@ from miniet.mvcc.key_index import MOD_REVISION
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.key_count import Census
 from miniet.trace.key_tally import Name, common_name, own_copy, similar_keys
 from miniet.trace.usage import Stored
 
@@ -75,14 +74,8 @@ class StoredPuts:
             self._are_keys_sampled |= len(self._puts) < len(current)
             self._count_max = len(self._puts) + _RECENT_MAX
 
-    def census(self) -> Census:
-        """Count the live keys of the confirmed puts."""
-        newest = {_KEY(put): put for put in self._puts}.values()
-        keys = [(_NAME(put), _COUNT(put)) for put in newest if self._created(put)]
-        return self._revision - 1, keys
-
-    def split(self, late_revision: int = 0) -> Stored:
-        """Return what remains; a key that was created after `late_revision` is late."""
+    def split(self) -> Stored:
+        """Return what remains."""
         self.confirm()
         current, replaced = self._by_fate()
         stored = Stored(history=[(_NAME(put), _WEIGHT(put)) for put in replaced])
@@ -90,10 +83,8 @@ class StoredPuts:
             name, _, key, size_bytes, weight, count = put
             stored.live.append((name, weight))
             stored.keys.append((name, count))
-            if self._created(put) > self._start_revision:
-                stored.new_keys.append((name, count))
-            if self._created(put) > max(late_revision, self._start_revision):
-                stored.late_keys.append((name, count))
+            if self._created(put) <= self._start_revision:
+                stored.older_keys.append((name, count))
             # If the key is older than the trace, its value from then is history, too.
             if old_bytes := self._record_bytes(key, self._start_revision):
                 old_weight = old_bytes * weight // size_bytes

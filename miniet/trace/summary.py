@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from miniet.memory.components import Component
 from miniet.trace import store_summary
-from miniet.trace.causes import NOTICED_BYTES, Cause, Causes
+from miniet.trace.causes import MOST_SHARE, NOTICED_BYTES, Cause, Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
 from miniet.trace.marks import NOSPACE, TRUNCATION
 from miniet.trace.result import Result
@@ -28,30 +28,39 @@ _LEADS = {
 
 
 def summarize(result: Result) -> list[str]:
-    """Return the paragraphs of the summary."""
+    """Return the paragraphs: largest first, but the store's first if it is full."""
     estimate, costliest = _estimate(result)
-    text = [*_heap(result, costliest)]
-    place = 0 if result.event_count(NOSPACE) else len(text)
-    text.insert(place, store_summary.backend(result))
-    if not any(text):
-        amount = size(max(result.rises[row] for row in (*HEAP_ROWS, FILE)))
-        text = [f"miniet's memory grew little: no component by more than {amount}."]
-    text += store_summary.rising_keys(result), store_summary.history(result)
+    heap, store = [*_heap(result, costliest)], [*store_summary.paragraphs(result)]
+    largest_bytes = max(result.rises[row] for row in (*HEAP_ROWS, FILE))
+    if result.event_count(NOSPACE):
+        text = [paragraph for _, paragraph in store] + _by_size(heap)
+    elif largest_bytes >= NOTICED_BYTES:
+        text = _by_size(heap + store)
+    else:
+        little = f"no component by more than {size(largest_bytes)}"
+        text = _by_size(heap) or [f"miniet's memory grew little: {little}."]
+        text[0] = f"{text[0]} {store_summary.new_keys(result)}".strip()
+        text += _by_size(store)
     return [*filter(None, (*text, _levels(result), estimate))]
 
 
-def _heap(result: Result, costliest: str) -> Iterator[str]:
-    """Yield the cause of each row that grew noticeably, and other notable causes."""
+def _by_size(paragraphs: list[tuple[int, str]]) -> list[str]:
+    return [text for _, text in sorted(paragraphs, key=lambda each: -each[0])]
+
+
+def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
+    """Yield the bytes and the cause of each row that grew, and other notable causes."""
     causes, rises = Causes(result), result.rises
     found = causes.all()
     # One cause can explain two rows, as events move from a watcher to its connection.
     growths = defaultdict[Cause, list[str]](list)
+    sizes: dict[Cause, int] = {}
     for component in sorted(Component, key=lambda each: -rises[each.label]):
         row = component.label
         if rises[row] < NOTICED_BYTES:
             break
         cause = max(found, key=lambda cause: cause.rows.get(row, 0))
-        if 2 * cause.rows.get(row, 0) < rises[row]:
+        if cause.rows.get(row, 0) < MOST_SHARE * rises[row]:
             cause = causes.unknown(component)
         subject = _SUBJECTS.get(component, f"The {row}")
         verb = "grew most:" if not growths and rises[row] > rises[FILE] else "grew by"
@@ -59,12 +68,13 @@ def _heap(result: Result, costliest: str) -> Iterator[str]:
         if verb == "grew by" and causes.is_temporary(component):
             verb = "grew by up to"
         growths[cause].append(f"{subject} {verb} {amount}.")
+        sizes.setdefault(cause, rises[row])
     for cause, sentences in growths.items():
-        yield " ".join([*sentences, str(cause)])
+        yield sizes[cause], " ".join([*sentences, str(cause)])
     lead = _LEADS[costliest](causes) if costliest else None
     for cause in found:
         if (cause.is_notable or cause == lead) and cause not in growths:
-            yield str(cause)
+            yield max(min(n, rises[row]) for row, n in cause.rows.items()), str(cause)
 
 
 def _levels(result: Result) -> str:

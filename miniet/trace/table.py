@@ -9,6 +9,7 @@ from miniet.trace.layout import Row
 from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import HEAP, HEAP_ROWS
+from miniet.trace.store_summary import older_keys_deleted
 from miniet.trace.summary import summarize
 from miniet.units import KIB, counted, signed_size, size
 
@@ -18,7 +19,10 @@ _COUNTS = {
         "index_key_count": ("key", "keys"),
         "index_revision_count": ("revision", "revisions"),
     },
-    Component.LEASE: {"lease_count": ("lease", "leases")},
+    Component.LEASE: {
+        "lease_count": ("lease", "leases"),
+        "attached_key_count": ("key with a lease", "keys with a lease"),
+    },
     Component.WATCH: {
         "watcher_count": ("watcher", "watchers"),
         "held_event_count": ("queued event", "queued events"),
@@ -44,6 +48,7 @@ def text_of(result: Result, *, is_from_python: bool = True) -> str:
         [*layout.legend(result.marks), *notes],
         key_cells(result.key_rows, result.usage.stored),
         summarize(result),
+        result.key_shapes,
     )
 
 
@@ -95,7 +100,7 @@ def cells_of(
         else:
             sizes = samples.series(name)
             rows.append(Row(name, signed_size(growth), signed_size(rise(sizes)), sizes))
-    if len(result.usage.key_count.points) > 1:
+    if len(result.usage.key_count.points) > 1 and not result.is_one_shape_enough:
         rows.append(_key_count_row(result))
     return layout.cells(rows, samples, result.marks, is_ascii=is_ascii)
 
@@ -126,6 +131,8 @@ def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
             f"The store began with {older}; `Live`, `History` and `Live keys` count "
             "only keys that were put during the trace."
         )
+        if deleted := older_keys_deleted(result):
+            notes[-1] += f" {deleted}"
     notes += [
         f"At {moment}, the member had not caught up with its leader or finished "
         "compacting, so it may hold memory that it frees later."
@@ -164,8 +171,8 @@ def _contents(result: Result, component: Component) -> str:
     truncated = result.count_growth("raft_first_index")
     if changes and component is Component.RAFT and result.event_count(TRUNCATION):
         changes[0] += f" ({truncated:,} truncated)"
-    indexed, live = map(result.count_growth, ("index_key_count", "key_count"))
-    deleted = indexed - live
-    if changes and component is Component.MVCC and deleted > 0:
-        changes[-1] += f" ({counted(deleted, 'deleted key')} not yet compacted)"
+    before, deleted = result.deleted_key_counts()
+    if changes and component is Component.MVCC and deleted not in (0, before):
+        state = "still indexed" if result.kept_tombstone_count else "not yet compacted"
+        changes[-1] += f" ({counted(deleted, 'deleted key')} {state})"
     return ", ".join(changes)

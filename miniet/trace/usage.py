@@ -6,6 +6,7 @@ from miniet.memory.counts import Counts
 from miniet.trace.etcd_growth import Burst
 from miniet.trace.key_count import KeyCount
 from miniet.trace.key_tally import KeyTally, Name
+from miniet.trace.new_keys import NewKeys
 
 
 @dataclass(slots=True)
@@ -17,10 +18,8 @@ class Stored:
     is_estimate: bool = False
     keys: list[tuple[Name, int]] = field(default_factory=list)
     """The number of live keys."""
-    new_keys: list[tuple[Name, int]] = field(default_factory=list)
-    """Those of them that were created during the trace."""
-    late_keys: list[tuple[Name, int]] = field(default_factory=list)
-    """Those of them that were created after `KeyCount.earlier_census`."""
+    older_keys: list[tuple[Name, int]] = field(default_factory=list)
+    """Those of them that were created before the trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
     """The part of `history` that was live before the trace."""
@@ -46,6 +45,7 @@ class Usage:
     leased: KeyTally = field(default_factory=KeyTally)
     stored: Stored = field(default_factory=Stored)
     key_count: KeyCount = field(default_factory=KeyCount)
+    new_keys: NewKeys = field(default_factory=NewKeys)
     watched: KeyTally = field(default_factory=KeyTally)
     """A sample of the watchers, from about when there were the most."""
     unread: KeyTally = field(default_factory=KeyTally)

@@ -54,7 +54,7 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.set_viewport_size({"width": 1280, "height": 720})
     page.goto((tmp_path / "trace.html").as_uri())
     expect(page.locator("#chart")).to_be_in_viewport(ratio=0.8)
-    expect(page.locator("#chart")).to_contain_text("live keys 10")
+    expect(page.locator("#chart")).to_contain_text("new keys in /app/*+10")
     expect(page.locator("#track-notes table")).to_contain_text("/app/*")
     expect(page.get_by_text("<b>loaded</b>").first).to_be_visible()
     expect(page.get_by_text("compaction").first).to_be_visible()
@@ -71,6 +71,28 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.mouse.move(chart["x"] + 0.6 * chart["width"], y, steps=5)
     page.mouse.up()
     page.wait_for_function(f"() => {span} < {whole_s / 2}")
+
+
+@pytest.mark.parametrize("width", [1280, 390])
+def test_each_row_of_keys_has_a_line_with_its_name_as_text(page, tmp_path, width):
+    counts = {"/<b>x</b>&amp;%{y}<br>/": 6, "/registry" + "/long" * 10 + "/": 60}
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for prefix, count in counts.items():
+            etcd.load({f"{prefix}{n}": "" for n in range(count)})
+    trace.save_report(tmp_path / "trace.html")
+    page.set_viewport_size({"width": width, "height": 720})
+    page.goto((tmp_path / "trace.html").as_uri())
+    for prefix in counts:
+        label = page.locator("#chart .annotation-text", has_text=f"in {prefix}*")
+        box = label.bounding_box()
+        assert box["x"] + box["width"] <= width
+        if width > 1000:
+            expect(label).to_be_in_viewport()
+    lines = page.evaluate("byId('chart').data.filter(({fill}) => fill == 'tonexty')")
+    assert [line["customdata"][-1] for line in lines] == [66, 60, 6]
+    assert len({line["y"][0] - line["y"][-1] for line in lines}) == 1  # own scales
+    summary, totals = (page.locator(each) for each in ("#track-notes", "#totals"))
+    assert summary.bounding_box()["y"] < totals.bounding_box()["y"]
 
 
 @pytest.mark.parametrize("width", [1280, 390])

@@ -26,8 +26,6 @@ SCRIPTS = {
     for number, block in enumerate(blocks(ROOT / page))
     if block.language == "python" and "def test_" not in block.text
 }
-CPU_CLOCK = "import time, miniet.trace.sampler as s; s.monotonic = time.thread_time\n"
-"""On a busy machine, a late stall would look like the end of a rise."""
 
 
 def session(page):
@@ -94,8 +92,7 @@ def assert_same_sizes(printed, shown):
 )
 def test_script_output(name, tmp_path):
     script = SCRIPTS[name]
-    prelude = CPU_CLOCK if "still rising" in script.output else ""
-    printed = run(["python", "-W", "error", "-c", prelude + script.text], tmp_path)
+    printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
     if "[...]" in script.output:
         assert_shows(printed, script.output)
         assert_same_sizes(printed, script.output)

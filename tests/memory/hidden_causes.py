@@ -448,8 +448,8 @@ def errors_of(seed):
         ):
             errors.append(f"lacks: {sentence.format(*figures)}")
     allowed = load.also_true + " ".join(sentence for sentence, *_ in expected)
-    # The noise really adds keys, so the sentence on rising keys may name it.
-    text = re.sub(r"still rising .*? In all", "", text)
+    # The noise really adds keys, so the sentence on new keys may name it.
+    text = re.sub(r"new keys remained, .*?\. ", "", text)
     errors += [
         f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
     ]

@@ -211,7 +211,7 @@ def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
     assert is_close(table_of(trace)["/old/*"]["Live"], 1000 * KIB)
     assert table_of(trace)["/old/*"]["Live keys"] == "10"
     assert "The store began with 10 keys" in str(trace)
-    assert "still rising" not in str(trace)
+    assert "New keys" not in str(trace)
 
 
 def test_sentence_names_the_common_prefix_of_many_rows():
@@ -224,7 +224,7 @@ def test_sentence_names_the_common_prefix_of_many_rows():
 
 
 @pytest.mark.parametrize("prefix", ["/new/", "/old/"])
-def test_rise_ignores_rewritten_old_keys(monkeypatch, prefix):
+def test_shape_ignores_rewritten_old_keys(monkeypatch, prefix):
     n = 0
     monkeypatch.setattr("miniet.trace.sampler.monotonic", lambda: n)
     with miniet.Server() as etcd:
@@ -235,7 +235,8 @@ def test_rise_ignores_rewritten_old_keys(monkeypatch, prefix):
                 etcd.client().txn(success=old | {f"{prefix}{1000 + 37 * n}": ""})
             n += 90
     text = " ".join(str(trace).split())
-    assert f"load, in {prefix}*. No write followed in the last 90 s. In all, 30" in text
+    assert re.search(rf" s {prefix}\* \+30 [▁-▃][▁-▇]{{4,6}}█+ Compaction", text)
+    assert f"30 new keys remained, all in {prefix}*." in text
     assert "live keys" not in trace.timeline
 
 
@@ -247,3 +248,65 @@ def test_rewriting_older_keys_grows_history_and_not_live_data():
     text = " ".join(str(trace).split())
     assert "30 old revisions remained" in text
     assert "live data" not in text
+
+
+def text_of(trace):
+    return " ".join(str(trace).split())
+
+
+@pytest.mark.parametrize(
+    ("counts", "names"),
+    [
+        ({f"/net/{c}/": 55 for c in "ghij"}, "/net/*;"),
+        ({f"/net/{c}/": 40 + n for n, c in enumerate("ghijk")}, "/net/*;"),
+        ({f"/net/{c}/": 20 for c in "ghijk"} | {"/net/x/": 140}, "/net/x/;"),
+        ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and 5 more keys or prefixes;"),
+    ],
+)
+def test_mostly_names_all_or_none_of_similar_rows(counts, names):
+    keys = [key.encode() for key, count in counts.items() for _ in range(count)]
+    with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
+        watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
+        stack.enter_context(watch).wait_created()
+    assert f"mostly on {names}" in text_of(trace)
+
+
+def test_old_revisions_are_those_that_remained_and_not_their_growth():
+    with miniet.Server() as etcd:
+        revisions = [etcd.client().put("/beat") for _ in range(31)]
+        with etcd.trace_memory() as trace:
+            etcd.compact(revisions[20])
+            for _ in range(6):
+                etcd.client().put("/doc")
+    assert "15 old revisions remained after 1 compaction" in text_of(trace)
+    assert "The store began with 30 old revisions." in text_of(trace)
+
+
+def test_kept_tombstones_are_freed_as_the_summary_says():
+    with miniet.Server() as etcd:
+        etcd.load({f"/{kind}/{n}": "" for kind in "ab" for n in range(1200)})
+        with etcd.trace_memory() as kept:
+            etcd.delete("/a/", prefix=True)
+            etcd.delete("/b/", prefix=True)
+            etcd.compact()
+        with etcd.trace_memory() as freed:
+            etcd.client().put("any")
+            etcd.compact()
+    assert "kept 1,200 tombstones" in text_of(kept)
+    assert "not yet compacted" not in text_of(kept)
+    assert "tombstone" not in text_of(freed)
+    assert [t.after.counts.index_key_count for t in (kept, freed)] == [1200, 1]
+
+
+def test_new_keys_follow_resets_failed_txns_and_leases():
+    with miniet.Server(clock="frozen") as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(50)})
+        with etcd.trace_memory() as trace:
+            etcd.load({f"/jobs/{n}": "" for n in range(20)})
+            etcd.reset()
+            client = etcd.client()
+            for n in range(10):
+                client.put(f"/jobs/{n}", lease=client.lease(100 * n + 50))
+            client.txn(failure={"/jobs/never": ""})
+            etcd.advance(300)
+    assert "7 new keys remained, all in /jobs/*. 50 older keys" in text_of(trace)

@@ -61,7 +61,10 @@ def track_json(track: Track) -> dict[str, Any]:
             {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}
             for name, sizes in track.lines.items()
         ],
-        "keyCounts": track.key_counts,
+        "keyLines": [
+            {"name": escape(line.name), "final": line.final, "points": line.points}
+            for line in track.key_lines
+        ],
         "marks": [
             {
                 "label": escape(mark.label),

@@ -47,6 +47,17 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
+class KeyLine:
+    """A number of keys in a trace, drawn at its own scale below the backend."""
+
+    name: str
+    final: str
+    """The number at the end, as it is printed."""
+    points: Sequence[tuple[float, int]]
+    """The number from each time on."""
+
+
+@dataclass(frozen=True, slots=True)
 class Track:
     """The memory of one member, or of one variant of a lab run."""
 
@@ -66,8 +77,7 @@ class Track:
     """What the chart shows; it stands above the chart."""
     focus: str = ""
     """The row of a trace that the chart opens on; empty for all rows."""
-    key_counts: Sequence[tuple[float, int]] = ()
-    """A trace's number of live keys from each time on."""
+    key_lines: Sequence[KeyLine] = ()
     notes: Sequence[Block] = ()
     """The explanation below the chart."""
 

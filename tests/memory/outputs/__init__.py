@@ -29,16 +29,18 @@ def path_of(name):
 
 def trace_of(name):
     """Run a load. The trace's clock moves one second whenever the load yields."""
-    load, settings = LOADS[name]
+    load, older, settings = LOADS[name]
     now_s = 0.0
     with (
         patch("miniet.trace.sampler.monotonic", lambda: now_s),
         miniet.Server(clock="frozen", **settings) as etcd,
         ExitStack() as left_open,
-        etcd.trace_memory() as trace,
     ):
-        for _ in load(etcd, etcd.client(), left_open):
-            now_s += 1
+        for pairs in older:
+            etcd.load(pairs)
+        with etcd.trace_memory() as trace:
+            for _ in load(etcd, etcd.client(), left_open):
+                now_s += 1
     return trace
 
 
@@ -46,7 +48,8 @@ def output_of(name):
     text = str(trace_of(name))
     assert max(map(len, text.splitlines())) <= 80
     components, *keys, summary = text.split("\n\n")
-    counts = re.findall(r"(?m)^live keys .*", components)
+    counts = re.findall(r"(?m)^(?:live keys|The store began) .*(?:\n  .*)*", components)
+    counts += re.findall(r"\([\d,]+ deleted key.*?\)", " ".join(components.split()))
     paragraphs = map(_masked, re.split(r"\n(?! )", summary))
     parts = f"# {LOADS[name][0].__doc__}", *counts, *keys, "\n".join(paragraphs)
     return "\n\n".join(parts) + "\n"

@@ -17,9 +17,11 @@ from miniet.units import MIB
 LOADS = {}
 
 
-def load(**settings):
+def load(older=(), **settings):
+    """Register a load; each dict in `older` is written before the trace begins."""
+
     def register(function):
-        LOADS[function.__name__] = function, settings
+        LOADS[function.__name__] = function, older, settings
         return function
 
     return register
@@ -207,6 +209,48 @@ def loaded_once(etcd, client, left_open):
         client.put(f"/models/{n}", bytes(250_000))
     for n in range(8):
         yield client.put("/current", str(n))
+
+
+@load()
+def deleted_and_compacted(etcd, client, left_open):
+    """1,000 keys are deleted, and compacted at the revision of that delete."""
+    yield etcd.load({f"/jobs/{n}": "" for n in range(1000)})
+    yield etcd.delete("/jobs/", prefix=True)
+    etcd.compact()
+
+
+@load()
+def leak_beside_bulk_load(etcd, client, left_open):
+    """Rules are loaded at startup. A few handles are never closed."""
+    yield etcd.load({f"/rules/{n}": "allow" for n in range(600)})
+    for n in range(24):
+        yield client.put(f"/handles/{n}", "")
+        client.put_together((b"/rules/%d" % (n + m), b"deny") for m in range(2))
+
+
+@load()
+def history_fills_quota(etcd, client, left_open):
+    """The history of one key causes NOSPACE, while small events pile up."""
+    for n in range(12):
+        yield client.txn(success={"/state": bytes(250_000), f"/events/{n}": ""})
+    left_open.enter_context(etcd.no_space())
+
+
+@load(older=[{f"/todo/{n}": "" for n in range(30)}] * 5)
+def store_with_data(etcd, client, left_open):
+    """Older history is compacted. Each older task then becomes two new keys."""
+    etcd.compact()
+    for n in range(20):
+        done = {f"/todo/{n}": None, f"/done/{n}": "", f"/log/{n}": ""}
+        yield client.txn(success=done | {f"/todo/{20 + n // 2}": "touched"})
+
+
+@load()
+def watchers_on_six_prefixes(etcd, client, left_open):
+    """Watchers are spread evenly over six prefixes."""
+    kinds = b"nodes", b"pools", b"rules", b"hosts", b"links", b"zones"
+    watchers = [watcher_of(b"/net/%b/" % kind, b"/net/%b0" % kind) for kind in kinds]
+    yield left_open.enter_context(client.watch(watchers * 40)).wait_created()
 
 
 @load()

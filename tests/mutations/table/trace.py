@@ -7,7 +7,7 @@ from tests.mutations.mutation import Mutation
 _summary = partial(Mutation, tests=("tests/memory/test_hidden_causes.py",))
 _table = partial(Mutation, tests=("tests/unit/trace/test_key_table.py",))
 _output = partial(Mutation, tests=("tests/memory/test_outputs.py",))
-_count = partial(Mutation, tests=("tests/unit/trace/test_key_count.py",))
+_count = partial(Mutation, tests=("tests/unit/trace/test_key_shapes.py",))
 _sampler = partial(
     Mutation,
     file="miniet/trace/sampler.py",
@@ -25,7 +25,7 @@ MUTATIONS = (
         name="trace/summary-half",
         breaks="a cause wins by default",
         file="miniet/trace/summary.py",
-        old="if 2 * cause.rows.get(row, 0) < rises[row]:",
+        old="if cause.rows.get(row, 0) < MOST_SHARE * rises[row]:",
         new="if False:",
     ),
     _summary(
@@ -238,33 +238,60 @@ MUTATIONS = (
         new="if False:  #",
     ),
     _count(
-        name="trace/keys-quarter",
-        breaks="a plateau counts as rising",
-        file="miniet/trace/key_count.py",
-        old="self.writing_s / 4",
-        new="self.writing_s / 2",
+        name="trace/shapes-deleted",
+        breaks="deleting an older key lowers a shape",
+        file="miniet/trace/new_keys.py",
+        old="not 0 < self._first_revision <= create_revision",
+        new="False",
     ),
     _count(
-        name="trace/keys-sessions",
-        breaks="new keys that replace others count as rising",
+        name="trace/shapes-merged",
+        breaks="the deletion of a merged key is not counted",
+        file="miniet/trace/new_keys.py",
+        old="for length in self._prefix_lengths:",
+        new="for length in ():",
+    ),
+    _count(
+        name="trace/shapes-periodic",
+        breaks="a periodic load looks like a leak",
+        file="miniet/trace/new_keys.py",
+        old="_JITTER = 0.8",
+        new="_JITTER = 0",
+    ),
+    _count(
+        name="trace/shapes-bounded",
+        breaks="each new key is kept",
+        file="miniet/trace/new_keys.py",
+        old="len(self._groups) >= self._count_max",
+        new="False",
+    ),
+    _count(
+        name="trace/shapes-table",
+        breaks="the table contradicts the shape",
         file="miniet/trace/key_table.py",
-        old="min(row.amounts[LIVE_KEYS] - before, late)",
-        new="late",
-    ),
-    Mutation(
-        name="trace/keys-older",
-        breaks="rewritten older keys count as rising",
-        file="miniet/trace/stored.py",
-        old="self._created(put) > max(late_revision, self._start_revision)",
-        new="True",
-        tests=("tests/memory/test_summary.py",),
+        old="if not counted.is_uncertain:",
+        new="if False:",
     ),
     _count(
-        name="trace/keys-bounded",
-        breaks="each census is kept",
-        file="miniet/trace/key_count.py",
-        old="del censuses[0]",
-        new="break",
+        name="trace/shapes-few",
+        breaks="four keys get a shape",
+        file="miniet/trace/key_shapes.py",
+        old="_KEYS_MIN = 5",
+        new="_KEYS_MIN = 4",
+    ),
+    _count(
+        name="trace/shapes-wide",
+        breaks="wide characters pass column 80",
+        file="miniet/trace/layout.py",
+        old="cell_len(line) <= _WIDTH",
+        new="len(line) <= _WIDTH",
+    ),
+    _output(
+        name="trace/shapes-rewritten",
+        breaks="rewritten keys count as new",
+        file="miniet/mvcc/txn.py",
+        old="store.key_observers and entry.version == 1",
+        new="store.key_observers",
     ),
     _table(
         name="trace/keys-small",

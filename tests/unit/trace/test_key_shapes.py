@@ -1,83 +1,171 @@
-"""The trace names the rows whose keys pile up, and no steady row beside them."""
+"""Each point of a row's shape is the true number of its new keys at that time."""
 
 import pickle
-from collections import deque
+from collections import Counter, defaultdict
+from itertools import count, pairwise
 from random import Random
 
 import pytest
+from rich.cells import cell_len
 
+from miniet.trace import layout
 from miniet.trace.key_count import KeyCount
+from miniet.trace.key_shapes import key_shapes
 from miniet.trace.key_table import table_rows
-from tests.unit.trace.test_key_table import Recorder
+from miniet.trace.new_keys import NewKeys
+from tests.memory.key_loads import IDS, LAYOUTS, WORDS
+from tests.unit.trace.test_key_table import Recorder, series
+
+ROUNDS = 200
 
 
-def count_of(counts, start_s=0):
-    keys = KeyCount()
-    for time_s, count in enumerate(counts, start_s):
-        keys.add_write(time_s, count, lambda: (0, [(b"name", 1)] * 100))
-    return keys
+def shapes_of(recorder, end_s=1):
+    recorder.table()
+    return key_shapes(table_rows(recorder.usage), recorder.usage.new_keys, end_s)
 
 
-@pytest.mark.parametrize("start_s", [0, 10**6])
+def run_load(seed, key_count, has_older):
+    """Return the recorder, each time's changes by key, and the leak's prefix.
+
+    The load mixes a bulk load, a leak, sessions, a queue, rewrites and rare prefixes.
+    """
+    rng, recorder, numbers = Random(seed), Recorder(), count()
+    pattern, new_id = rng.choice(LAYOUTS["paths"]), rng.choice(IDS[:-2])
+    prefixes = [pattern % word for word in rng.sample(WORDS, 5)]
+    bulk, leak, sessions, queue, nodes = prefixes
+    rare = [pattern % (b"%crare" % c) for c in b"bcdefghijklmno"[: rng.choice([0, 14])]]
+    sizes = {prefix: rng.choice([1, 200, 9000]) for prefix in prefixes}
+    live, older, changes = defaultdict(list), [], Counter()
+
+    def create(prefix, count):
+        keys = [prefix + new_id(rng, next(numbers)) + b";" for _ in range(count)]
+        recorder.put_each(keys, rng.randrange(sizes.get(prefix, 50)))
+        live[prefix] += keys
+        changes.update(keys)
+
+    def delete(keys, count):
+        for _ in range(count):
+            recorder.delete(key := keys.pop(rng.randrange(len(keys))), prefix=True)
+            changes[key] -= keys is not older
+
+    if has_older:
+        for prefix in (leak, sessions, nodes):
+            create(prefix, 300)
+            older += live.pop(prefix)
+        recorder.begin_trace()
+    rate = max(key_count // ROUNDS // 3, 1)
+    leak_rate, leak_start = rng.choice([1, rate]), rng.choice([0, ROUNDS // 2])
+    session_count, period = rng.choice([20, 20 * rate]), rng.randint(7, 60)
+    truth, time_s, step_s = {0.0: Counter()}, 0.0, rng.choice([0.001, 0.3, 500])
+    for n in range(ROUNDS):
+        time_s += step_s * rng.choice([1] * 30 + [25])
+        recorder.usage.new_keys.advance(time_s)
+        changes = truth[time_s] = Counter()
+        create(bulk, key_count // 10 * (n < 10))
+        create(leak, leak_rate * (n >= leak_start))
+        create(sessions, session_count // 20)
+        delete(live[sessions], max(len(live[sessions]) - session_count, 0))
+        create(queue, rate)
+        delete(live[queue], len(live[queue]) * (n % period == 0))
+        create(nodes, 12 * (n == 0))
+        for prefix in rare * (n == 3):
+            create(prefix, 1)
+        for keys in filter(None, (live[nodes], live[bulk], older)):
+            recorder.put_each(rng.choices(keys, k=3))
+        delete(older, has_older)
+        if n % 70 == 0:
+            recorder.compact_all()
+    return recorder, truth, leak
+
+
+def errors_of(seed, key_count, has_older):
+    """Yield what is wrong; a shape with `~` may be off by less than one of its bars."""
+    recorder, truth, leak = run_load(seed, key_count, has_older)
+    shapes, end_s = shapes_of(recorder, max(truth)), max(truth)
+    names = {shape.label.partition("*")[0].encode(): shape for shape in shapes}
+    rows = {row.name[0] for row in table_rows(recorder.usage).values() if row.name}
+
+    prefixes = sorted(rows | {*names}, key=len, reverse=True)
+    totals, counts = Counter(), {}
+    for time_s, changes in truth.items():
+        for key, change in changes.items():
+            totals[next(filter(key.startswith, prefixes), None)] += change
+        counts[time_s] = totals.copy()
+    for name in {leak, *(row for row in rows if totals[row] >= 5)} - {*names}:
+        yield f"{name} has no shape among {[*names]}"
+    for name, shape in names.items():
+        own = [name if "*" in shape.label else None]
+        if "few keys" in shape.label:
+            own = [row for row, total in totals.items() if 0 < total < 5]
+        expected = [sum(counts[t][row] for row in own) for t, _ in shape.points]
+        found = [number for _, number in shape.points]
+        error = max(expected) / 8 * shape.is_estimate
+        if found != pytest.approx(expected, abs=error):
+            yield f"{shape.label}: {found} instead of {expected}"
+        for time_s in truth:
+            if min(t for t, _ in shape.points if t >= time_s) - time_s > end_s / 20:
+                yield f"{shape.label} has no point soon after {time_s} s"
+
+
+@pytest.mark.parametrize("has_older", [False, True])
 @pytest.mark.parametrize(
-    ("counts", "is_rising"),
+    ("seed", "key_count"),
     [
-        (range(5000), True),
-        ([100] * 9 + [111], True),
-        ([100] * 9 + [110], False),
-        ([1] * 9 + [4], True),
-        ([1] * 9 + [3], False),
-        ([500], False),
-        ([*range(700), *[700] * 300], False),
-        ([*range(7)] * 1000, False),
-        ([9000, *range(5000)], False),
-        (range(-500, 0), False),
+        *enumerate([50, 50, 400, 400, 3000, 3000]),
+        *(pytest.param(n, 30_000, marks=pytest.mark.extended) for n in (6, 7)),
     ],
 )
-def test_count_is_rising_if_it_ends_clearly_above_its_past(counts, is_rising, start_s):
-    assert count_of(counts, start_s).is_rising == is_rising
+def test_shapes_have_the_true_counts(seed, key_count, has_older):
+    assert [*errors_of(seed, key_count, has_older)] == []
 
 
-def test_late_expiry_does_not_move_the_last_quarter():
-    keys = count_of(range(100))
-    keys.add(1000, 98)
-    assert keys.is_rising
+@pytest.mark.parametrize(("gained", "labels"), [(4, []), (5, ["/new/*"])])
+def test_row_needs_five_new_keys(gained, labels):
+    recorder = Recorder().put_each(series(b"/old/%d"))
+    recorder.begin_trace()
+    recorder.put_each(series(b"/old/%d") + series(b"/new/%d", gained), size=1)
+    assert [shape.label for shape in shapes_of(recorder)] == labels
+
+
+def test_table_and_shape_agree_although_the_puts_are_sampled():
+    recorder = Recorder().put_each(keys := series(b"/jobs/%d;", 3000))
+    for key in Random(0).sample(keys, 2983):
+        recorder.delete(key, prefix=True)
+    assert [shape.growth for shape in shapes_of(recorder)] == ["+17"]
+    assert recorder.table()["/jobs/*"]["Live keys"] == "17"
+
+
+@pytest.mark.parametrize("period_s", [1, 1.01, 1.02, 0.51])
+def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
+    keys, queue = NewKeys(), series(b"/queue/%d", 50)
+    for period in range(int(60 / period_s)):
+        for n, key in enumerate(queue):
+            keys.advance((period + n / 50) * period_s)
+            keys.on_create(key, 2, 10)
+        for key in queue:
+            keys.on_delete(key, 2)
+    counts = [n for _, n in keys.points((name for name, _ in keys.counts()), 60)]
+    assert sum(a - b > 10 for a, b in pairwise(counts)) >= 8
 
 
 def test_memory_is_bounded():
-    assert len(pickle.dumps(count_of(range(50_000)))) < 10_000
+    rng, new, total = Random(0), NewKeys(), KeyCount()
+    for n in range(30_000):
+        new.advance(n * 100)
+        new.on_create(bytes(rng.choices(b"abc/", k=32)), 2, 10)
+        total.add(n, n)
+    assert len(pickle.dumps(new)) < 100_000
+    assert len(pickle.dumps(total)) < 10_000
 
 
-def rising_rows(seed):
-    """Mix a bulk load, sessions and rewritten keys; even seeds add a leak."""
-    rng, recorder, sessions = Random(seed), Recorder(), deque()
-    rounds = rng.choice([80, 400, 1500])
-    loaded, window, nodes = (rng.randint(1, rounds // 8) for _ in range(3))
-    sizes = {name: rng.choice([1, 200, 9000]) for name in ("leak", "session", "node")}
-    leak_start, interval = rng.choice([0, rounds // 2]), rng.choice([7, 90, rounds])
-
-    def put(name, suffix):
-        key = f"/{name}/{suffix}".encode()
-        recorder.put_each([key], rng.randrange(sizes[name]))
-        return key
-
-    recorder.put_each(b"/config/%d" % n for n in range(loaded))
-    for n in range(rounds):
-        sessions.append(put("session", rng.randbytes(8).hex()))
-        if len(sessions) > window:
-            recorder.delete(sessions.popleft(), prefix=True)
-        put("node", rng.randrange(nodes))
-        if seed % 2 == 0 and n >= leak_start:
-            put("leak", rng.randbytes(8).hex())
-        recorder.stored.confirm()
-        count = recorder.index.live_count
-        recorder.usage.key_count.add_write(n, count, recorder.stored.census)
-        if n % interval == 0:
-            recorder.compact_all()
-    recorder.table()
-    return [name for name, row in table_rows(recorder.usage).items() if row.is_rising]
-
-
-@pytest.mark.parametrize("seed", range(16))
-def test_only_the_leak_is_rising(seed):
-    assert rising_rows(seed) == ([] if seed % 2 else ["/leak/*"])
+@pytest.mark.parametrize("filler", ["x", "用", "\x1b"])
+@pytest.mark.parametrize("length", [5, 17, 100])
+def test_long_names_differ_and_the_shapes_stay_in_their_columns(filler, length):
+    recorder, part = Recorder(), (filler * length).encode()[:99]
+    for word in (b"orders", b"users"):
+        recorder.put_each(series(b"/%b/%b/%b/%%d" % (part, word, part), 20))
+    text = layout.write([], [], [], [], shapes_of(recorder))
+    lines = text.splitlines()
+    assert all(word in "".join(text.split()) for word in ("orders", "users"))
+    assert all(cell_len(line) <= 80 and line.isprintable() for line in lines)
+    assert [cell_len(line) for line in lines if line.endswith("█" * 30)] == [80, 80]

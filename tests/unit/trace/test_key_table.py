@@ -18,10 +18,15 @@ from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, by_name, is_close
 
 class Recorder:
     def __init__(self):
-        self.index, self.current_revision, self.usage = TreeIndex(), 1, Usage({})
+        self.index, self.current_revision = TreeIndex(), 1
         self.put_total = self.compact_revision = 0
+        self.begin_trace()
+
+    def begin_trace(self):
+        self.usage = Usage({})
         engine = SimpleNamespace(store=self)
         self.stored = StoredPuts(SimpleNamespace(engine=engine, backend=None))
+        self.stored._record_bytes = lambda key, at: 0  # there is no backend
 
     def put_together(self, pairs):
         self.stored.confirm()
@@ -29,7 +34,9 @@ class Recorder:
         for sub, (key, value) in enumerate(pairs):
             self.usage.written.add(range_name(key), len(key) + len(value))
             self.stored.add(range_name(key), key, len(key) + len(value))
-            self.index.put(key, self.current_revision, sub)
+            if self.index.put(key, self.current_revision, sub).version == 1:
+                size = len(key) + len(value)
+                self.usage.new_keys.on_create(key, self.current_revision, size)
             self.put_total += 1
 
     def put_each(self, keys, size=100):
@@ -42,6 +49,8 @@ class Recorder:
         self.current_revision += 1
         self.usage.written.add(range_name(*prefix_range(key)), 2 * len(key))
         live = [e for e in self.index.walk(*prefix_range(key)) if e.revisions]
+        for entry in live:
+            self.usage.new_keys.on_delete(entry.key, entry.created_main)
         self.index.tombstone_all(live, self.current_revision, 0)
 
     def compact_all(self):
@@ -53,7 +62,8 @@ class Recorder:
         return 5000
 
     def table(self):
-        self.usage.stored = self.stored.split(self.usage.key_count.earlier_census[0])
+        self.usage.stored = self.stored.split()
+        self.usage.new_keys.finish()
         return by_name(key_cells(table_rows(self.usage), self.usage.stored))
 
 
@@ -169,8 +179,9 @@ def test_memory_is_bounded_for_100_000_random_keys(alphabet):
     rng, recorder = Random(0), Recorder()
     for _ in range(100):
         recorder.put_each(bytes(rng.choices(alphabet, k=32)) for _ in range(1000))
-        kept = recorder.usage, recorder.stored._puts, recorder.stored._replaced
+        kept = recorder.usage.written, recorder.stored._puts, recorder.stored._replaced
         assert len(pickle.dumps(kept)) < 120_000
+        assert len(pickle.dumps(recorder.usage.new_keys)) < 70_000
     assert recorder.usage.written.total == 100_000 * 132
     assert len(recorder.table()) <= 20
 

@@ -182,7 +182,11 @@ function showTimeline(track, point, select) {
   });
   if (isTrace) followZoom(chart, track);
   chart.removeAllListeners("plotly_click");
-  chart.on("plotly_click", ({ points }) => select(track.points[points[0].pointIndex]));
+  chart.on("plotly_click", ({ points }) => {
+    // A line of keys has its own points.
+    const { x, pointIndex, data } = points[0];
+    select(data.yaxis === "y4" ? nearest(track.points, x) : track.points[pointIndex]);
+  });
   // A double click zooms out. Its clicks, of which one follows, must not pin a past moment.
   chart.removeAllListeners("plotly_doubleclick");
   if (report.refreshSeconds) chart.on("plotly_doubleclick", () => setTimeout(select, 0, track.points.at(-1)));

@@ -1,0 +1,148 @@
+"""`NewKeys`: count the keys that were created during a trace, by name and over time.
+
+Each creation adds 1 to a name in the current interval, and each deletion subtracts 1.
+Nothing is sampled. To bound the memory, similar names are merged into their prefix,
+and the intervals double as the trace grows.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import accumulate
+from random import Random
+
+from miniet.trace.key_tally import Kind, Name, common_name, range_name, similar_keys
+
+_RECENT_MAX = 512
+_GROUP_COUNT = 128
+_INTERVALS_MAX = 80
+_FIRST_INTERVAL_S = 0.002
+_JITTER = 0.8
+"""Intervals vary by this share. With equal ones, a periodic load can look like a leak,
+because each reading falls a little later in its period."""
+
+Points = list[tuple[float, int]]
+"""Times in ascending order, and the number of keys from each time on."""
+
+
+@dataclass(slots=True)
+class _Group:
+    """The new keys of one name."""
+
+    live_count: int = 0
+    created_bytes: int = 0
+    recent_count: int = 0
+    """The keys that were created; each merge halves this."""
+    changes: dict[int, int] = field(default_factory=dict)
+    """The change of `live_count`, by the number of the interval."""
+
+    def change(self, interval: int, count: int) -> None:
+        self.live_count += count
+        self.changes[interval] = self.changes.get(interval, 0) + count
+
+    def absorb(self, other: "_Group") -> None:
+        self.created_bytes += other.created_bytes
+        self.recent_count += other.recent_count
+        for interval, count in other.changes.items():
+            self.change(interval, count)
+
+
+class NewKeys:
+    """The `KeyObserver` of a traced store. Call `advance` before each request."""
+
+    def __init__(self) -> None:
+        self._groups: dict[Name, _Group] = {}
+        self._count_max = _RECENT_MAX
+        self._prefix_lengths: list[int] = []  # of the merged names, longest first
+        self._first_revision = 0  # of the first creation; 0 until then
+        self._interval_s, self._random = _FIRST_INTERVAL_S, Random(0)
+        self._interval, self._interval_end_s = 0, _FIRST_INTERVAL_S
+        self._times_s = {0: 0.0}  # of the last request in each interval that has one
+
+    def advance(self, time_s: float) -> None:
+        """Set the time of the changes that follow."""
+        while time_s >= self._interval_end_s:
+            self._interval += 1
+            if self._interval == _INTERVALS_MAX:
+                self._double_intervals()
+            factor = self._random.uniform(1 - _JITTER, 1 + _JITTER)
+            self._interval_end_s += factor * self._interval_s
+        self._times_s[self._interval] = time_s
+
+    def on_create(self, key: bytes, revision: int, size_bytes: int) -> None:
+        """Count a key that did not exist before this put."""
+        self._first_revision = self._first_revision or revision
+        name = range_name(key)
+        if (group := self._groups.get(name)) is None:
+            group = self._groups[name] = _Group()
+        group.change(self._interval, 1)
+        group.created_bytes += size_bytes
+        group.recent_count += 1
+        if len(self._groups) >= self._count_max:
+            self._merge()
+
+    def on_delete(self, key: bytes, create_revision: int) -> None:
+        """Subtract a new key from the longest matching name that has live keys."""
+        if not 0 < self._first_revision <= create_revision:
+            return
+        group = self._groups.get(range_name(key))
+        for length in self._prefix_lengths:
+            if group and group.live_count:
+                break
+            group = self._groups.get((key[:length], Kind.MERGED))
+        if group:
+            group.change(self._interval, -1)
+
+    def on_clear(self) -> None:
+        """Count from zero again; the keys of a leader's snapshot are older keys."""
+        self._first_revision = 0
+        for group in self._groups.values():
+            group.change(self._interval, -group.live_count)
+
+    def finish(self) -> None:
+        """Merge the newest keys like the others, or a rare prefix would rise late."""
+        if self._prefix_lengths:
+            self._merge()
+
+    def counts(self) -> list[tuple[Name, int]]:
+        """Return each name, and the number of its keys that are live now."""
+        return [(name, group.live_count) for name, group in self._groups.items()]
+
+    def points(self, names: Iterable[Name], end_s: float) -> Points:
+        """Return the number of live keys of these names after each interval."""
+        changes = Counter[int]()
+        for name in names:
+            changes.update(self._groups[name].changes)
+        counts = accumulate(changes[interval] for interval in self._times_s)
+        points = zip(self._times_s.values(), counts, strict=True)
+        return [(0.0, 0), *points, (end_s, changes.total())]
+
+    def _double_intervals(self) -> None:
+        self._interval //= 2
+        self._interval_s *= 2
+        self._times_s = {n // 2: time_s for n, time_s in self._times_s.items()}
+        for group in self._groups.values():
+            changes, group.changes, group.live_count = group.changes, {}, 0
+            for interval, count in changes.items():
+                group.change(interval // 2, count)
+
+    def _merge(self) -> None:
+        names = sorted(self._groups)
+        groups = [self._groups[name] for name in names]
+        weights = (
+            [group.live_count for group in groups],
+            [group.created_bytes for group in groups],
+            [group.recent_count for group in groups],
+        )
+        self._groups = {}
+        for places in similar_keys([key for key, _ in names], weights, _GROUP_COUNT):
+            name = common_name(names[places[0]], names[places[-1]])
+            merged = self._groups.setdefault(name, groups[places[0]])
+            for place in places:
+                if groups[place] is not merged:
+                    merged.absorb(groups[place])
+        for group in self._groups.values():
+            group.recent_count //= 2
+        lengths = {len(prefix) for prefix, kind in self._groups if kind == Kind.MERGED}
+        self._prefix_lengths = sorted(lengths, reverse=True)
+        self._count_max = len(self._groups) + _RECENT_MAX
