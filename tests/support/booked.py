@@ -1,12 +1,11 @@
 """What a load leaves behind, by the component to which it is booked."""
 
 import gc
-import tracemalloc
 from collections.abc import Callable
 from dataclasses import replace
 
 from miniet import protowire
-from miniet.memory import tracing
+from miniet.memory import stacks, tracing
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
 
@@ -23,12 +22,14 @@ def growth(load: Callable[[], object]) -> Traced:
         # This cache belongs to the process; earlier tests decide when it is resized.
         protowire._upper.cache_clear()
         gc.collect()
-        found = tracing.read_traced()
-        snapshot = tracemalloc.take_snapshot()
+        found, traces = tracing.read_sizes()
         del kept
     finally:
         tracing.stop()
+    found = tracing.with_details(found, traces)
     # At any time, a thread of pytest-xdist can receive or rebuild a list of tests.
+    # Its bytes must come from the same snapshot as the total.
+    snapshot = stacks.unpack(found.packed_snapshot, found.frame_count)
     runner_bytes = sum(
         each.size
         for each in snapshot.statistics("filename")
