@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
+from miniet.mvcc.key_index import KeyIndex
+
 
 class ReadTx(Protocol):
     """Reads one consistent state of the backend, in key order."""
@@ -111,8 +113,8 @@ class KeyObserver(Protocol):
         """A put has created a key, with a record of this size."""
         ...
 
-    def on_delete(self, key: bytes, create_revision: int) -> None:
-        """A key is about to be deleted, by a request or with its lease."""
+    def on_delete(self, entries: Sequence[KeyIndex]) -> None:
+        """Live keys are about to be deleted, by a request or with their lease."""
         ...
 
     def on_clear(self) -> None:

@@ -327,8 +327,7 @@ class WriteTxn(ReadTxn):
         self._is_dirty = self._has_deletions = True
         store, lessor = self._store, self._store.lessor
         for observer in store.key_observers:
-            for entry in entries:
-                observer.on_delete(entry.key, entry.created_main)
+            observer.on_delete(entries)
         keys = [entry.key for entry in entries]
         backend_keys = store.index.tombstone_all(
             entries, self.revision + 1, len(self._changes)

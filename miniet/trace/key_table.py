@@ -63,6 +63,8 @@ def _correct_live_keys(rows: list[KeyRow], usage: Usage) -> None:
     for row, counted, sampled in zip(rows, new, older, strict=True):
         if not counted.is_uncertain:
             row.amounts[LIVE_KEYS] = counted.total + sampled.total
+            if not usage.stored.older_keys:
+                row.uncertain.discard(LIVE_KEYS)
         if row.amounts[LIVE_KEYS]:
             row.uncertain.add(LIVE)  # even 0: the sample may have missed these keys
             if counted.is_uncertain or usage.stored.older_keys:

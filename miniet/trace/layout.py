@@ -9,13 +9,14 @@ from textwrap import wrap
 from rich.cells import cell_len
 
 from miniet.terminal import escape
-from miniet.trace.key_shapes import FREEING, KeyShape
+from miniet.trace.key_shapes import KeyShape, shape_notes
 from miniet.trace.key_table import COSTS, HEADER
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample, Samples
 
 _WIDTH, _SHAPE_WIDTH = 80, 30
 _OWN_MARKS_MAX = 15
+_FILLER = "\0"
 _BARS, _ASCII_BARS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
 
 
@@ -75,7 +76,7 @@ def write(
     if keys:
         lines += ["", *_key_lines([HEADER, *keys]), COSTS]
     if shapes:
-        lines += ["", *_shape_lines(shapes), FREEING]
+        lines += ["", *_shape_lines(shapes), *shape_notes(shapes)]
     lines += ["", *_wrapped(summary)]
     return "\n".join(line.rstrip() for line in lines)
 
@@ -113,12 +114,11 @@ def _named(name: str, room: int, rest: str) -> Iterator[str]:
 
 def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
     for text in map(_printable, paragraphs):
-        # textwrap counts characters, but a wide one takes two columns.
-        for width in range(_WIDTH, _WIDTH // 2 - 1, -1):
-            lines = wrap(text, width, subsequent_indent="  ", break_on_hyphens=False)
-            if all(cell_len(line) <= _WIDTH for line in lines):
-                break
-        yield from lines
+        # textwrap counts characters, so a filler stands for a wide one's second column.
+        filled = "".join(char.ljust(cell_len(char), _FILLER) for char in text)
+        width = _WIDTH - (filled != text)  # a break can cut off the last filler
+        for line in wrap(filled, width, subsequent_indent="  ", break_on_hyphens=False):
+            yield line.replace(_FILLER, "")
 
 
 def _printable(text: str) -> str:

@@ -6,15 +6,25 @@ and the intervals double as the trace grows.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from random import Random
 
-from miniet.trace.key_tally import Kind, Name, common_name, range_name, similar_keys
+from miniet.mvcc.key_index import KeyIndex
+from miniet.trace.key_tally import (
+    KeyTally,
+    Kind,
+    Name,
+    common_name,
+    range_name,
+    similar_keys,
+)
 
 _RECENT_MAX = 512
 _GROUP_COUNT = 128
+_BATCH_GROUP_COUNT = 16
+"""Older keys that are deleted together are counted under about this many names."""
 _INTERVALS_MAX = 80
 _FIRST_INTERVAL_S = 0.002
 _JITTER = 0.8
@@ -48,9 +58,13 @@ class _Group:
 
 
 class NewKeys:
-    """The `KeyObserver` of a traced store. Call `advance` before each request."""
+    """The `KeyObserver` of a traced store. Call `advance` before each request.
+
+    older_deleted: the keys from before the trace that were deleted.
+    """
 
     def __init__(self) -> None:
+        self.older_deleted = KeyTally()
         self._groups: dict[Name, _Group] = {}
         self._count_max = _RECENT_MAX
         self._prefix_lengths: list[int] = []  # of the merged names, longest first
@@ -81,17 +95,20 @@ class NewKeys:
         if len(self._groups) >= self._count_max:
             self._merge()
 
-    def on_delete(self, key: bytes, create_revision: int) -> None:
-        """Subtract a new key from the longest matching name that has live keys."""
-        if not 0 < self._first_revision <= create_revision:
-            return
-        group = self._groups.get(range_name(key))
-        for length in self._prefix_lengths:
-            if group and group.live_count:
-                break
-            group = self._groups.get((key[:length], Kind.MERGED))
-        if group:
-            group.change(self._interval, -1)
+    def on_delete(self, entries: Sequence[KeyIndex]) -> None:
+        """Count keys that are about to be deleted."""
+        older = []
+        for entry in entries:
+            if 0 < self._first_revision <= entry.created_main:
+                self._subtract(entry.key)
+            else:
+                older.append(entry.key)
+        if older:
+            older.sort()
+            for places in similar_keys(older, (), _BATCH_GROUP_COUNT):
+                first, last = older[places[0]], older[places[-1]]
+                name = common_name(range_name(first), range_name(last))
+                self.older_deleted.add(name, len(places))
 
     def on_clear(self) -> None:
         """Count from zero again; the keys of a leader's snapshot are older keys."""
@@ -116,6 +133,16 @@ class NewKeys:
         counts = accumulate(changes[interval] for interval in self._times_s)
         points = zip(self._times_s.values(), counts, strict=True)
         return [(0.0, 0), *points, (end_s, changes.total())]
+
+    def _subtract(self, key: bytes) -> None:
+        """Subtract a new key from the longest matching name that has live keys."""
+        group = self._groups.get(range_name(key))
+        for length in self._prefix_lengths:
+            if group and group.live_count:
+                break
+            group = self._groups.get((key[:length], Kind.MERGED))
+        if group:
+            group.change(self._interval, -1)
 
     def _double_intervals(self) -> None:
         self._interval //= 2

@@ -18,7 +18,7 @@ from miniet.report.html.memory import diff_page
 from miniet.report.html.page import Fold, KeyLine, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
-from miniet.trace.key_shapes import FREEING
+from miniet.trace.key_shapes import shape_notes
 from miniet.trace.key_table import COSTS, HEADER, key_cells
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
@@ -51,8 +51,8 @@ def page_of(result: Result, command: str | None = None) -> Page:
     is_named = program not in ("", "-", "-c", "__main__.py")
     duration_s = result.samples.all[-1].time_s
     lead, *others = map(Paragraph, summarize(result))
-    freeing = [Paragraph(FREEING)] if result.key_shapes else []
-    below: list[Block] = [*freeing, Heading("Summary"), *others, keys]
+    legend = map(Paragraph, shape_notes(result.key_shapes))
+    below: list[Block] = [*legend, Heading("Summary"), *others, keys]
     return replace(
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",

@@ -15,9 +15,9 @@ _NAMES_MAX = 3
 _RECORD_BYTES = 50
 """About what the backend needs for a revision, besides its key and value."""
 _MENTIONED_SHARE = 0.25
-"""Free or removed pages are mentioned above this share of the file's growth."""
+"""A part of the file, such as its free pages, matters above this share of growth."""
 _NAMED_HISTORY_BYTES = 512 * KIB
-"""The keys of less history are not named, unless the backend is full."""
+"""The keys of less history are not named, unless it helped to fill the quota."""
 
 
 def paragraphs(result: Result) -> Iterator[tuple[int, str]]:
@@ -35,7 +35,7 @@ def paragraphs(result: Result) -> Iterator[tuple[int, str]]:
 
 def new_keys(result: Result) -> str:
     """Give the number of new keys that remained, and the rows that have most."""
-    shapes = sorted(result.key_shapes, key=lambda shape: -shape.count)
+    shapes = sorted(result.key_shapes, key=lambda shape: -shape.net_count)
     if not shapes:
         return ""
     text = f"{counted(result.new_key_count, 'new key')} remained"
@@ -43,7 +43,8 @@ def new_keys(result: Result) -> str:
         text += f", all in {_listed([shapes[0].label])}"
     else:
         parts = [
-            f"{'~ ' * s.is_estimate}{s.count:,} in {_name(s.label)}" for s in shapes
+            f"{'~ ' * s.is_estimate}{s.count:,} in {_name(s.label)}{s.net_remark}"
+            for s in shapes
         ]
         if len(parts) > _NAMES_MAX:
             rest = result.new_key_count - sum(s.count for s in shapes[:_NAMES_MAX])
@@ -83,6 +84,7 @@ def _backend(result: Result) -> str:
     if _fills_file(result, _live_share(result)):
         names = _listed(largest(_column(result, LIVE)))
         text += f" What remains of that growth is mostly live data, in {names}."
+        text += " Compaction does not free live data."
     return text
 
 
@@ -109,7 +111,8 @@ def _history(result: Result) -> str:
         bound = "at least" if start.index_key_count else "about"
         text += f", with {bound} {rough_size(size_bytes)}"
         is_named = size_bytes >= _NAMED_HISTORY_BYTES and len(sizes) > 1
-        if is_named or result.event_count(NOSPACE):
+        is_large_part = size_bytes > _MENTIONED_SHARE * result.rises[FILE]
+        if is_named or (is_large_part and result.event_count(NOSPACE)):
             text += f", mostly in {_listed(largest(sizes))}"
     if _added_revisions(result) < revisions:
         text += (

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace import layout
+from miniet.trace.key_shapes import signed_count
 from miniet.trace.key_table import key_cells
 from miniet.trace.layout import Row
 from miniet.trace.marks import TRUNCATION
@@ -107,7 +108,7 @@ def cells_of(
 
 def _key_count_row(result: Result) -> Row:
     times_s, counts = zip(*result.key_counts(), strict=True)
-    growth, maximum = (f"{n:+,}" if n else "0" for n in (counts[-1], max(counts)))
+    growth, maximum = map(signed_count, (counts[-1], max(counts)))
     return Row("live keys", growth, maximum, counts, times_s)
 
 

@@ -146,7 +146,7 @@ class HiddenCauses(Loads):
         self.start()
         yield self.write()
         yield (f"mostly live data, in {self.prefix}*.",)
-        yield ("To free a key, delete it",)
+        yield ("Compaction does not free live data",)
 
     def live_keys_and_history(self):
         self.start()

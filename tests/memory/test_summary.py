@@ -2,6 +2,7 @@
 
 import re
 from contextlib import ExitStack, suppress
+from random import Random
 
 import pytest
 
@@ -259,12 +260,13 @@ def text_of(trace):
     [
         ({f"/net/{c}/": 55 for c in "ghij"}, "/net/*;"),
         ({f"/net/{c}/": 40 + n for n, c in enumerate("ghijk")}, "/net/*;"),
-        ({f"/net/{c}/": 20 for c in "ghijk"} | {"/net/x/": 140}, "/net/x/;"),
+        ({"/net/x/": 140} | {f"/net/{c}/": 20 for c in "ghij"}, "/net/x/;"),
         ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and 5 more keys or prefixes;"),
     ],
 )
 def test_mostly_names_all_or_none_of_similar_rows(counts, names):
     keys = [key.encode() for key, count in counts.items() for _ in range(count)]
+    Random(0).shuffle(keys)  # the tracer may look before the last ones exist
     with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
         watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
         stack.enter_context(watch).wait_created()

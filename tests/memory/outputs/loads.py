@@ -245,6 +245,14 @@ def store_with_data(etcd, client, left_open):
         yield client.txn(success=done | {f"/todo/{20 + n // 2}": "touched"})
 
 
+@load(older=[{f"/pods/{n}": "" for n in range(50)}])
+def leak_beside_replaced_keys(etcd, client, left_open):
+    """New pods replace older ones, and every other rollout leaves a record."""
+    for n in range(20):
+        pods = {f"/pods/{n}": None, f"/pods/{50 + n}": ""}
+        yield client.txn(success=pods | {f"/rollouts/{n // 2}": ""})
+
+
 @load()
 def watchers_on_six_prefixes(etcd, client, left_open):
     """Watchers are spread evenly over six prefixes."""

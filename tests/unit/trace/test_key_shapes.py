@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from rich.cells import cell_len
 
+from miniet.mvcc.key_index import KeyIndex
 from miniet.trace import layout
 from miniet.trace.key_count import KeyCount
 from miniet.trace.key_shapes import key_shapes
@@ -127,6 +128,20 @@ def test_row_needs_five_new_keys(gained, labels):
     assert [shape.label for shape in shapes_of(recorder)] == labels
 
 
+@pytest.mark.parametrize("older_count", [30, 3000])
+def test_net_count_tells_replaced_keys_from_added_ones(older_count):
+    pods = series(b"/pods/a%d;", older_count)
+    recorder = Recorder().put_each(pods + series(b"/jobs/a%d", older_count))
+    recorder.begin_trace()
+    for n, pod in enumerate(pods):
+        recorder.delete(pod, prefix=True)
+        recorder.put_each([pod, b"/logs/%d" % n])
+    recorder.delete(b"/jobs/", prefix=True)
+    recorder.put_each(series(b"/jobs/b%d", older_count - 7))
+    remarks = {shape.label[:5]: shape.net_remark for shape in shapes_of(recorder)}
+    assert remarks == {"/pods": " (net 0)", "/jobs": " (net -7)", "/logs": ""}
+
+
 def test_table_and_shape_agree_although_the_puts_are_sampled():
     recorder = Recorder().put_each(keys := series(b"/jobs/%d;", 3000))
     for key in Random(0).sample(keys, 2983):
@@ -142,8 +157,7 @@ def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
         for n, key in enumerate(queue):
             keys.advance((period + n / 50) * period_s)
             keys.on_create(key, 2, 10)
-        for key in queue:
-            keys.on_delete(key, 2)
+        keys.on_delete([KeyIndex(key, 2, 0, 2, 1) for key in queue])
     counts = [n for _, n in keys.points((name for name, _ in keys.counts()), 60)]
     assert sum(a - b > 10 for a, b in pairwise(counts)) >= 8
 

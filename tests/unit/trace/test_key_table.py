@@ -49,8 +49,7 @@ class Recorder:
         self.current_revision += 1
         self.usage.written.add(range_name(*prefix_range(key)), 2 * len(key))
         live = [e for e in self.index.walk(*prefix_range(key)) if e.revisions]
-        for entry in live:
-            self.usage.new_keys.on_delete(entry.key, entry.created_main)
+        self.usage.new_keys.on_delete(live)
         self.index.tombstone_all(live, self.current_revision, 0)
 
     def compact_all(self):

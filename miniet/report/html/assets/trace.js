@@ -22,7 +22,8 @@ const KEY_PIXELS = { curve: 22, text: 15, gap: 8 };
 const MARGIN_PIXELS = 100;
 
 const textRuler = document.createElement("canvas").getContext("2d");
-const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+// Plotly interprets tags, entities and `%{name}`.
+const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll("%", "&#37;");
 const endMargin = () => END_MARGINS[byId("chart").clientWidth < WIDE_PIXELS_MIN ? "narrow" : "wide"];
 
 /** Drop a step's last words until it fits: above the next step, it would seem to name that one. */
