@@ -75,8 +75,7 @@ class Lease:
 
     def refresh(self, now_s: float, extend_s: float = 0.0) -> None:
         """Set the expiry to the full TTL and `extend_s` more from now on."""
-        start_s = now_s + extend_s
-        self.expiry_s = start_s + self.full_ttl_s  # a deadline, until the lease ends
+        self.expiry_s = now_s + extend_s + self.full_ttl_s
 
     def stop(self) -> None:
         """Remove the expiry time, so that the lease cannot expire."""

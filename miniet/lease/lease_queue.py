@@ -59,11 +59,10 @@ class LeaseQueue:
 
     def push(self, lease_id: int, time_s: float) -> QueueElement:
         """Add an element, etcd's `LeaseWithTime`. Cost: O(log n)."""
-        end = len(self._heap)
-        timer = QueueElement(lease_id, time_s, end)  # until popped from the lease heap
-        self._heap.append(timer)
-        self._sift_up(timer)
-        return timer
+        element = QueueElement(lease_id, time_s, len(self._heap))  # until it is popped
+        self._heap.append(element)
+        self._sift_up(element)
+        return element
 
     def pop(self) -> QueueElement:
         """Remove and return the earliest element; the heap must not be empty.
@@ -152,9 +151,8 @@ class LeaseExpiredNotifier:
         """
         element = self._elements.get(lease_id)
         if element is None:
-            timer = self._queue.push(lease_id, time_s)
             # A keep-alive must find the element; etcd has `LeaseExpiredNotifier.m`.
-            self._elements[lease_id] = timer  # timers by ID, until the dict is resized
+            self._elements[lease_id] = self._queue.push(lease_id, time_s)
         else:
             self._queue.move(element, time_s)
 

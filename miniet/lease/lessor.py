@@ -161,12 +161,11 @@ class Lessor:
             raise LeaseTtlTooLargeError(ttl_s)
         if lease_id in self._leases:
             raise LeaseExistsError(lease_id)
-        ttl_s = max(ttl_s, self._min_ttl_s)
         # As in etcd's `lessor.leaseMap`, every lease is in memory, so that a keep-alive
         # needs no write to the backend.
-        lease = Lease(lease_id, ttl_s)  # stays until it expires or is revoked
+        lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))  # until expiry or revoke
         self._store.save(lease.id, lease.ttl_s, 0)
-        self._leases[lease.id] = lease  # leases by ID; kept until the dict is resized
+        self._leases[lease.id] = lease  # a dict's table; deletes do not shrink it
         self._lease_count_max = max(self._lease_count_max, len(self._leases))
         self._granted_total += 1
         if self._is_primary:
@@ -237,7 +236,7 @@ class Lessor:
         if not lease.key_count:
             self._keyed_lease_count += 1
         lease.add_key(kept)
-        self._holder_of_key[kept] = lease  # leases by key, until the dict is resized
+        self._holder_of_key[kept] = lease  # a dict's table; deletes do not shrink it
         self._attached_key_bytes += len(kept)
         if len(self._holder_of_key) > self._attached_key_count_max:
             self._attached_key_count_max = len(self._holder_of_key)

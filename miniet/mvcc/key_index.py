@@ -103,7 +103,7 @@ class KeyIndex:
         if self.closed:
             self.closed.append(self._newest())
         else:
-            self.closed = [self._newest()]  # a deleted key's past, until compaction
+            self.closed = [self._newest()]  # history, until compacted past its delete
         self.created_main, self.version, self.revisions = 0, 0, packed.EMPTY
 
     def get(self, at: int) -> Found | None:
@@ -153,7 +153,8 @@ class KeyIndex:
 
         # 3. With `keeps_deletes`, put the tombstone back, as a generation of its own.
         if tombstone:
-            closed.insert(0, Generation(at, 1, revision_key(*tombstone)))
+            kept = Generation(at, 1, revision_key(*tombstone))  # until next compaction
+            closed.insert(0, kept)
             keep.add(tombstone_key(*tombstone))
 
         self.closed = closed or None
@@ -182,8 +183,7 @@ class KeyIndex:
         return [*(self.closed or ()), self._newest()]
 
     def _newest(self) -> "Generation":
-        fields = self.created_main, self.version, self.revisions
-        return Generation(*fields)  # one life of a deleted key, until compaction
+        return Generation(self.created_main, self.version, self.revisions)
 
     @property
     def is_empty(self) -> bool:

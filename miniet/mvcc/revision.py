@@ -31,7 +31,7 @@ def revision_key(main: int, sub: int) -> bytes:
 
     A `KeyIndex` keeps these bytes as its first revision, where etcd's has two integers.
     """
-    return _pack(main, _SEPARATOR, sub)  # a key's first revision, until its next write
+    return _pack(main, _SEPARATOR, sub)
 
 
 def tombstone_key(main: int, sub: int) -> bytes:

@@ -110,7 +110,7 @@ class TreeIndex:
         if entry is None:
             # The backend is ordered by revision, so only this index can find a key. It
             # therefore has every key in memory, as etcd has in `keyIndex.key`.
-            key_copy = bytes(memoryview(key))  # until the key is deleted and compacted
+            key_copy = bytes(memoryview(key))  # until compacted past its delete
             entry = self._insert(key_copy, main, sub, main, 1)
         else:
             entry.put(main, sub)
@@ -140,11 +140,15 @@ class TreeIndex:
     def _insert(
         self, key: bytes, main: int, sub: int, created: int, version: int
     ) -> KeyIndex:
-        """Add a key. The dict and the sorted list stand in for etcd's B-tree."""
-        new = KeyIndex(key, main, sub, created, version)  # until deleted and compacted
-        self._entries[key] = new  # the table of all keys; kept until Python resizes it
+        """Add a key. The dict and the sorted list stand in for etcd's B-tree.
+
+        Memory: freed by a compaction at a revision above the key's deletion. Without
+            `keeps_deletes`, a compaction at the deletion's own revision frees it too.
+        """
+        new = KeyIndex(key, main, sub, created, version)  # until compacted past delete
+        self._entries[key] = new  # a dict's table; deletes do not shrink it
         if self._unsorted is None:
-            self._keys.add(key)  # the sorted keys, each until deleted and compacted
+            self._keys.add(key)
             self._counter.created(key, main)
         else:
             self._unsorted.append(key)

@@ -255,7 +255,7 @@ class WriteTxn(ReadTxn):
         """
         self._require_open()
         store = self._store
-        main = self.revision + 1  # a new key keeps this until deleted and compacted
+        main = self.revision + 1
         if type(key) is not bytes:
             key = bytes(key)
         self._count_operation()

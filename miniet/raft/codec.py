@@ -72,9 +72,11 @@ def decode_entry(buffer: bytes | memoryview) -> Entry:
 
     Raises:
         ValueError: `buffer` is not an encoded entry.
+    Memory: a follower or a restarted member keeps the entry in its raft log. Callers
+        that only scan the WAL drop it sooner.
     """
     kind = term = index = position = 0
-    data = b""
+    request = b""
     end = len(buffer)
     while position < end:
         tag = buffer[position]
@@ -82,17 +84,17 @@ def decode_entry(buffer: bytes | memoryview) -> Entry:
             return _decode_odd_entry(buffer)
         value, position = read_varint(buffer, position + 1)
         if tag == _DATA_TAG:
-            if position + value > end:
+            start, position = position, position + value
+            if position > end:
                 raise ValueError("the raft entry's data is truncated")
-            data = bytes(buffer[position : position + value])
-            position += value
+            request = bytes(buffer[start:position])  # in a raft log, until truncation
         elif tag == _TYPE_TAG:
             kind = value
         elif tag == _TERM_TAG:
             term = value
         else:
             index = value
-    return _entry(kind, term, index, data)
+    return _entry(kind, term, index, request)
 
 
 def _decode_odd_entry(buffer: bytes | memoryview) -> Entry:
@@ -114,7 +116,7 @@ def _decode_odd_entry(buffer: bytes | memoryview) -> Entry:
 def _entry(kind: int, term: int, index: int, data: bytes) -> Entry:
     if kind >= len(_ENTRY_TYPES):
         raise ValueError(f"the raft entry has unknown type {kind}")
-    return Entry(term, index, _ENTRY_TYPES[kind], data)
+    return Entry(term, index, _ENTRY_TYPES[kind], data)  # in a log, until truncation
 
 
 def encode_hard_state(state: HardState) -> bytes:

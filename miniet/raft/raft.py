@@ -285,7 +285,7 @@ class Raft:
         term = self.term
         index = self.log.last_index()
         for entry in entries:
-            index += 1  # the number of an entry, until raft log truncation
+            index += 1
             entry.term = term
             entry.index = index
         self.log.append(entries)

@@ -194,14 +194,15 @@ class RawNode:
         Memory: each entry has the whole request, with its values, because a follower
             that falls behind must get the same entries. The store's compaction does not
             free it. etcd keeps the marshalled request in `raftpb.Entry.Data`.
+            A follower only forwards this copy; its log gets one from `decode_entry`.
         """
         entries = []
         for request in data:
-            # With a single part, `join` would return the caller's object, not a copy.
-            parts = request if isinstance(request, tuple) else (request, b"")
-            request_copy = b"".join(parts)  # stays until raft log truncation
-            entry = Entry(data=request_copy)  # one per write, until raft log truncation
-            entries.append(entry)
+            if isinstance(request, tuple):
+                request_copy = b"".join(request)  # stays until raft log truncation
+            else:
+                request_copy = bytes(memoryview(request))  # until raft log truncation
+            entries.append(Entry(data=request_copy))  # until raft log truncation
         propose(self._raft, entries)
         return entries[0].index
 

@@ -32,8 +32,7 @@ class WatchEvent:
         # A write does not wait for a slow watcher, so the event has its own copy of the
         # key and value, without prev_kv. etcd queues an `mvccpb.Event` in a channel.
         parts = kind, _KV, varint(len(pair)), pair
-        event_copy = b"".join(parts)  # queued until its watchers read it or close
-        self.encoded = event_copy
+        self.encoded = b"".join(parts)  # an event, until its streams send it or close
         self.mod_revision = event.mod_revision
         # 0 for a deletion. If equal to mod_revision, the key did not exist before.
         self.create_revision = event.create_revision

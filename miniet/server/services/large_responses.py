@@ -100,11 +100,10 @@ def _join_steps(parts: list[bytes]) -> Steps[bytes]:
     """Concatenate the parts of a large response; this empties `parts`.
 
     A response is one gRPC message, so all of its values are in memory together. etcd
-    has them twice: decoded in a `RangeResponse`, and marshalled for gRPC.
+    has them twice: decoded in the response's struct, and marshalled for gRPC.
     """
     response = BytesIO()  # grows in place, and `getvalue` does not copy
     parts.reverse()
     while parts:
-        size_bytes = response.write(parts.pop())  # a range's values, until sent
-        yield cost(1, size_bytes)
-    return response.getvalue()  # a range's values, until the client reads them
+        yield cost(1, response.write(parts.pop()))  # until the client reads it
+    return response.getvalue()  # a large response, until the client reads it

@@ -106,7 +106,8 @@ class WatchEncoder:
             parts = whole.fragments(stream.fragment_bytes)
             messages += [convert.watch_response(header, part) for part in parts]
         else:
-            messages.append(header + convert.watch_id_field(watch_id) + field)
+            head = header + convert.watch_id_field(watch_id)
+            messages.append(head + field)  # a watch response, until the client reads it
             if is_shared:
                 self._messages[queued] = messages[-1]
         return len(header) + len(field)

@@ -23,8 +23,8 @@ MUTATIONS = (
     _lessor(
         name="lease/min-ttl",
         breaks="a TTL below the minimum is granted",
-        old="ttl_s = max(ttl_s, self._min_ttl_s)\n",
-        new="ttl_s = max(ttl_s, 1)\n",
+        old="lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))",
+        new="lease = Lease(lease_id, max(ttl_s, 1))",
     ),
     _lessor(
         name="lease/min-ttl-at-restore",
