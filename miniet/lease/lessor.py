@@ -163,7 +163,7 @@ class Lessor:
             raise LeaseExistsError(lease_id)
         # As in etcd's `lessor.leaseMap`, every lease is in memory, so that a keep-alive
         # needs no write to the backend.
-        lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))  # until expiry or revoke
+        lease = Lease(lease_id, max(ttl_s, self._min_ttl_s))  # until the lease ends
         self._store.save(lease.id, lease.ttl_s, 0)
         self._leases[lease.id] = lease  # a dict's table; deletes do not shrink it
         self._lease_count_max = max(self._lease_count_max, len(self._leases))

@@ -32,7 +32,7 @@ class WatchEvent:
         # A write does not wait for a slow watcher, so the event has its own copy of the
         # key and value, without prev_kv. etcd queues an `mvccpb.Event` in a channel.
         parts = kind, _KV, varint(len(pair)), pair
-        self.encoded = b"".join(parts)  # an event, until its streams send it or close
+        self.encoded = b"".join(parts)  # an event, until sent or its streams close
         self.mod_revision = event.mod_revision
         # 0 for a deletion. If equal to mod_revision, the key did not exist before.
         self.create_revision = event.create_revision

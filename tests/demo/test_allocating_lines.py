@@ -101,8 +101,8 @@ def etcd(shared_server):
 TOP_LINES = {
     "raft-log": ("request", "raft log truncation"),
     "key-index": ("history", "compaction"),
-    "leases": ("Lease", "expiry or revoke"),
-    "watchers": ("event", "its streams send it or close"),
+    "leases": ("Lease", "the lease ends"),
+    "watchers": ("event", "sent or its streams close"),
     "range": ("response", READ),
 }
 
@@ -181,7 +181,7 @@ def test_revoked_leases(etcd):
     leases, popped = range(2, 200), "it is popped"
     etcd.client().grant(30, lease=1)  # stays at the top of the heap
     etcd.client().grant_all(60, leases)
-    with frees(etcd, Component.LEASE, "Lease", "expiry or revoke", pending=[popped]):
+    with frees(etcd, Component.LEASE, "Lease", "the lease ends", pending=[popped]):
         for lease in leases:
             etcd.client().revoke(lease)
     with frees(etcd, Component.LEASE, "QueueElement", popped):
@@ -193,7 +193,7 @@ def test_leased_keys(etcd, lease_count):
     etcd.client().grant_all(60, range(1, lease_count + 1))
     for n in range(100):
         etcd.client().put(f"/k/{n}", lease=1 + n % lease_count)
-    pending = "expiry or revoke", "it is popped"
+    pending = "the lease ends", "it is popped"
     with frees(etcd, Component.LEASE, "keys", "the last is detached", pending=pending):
         etcd.delete("/k/", prefix=True)
 
