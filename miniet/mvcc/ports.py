@@ -107,7 +107,7 @@ class ClosingReadTx(ReadTx, Protocol):
 
 
 class KeyObserver(Protocol):
-    """Follows which keys exist. It must neither change the store nor keep a key."""
+    """Follows which keys exist. It must not change the store, or keep a deleted key."""
 
     def on_create(self, key: bytes, revision: int, size_bytes: int) -> None:
         """A put has created a key, with a record of this size."""

@@ -94,7 +94,9 @@ def similar_keys(
     pending = [(range(len(keys)), count)] if keys else []
     while pending:
         whole, count = pending.pop()
-        if keys[whole[0]] == keys[whole[-1]] or not (count > 1 or is_heavy(whole)):
+        # Indexing a range allocates several integers, which is slow while tracing.
+        is_one_key = keys[whole.start] == keys[whole.stop - 1]
+        if is_one_key or not (count > 1 or is_heavy(whole)):
             yield whole
             continue
         parts = sorted(branches(keys, whole), key=len, reverse=True)
@@ -116,7 +118,7 @@ def similar_keys(
 
 def branches(keys: Sequence[bytes], whole: range) -> Iterator[range]:
     """Split a run of sorted keys by the first byte that they do not all share."""
-    length = len(shared_prefix(keys[whole[0]], keys[whole[-1]]))
+    length = len(shared_prefix(keys[whole.start], keys[whole.stop - 1]))
     next_byte = itemgetter(slice(length, length + 1))
     start = whole.start
     while start < whole.stop:

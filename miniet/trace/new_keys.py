@@ -3,26 +3,35 @@
 Each creation adds 1 to a name in the current interval, and each deletion subtracts 1.
 Nothing is sampled. To bound the memory, similar names are merged into their prefix,
 and the intervals double as the trace grows.
+
+Under tracemalloc, each allocation is slow: a `_Group` for every key would add 40% to a
+bulk load. Keys therefore wait in `_pending` and `_ended`, and are grouped in batches.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from random import Random
 
+from miniet.memory.prefixes import PREFIX_BYTES_MAX
 from miniet.mvcc.key_index import KeyIndex
 from miniet.trace.key_tally import (
     KeyTally,
     Kind,
     Name,
     common_name,
+    own_copy,
     range_name,
     similar_keys,
 )
+from miniet.units import KIB
 
-_RECENT_MAX = 512
-_GROUP_COUNT = 128
+_PENDING_MAX = 2500
+_GROUP_COUNT, _GROUPS_MAX = 128, 512
+"""About how many names a batch or a merge leaves, and how many more cause a merge."""
+_LARGE_BYTES = 4 * KIB
+"""A larger record skips the batch, so that its size can keep its prefix apart."""
 _BATCH_GROUP_COUNT = 16
 """Older keys that are deleted together are counted under about this many names."""
 _INTERVALS_MAX = 80
@@ -30,6 +39,8 @@ _FIRST_INTERVAL_S = 0.002
 _JITTER = 0.8
 """Intervals vary by this share. With equal ones, a periodic load can look like a leak,
 because each reading falls a little later in its period."""
+
+_NEVER = -1
 
 Points = list[tuple[float, int]]
 """Times in ascending order, and the number of keys from each time on."""
@@ -40,7 +51,8 @@ class _Group:
     """The new keys of one name."""
 
     live_count: int = 0
-    created_bytes: int = 0
+    large_bytes: int = 0
+    """The size of its large records, when they were created."""
     recent_count: int = 0
     """The keys that were created; each merge halves this."""
     changes: dict[int, int] = field(default_factory=dict)
@@ -51,7 +63,7 @@ class _Group:
         self.changes[interval] = self.changes.get(interval, 0) + count
 
     def absorb(self, other: "_Group") -> None:
-        self.created_bytes += other.created_bytes
+        self.large_bytes += other.large_bytes
         self.recent_count += other.recent_count
         for interval, count in other.changes.items():
             self.change(interval, count)
@@ -65,8 +77,12 @@ class NewKeys:
 
     def __init__(self) -> None:
         self.older_deleted = KeyTally()
-        self._groups: dict[Name, _Group] = {}
-        self._count_max = _RECENT_MAX
+        # The interval that created each live key; these are the keyIndex's own objects.
+        self._pending: dict[bytes, int] = {}
+        # Copies of keys that were deleted while pending, with both intervals.
+        self._ended: list[tuple[bytes, int, int]] = []
+        self._groups = defaultdict[Name, _Group](_Group)
+        self._count_max = _GROUPS_MAX
         self._prefix_lengths: list[int] = []  # of the merged names, longest first
         self._first_revision = 0  # of the first creation; 0 until then
         self._interval_s, self._random = _FIRST_INTERVAL_S, Random(0)
@@ -86,12 +102,15 @@ class NewKeys:
     def on_create(self, key: bytes, revision: int, size_bytes: int) -> None:
         """Count a key that did not exist before this put."""
         self._first_revision = self._first_revision or revision
-        name = range_name(key)
-        if (group := self._groups.get(name)) is None:
-            group = self._groups[name] = _Group()
-        group.change(self._interval, 1)
-        group.created_bytes += size_bytes
-        group.recent_count += 1
+        if size_bytes < _LARGE_BYTES:
+            self._pending[key] = self._interval
+            if len(self._pending) + len(self._ended) >= _PENDING_MAX:
+                self._group_pending(_GROUP_COUNT)
+        else:
+            group = self._groups[range_name(key)]
+            group.change(self._interval, 1)
+            group.large_bytes += size_bytes
+            group.recent_count += 1
         if len(self._groups) >= self._count_max:
             self._merge()
 
@@ -99,27 +118,33 @@ class NewKeys:
         """Count keys that are about to be deleted."""
         older = []
         for entry in entries:
-            if 0 < self._first_revision <= entry.created_main:
+            if (created := self._pending.pop(entry.key, None)) is not None:
+                key = own_copy(entry.key[: PREFIX_BYTES_MAX + 1])
+                self._ended.append((key, created, self._interval))
+            elif 0 < self._first_revision <= entry.created_main:
                 self._subtract(entry.key)
             else:
                 older.append(entry.key)
         if older:
             older.sort()
             for places in similar_keys(older, (), _BATCH_GROUP_COUNT):
-                first, last = older[places[0]], older[places[-1]]
-                name = common_name(range_name(first), range_name(last))
-                self.older_deleted.add(name, len(places))
+                self.older_deleted.add(_name_of(older, places), len(places))
 
     def on_clear(self) -> None:
         """Count from zero again; the keys of a leader's snapshot are older keys."""
         self._first_revision = 0
+        self._group_pending(_GROUP_COUNT)
         for group in self._groups.values():
             group.change(self._interval, -group.live_count)
 
     def finish(self) -> None:
-        """Merge the newest keys like the others, or a rare prefix would rise late."""
+        """Count the pending keys; call this before `counts` and `points`."""
         if self._prefix_lengths:
+            # Merge the newest keys like the others, or a rare prefix would rise late.
+            self._group_pending(_GROUP_COUNT)
             self._merge()
+        else:
+            self._group_pending(_GROUPS_MAX)
 
     def counts(self) -> list[tuple[Name, int]]:
         """Return each name, and the number of its keys that are live now."""
@@ -148,20 +173,42 @@ class NewKeys:
         self._interval //= 2
         self._interval_s *= 2
         self._times_s = {n // 2: time_s for n, time_s in self._times_s.items()}
+        for key in self._pending:
+            self._pending[key] //= 2
+        for place, (key, created, deleted) in enumerate(self._ended):
+            self._ended[place] = key, created // 2, deleted // 2
         for group in self._groups.values():
             changes, group.changes, group.live_count = group.changes, {}, 0
             for interval, count in changes.items():
                 group.change(interval // 2, count)
+
+    def _group_pending(self, name_count: int) -> None:
+        lives = self._ended + [(key, n, _NEVER) for key, n in self._pending.items()]
+        lives.sort()
+        keys = [key for key, _, _ in lives]
+        weights = [[deleted == _NEVER for _, _, deleted in lives]]
+        if self._ended:
+            weights.append([True] * len(lives))
+        self._pending, self._ended = {}, []
+        for places in similar_keys(keys, weights, name_count):
+            similar = [lives[place] for place in places]
+            group = self._groups[_name_of(keys, places)]
+            group.recent_count += len(similar)
+            for _, created, deleted in similar:
+                group.change(created, 1)
+                if deleted != _NEVER:
+                    group.change(deleted, -1)
+        self._note_prefixes()
 
     def _merge(self) -> None:
         names = sorted(self._groups)
         groups = [self._groups[name] for name in names]
         weights = (
             [group.live_count for group in groups],
-            [group.created_bytes for group in groups],
+            [group.large_bytes for group in groups],
             [group.recent_count for group in groups],
         )
-        self._groups = {}
+        self._groups.clear()
         for places in similar_keys([key for key, _ in names], weights, _GROUP_COUNT):
             name = common_name(names[places[0]], names[places[-1]])
             merged = self._groups.setdefault(name, groups[places[0]])
@@ -170,6 +217,13 @@ class NewKeys:
                     merged.absorb(groups[place])
         for group in self._groups.values():
             group.recent_count //= 2
+        self._count_max = len(self._groups) + _GROUPS_MAX
+        self._note_prefixes()
+
+    def _note_prefixes(self) -> None:
         lengths = {len(prefix) for prefix, kind in self._groups if kind == Kind.MERGED}
         self._prefix_lengths = sorted(lengths, reverse=True)
-        self._count_max = len(self._groups) + _RECENT_MAX
+
+
+def _name_of(keys: Sequence[bytes], places: Sequence[int]) -> Name:
+    return common_name(range_name(keys[places[0]]), range_name(keys[places[-1]]))

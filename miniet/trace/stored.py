@@ -138,7 +138,7 @@ class StoredPuts:
         weight_max = sum(weights) / _SAMPLED_PUTS
         count_max = sum(map(_COUNT, puts)) / _SAMPLED_PUTS
         for group in similar_keys(keys, [weights], _GROUP_COUNT):
-            for similar in _by_size([puts[n] for n in group]):
+            for similar in filter(None, _by_size([puts[n] for n in group])):
                 yield from self._sample(similar, weight_max, count_max)
 
     def _sample(

@@ -158,6 +158,7 @@ def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
             keys.advance((period + n / 50) * period_s)
             keys.on_create(key, 2, 10)
         keys.on_delete([KeyIndex(key, 2, 0, 2, 1) for key in queue])
+    keys.finish()
     counts = [n for _, n in keys.points((name for name, _ in keys.counts()), 60)]
     assert sum(a - b > 10 for a, b in pairwise(counts)) >= 8
 

@@ -180,7 +180,7 @@ def test_memory_is_bounded_for_100_000_random_keys(alphabet):
         recorder.put_each(bytes(rng.choices(alphabet, k=32)) for _ in range(1000))
         kept = recorder.usage.written, recorder.stored._puts, recorder.stored._replaced
         assert len(pickle.dumps(kept)) < 120_000
-        assert len(pickle.dumps(recorder.usage.new_keys)) < 70_000
+        assert len(pickle.dumps(recorder.usage.new_keys)) < 160_000
     assert recorder.usage.written.total == 100_000 * 132
     assert len(recorder.table()) <= 20
 
