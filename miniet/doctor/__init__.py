@@ -3,7 +3,7 @@
     Evidence ──► Facts ──► Ledger ──► rules ──► Finding ──► steps (`remedies`)
                              └──────► limit
 
-    facts, rates  values derived from whichever source has them
+    *facts, rates values derived from whichever source has them
     pending_pages database pages that only an open backup keeps in use
     thresholds    when something is worth reporting, each with its reason
     operations    work in flight: its signs, its cost and its remedy

@@ -140,7 +140,7 @@ def _deletes(old: Facts, new: Facts, least: float) -> Cause | None:
 def _fan_out(old: Facts, new: Facts, least: float) -> Cause | None:
     events, writes = (
         new.event_count - old.event_count,
-        new.write_count - old.write_count,
+        new.key_change_count - old.key_change_count,
     )
     put_bytes = new.counts.put_bytes_total - old.counts.put_bytes_total
     sent = new.sent_bytes - old.sent_bytes - _usual(old, new, old.sent_bytes)

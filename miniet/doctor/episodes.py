@@ -9,8 +9,8 @@ from miniet.doctor import trends
 from miniet.doctor.case import Case
 from miniet.doctor.causes import Cause, cause_of
 from miniet.doctor.container_findings import unreclaimable_bytes
-from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence
+from miniet.doctor.member_facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.moments import Run, explained
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (

@@ -1,8 +1,8 @@
 """Rules about the whole process: its peak, and what is not explained."""
 
 from miniet.doctor.case import Case
-from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
+from miniet.doctor.member_facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.remedies import change_settings, restart

@@ -7,8 +7,9 @@ GOMEMLIMIT. So they can need more than the member has ever used.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from miniet.doctor.facts import DEFAULT_HEAP_FACTOR, Facts
+from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Finding
+from miniet.doctor.member_facts import DEFAULT_HEAP_FACTOR
 from miniet.predict.limit import DEFRAGMENTED_COPIES, MemoryLimit, Situation, Term
 
 _TOMBSTONE_BYTES = 128

@@ -286,7 +286,7 @@ def _has_uncounted_history(case: Case) -> bool:
     if facts.has_key_sizes or facts.is_exact("index_revision_count"):
         return False
     kept = counts.current_revision - max(counts.compact_revision, 1)
-    is_older = facts.is_restarted and kept > facts.write_count
+    is_older = facts.is_restarted and kept > facts.key_change_count
     return is_older and counts.backend_in_use_bytes >= WASTE_BYTES_MIN
 
 
@@ -298,7 +298,7 @@ def _hidden_history_bytes(case: Case) -> int:
     in_use = facts.counts.backend_in_use_bytes
     most = min(in_use, facts.old_revision_count * facts.request_bytes_max)
     kept = facts.counts.current_revision - facts.counts.compact_revision
-    if facts.evidence.metrics and kept <= facts.write_count:
+    if facts.evidence.metrics and kept <= facts.key_change_count:
         # All history arose since startup: the writes, and the values they replaced.
         most = min(most, 2 * facts.written_bytes)
     return most if _is_waste(most, in_use) and is_large(case, most) else 0

@@ -132,7 +132,7 @@ def _writes_per_s(case: Case) -> float | None:
     facts, samples = case.facts, case.evidence.metrics
     if (puts := rates.recent_rate(samples, *PUT_TOTAL)) is not None:
         return puts + (rates.recent_rate(samples, *DELETE_TOTAL) or 0)
-    return facts.write_count / max(1, facts.uptime_s) if facts.uptime_s else None
+    return facts.key_change_count / max(1, facts.uptime_s) if facts.uptime_s else None
 
 
 def _write_rate(case: Case, scenario: Scenario) -> WriteRate | None:

@@ -8,6 +8,7 @@ assumed to be the log's here; only the ledger weighs that against the other cand
 from functools import cached_property
 from math import inf
 
+from miniet.deprecated import moved_attribute
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import LogDigest
 from miniet.memory.counts import Counts
@@ -74,9 +75,11 @@ class Traffic:
         return 0 if done is None else max(0, self.calls(method) - int(done))
 
     @cached_property
-    def write_count(self) -> int:
-        """Puts and deletes."""
+    def key_change_count(self) -> int:
+        """Puts and deletes, each key of a txn and each delete of nothing included."""
         return self.counts.put_total + self.total(*DELETE_TOTAL)
+
+    write_count = moved_attribute("write_count", "key_change_count")
 
     @property
     def write_call_count(self) -> int:
@@ -124,7 +127,7 @@ class Traffic:
         if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
             return True
         # Each revision takes a request, and a put or a delete.
-        created = min(self.write_count, self.request_count or inf)
+        created = min(self.key_change_count, self.request_count or inf)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
 
     @cached_property
@@ -182,7 +185,9 @@ class Traffic:
         if not self.is_restarted and self._may_have_applied(last):
             return last
         leases = self.lease_grants + self.total(LEASES_REVOKED)
-        changes = self.write_count + leases + self.login_count + self.v2_write_count
+        changes = (
+            self.key_change_count + leases + self.login_count + self.v2_write_count
+        )
         # A failed txn changes nothing, but is in the WAL; a read-only txn is not.
         calls = self.write_call_count
         if put_bytes := self.counts.put_bytes_total:

@@ -178,7 +178,7 @@ def _delete_signs(facts: Facts) -> Iterator[str]:
 def _fan_out(facts: Facts) -> Activity:
     if facts.may_have_backlog:
         return Activity()
-    per_write = facts.event_count // max(1, facts.write_count)
+    per_write = facts.event_count // max(1, facts.key_change_count)
     each = max(
         facts.mean_put_bytes,
         facts.largest_object_bytes(Part.FAN_OUT) // 2,  # with the previous value
@@ -199,7 +199,7 @@ def _fan_out(facts: Facts) -> Activity:
 def _fan_out_signs(facts: Facts) -> Iterator[str]:
     if facts.event_count:
         yield (
-            f"{counted(facts.write_count, 'write')} caused "
+            f"{counted(facts.key_change_count, 'write')} caused "
             f"{counted(facts.event_count, 'event')} for "
             f"{number(facts.counts.watcher_count)} watchers, and no watcher is slow."
         )

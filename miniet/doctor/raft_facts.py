@@ -1,0 +1,244 @@
+"""`RaftFacts`: what the evidence shows of a member's raft log and WAL.
+
+Three things are counted, and none stands in for another:
+
+    entry  One request in the raft log. A health probe, a lease grant, a login, a
+           compaction and a failed txn are entries too. etcd truncates the log by
+           entries, so they give its length and what a follower misses.
+    write  An entry that puts at least one key. Only writes show how large the entries
+           of the usual load are. A delete has no value, so it is not a write.
+    key    One put or delete within an entry; a txn can have many. etcd's mvcc metrics
+           count keys, which give the revisions in the backend and the watch events.
+
+`applied_count` is the number of entries since startup. `log_count` is the number in
+memory, which includes those that the startup replayed from the WAL.
+"""
+
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import accumulate
+
+from miniet.doctor import rates
+from miniet.doctor.member_facts import MemberFacts
+from miniet.doctor.thresholds import (
+    NOISE_BYTES,
+)
+from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
+from miniet.evidence.traffic import FROM_WAL
+from miniet.memory.go_numbers import go_integer
+from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
+from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
+
+_TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
+
+
+class RaftFacts(MemberFacts):
+    """The raft log's flags, its entries, and what a restart would replay."""
+
+    # The flags and the length of the raft log
+
+    @cached_property
+    def raft_snapshots(self) -> int:
+        """Raft snapshots written."""
+        return self.total("etcd_debugging_snap_save_total_duration_seconds_count")
+
+    @cached_property
+    def snapshot_count(self) -> int:
+        """`--snapshot-count`; if unknown, inferred from the snapshots written."""
+        if count := go_integer(self.setting("snapshot-count")):
+            return count
+        default, written = self.release.snapshot_count, self.raft_snapshots
+        if written > self.applied_count // default + self.is_restarted:
+            return max(1, round(self.applied_count / (written + 0.5)))  # mid-interval
+        return default
+
+    @cached_property
+    def catch_up_count(self) -> int:
+        """Entries that remain in the raft log after a truncation."""
+        return go_integer(self.setting(CATCH_UP)) or CATCHUP_ENTRIES
+
+    @property
+    def knows_snapshot_count(self) -> bool:
+        """Whether `snapshot_count` was read, or agrees with the snapshots written."""
+        # One snapshot fits up to two intervals, and batches lengthen each of them.
+        most = 3 * self.raft_snapshots * self.snapshot_count
+        return bool(self.setting("snapshot-count")) or self.applied_count < most
+
+    @property
+    def knows_catch_up(self) -> bool:
+        """Whether `catch_up_count` was read, or the release has no such flag."""
+        return bool(self.setting(CATCH_UP)) or not self.catch_up_flag
+
+    @property
+    def full_log_count(self) -> int:
+        """Entries in the raft log right before a truncation."""
+        return self.log_length.longest
+
+    @property
+    def log_length(self) -> LogLength:
+        """The length of the raft log under the present flags."""
+        return LogLength(self.release, self.snapshot_count, self.catch_up_count)
+
+    @property
+    def has_replayed_log(self) -> bool:
+        """Whether entries that the startup read from the WAL may still be in memory."""
+        return self.is_restarted and self.applied_count < self.full_log_count
+
+    @property
+    def has_replayed_long_wal(self) -> bool:
+        """Whether etcd replayed more than `--snapshot-count` WAL entries at startup.
+
+        That happens once, after the flag is lowered. The replay triggers more raft
+        snapshots than the writes since startup explain.
+        """
+        calls = 0 if self.knows_applied_count else self.write_call_count
+        due = max(self.applied_count, calls) // self.snapshot_count + 1
+        return self.is_restarted and self.raft_snapshots > due
+
+    @property
+    def applied_count_min(self) -> int:
+        """The fewest raft entries that can hold the writes since startup."""
+        if self.knows_applied_count:
+            return self.applied_count
+        keys = go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
+        txns = self.sample.get(*_TXNS_OF_SEVERAL_OPERATIONS)
+        txns = self.calls("Txn") if txns is None else int(txns)
+        interval = go_integer(self.setting("snapshot-count")) or 0
+        return max(
+            self.key_change_count // keys,
+            self.applied_count - (keys - 1) * txns,
+            self.total("etcd_disk_wal_fsync_duration_seconds_count"),
+            (self.raft_snapshots - 1) * interval,
+        )
+
+    @property
+    def may_overcount_entries(self) -> bool:
+        """Whether txns of many keys may have inflated `applied_count`."""
+        return self.applied_count_min < self.applied_count
+
+    @property
+    def has_low_log_flags(self) -> bool:
+        """Whether the flags were lowered to keep the raft log short."""
+        return min(self.catch_up_count, self.snapshot_count) < CATCHUP_ENTRIES
+
+    @property
+    def has_new_log_flags(self) -> bool:
+        """Whether the raft log has not cycled since a restart with lowered flags."""
+        return self.is_running and self.has_replayed_log and self.has_low_log_flags
+
+    @cached_property
+    def request_bytes_max(self) -> int:
+        """The largest request that the member accepts, which bounds a raft entry.
+
+        The default is an assumption, so larger writes that were measured outrank it.
+        With 0 etcd rejects every write, so its data was written under another limit.
+        """
+        if stated := go_integer(self.setting("max-request-bytes")):
+            return stated
+        counts, wal = self.counts, self.evidence.wal
+        put = counts.put_bytes_total // counts.put_total if counts.put_total else 0
+        return max(MAX_REQUEST_BYTES, put, wal.entry_bytes_max if wal else 0)
+
+    @cached_property
+    def replication(self) -> Replication:
+        """What the member's followers need of its raft log."""
+        return Replication(
+            has_peers=self.has_peers,
+            database_bytes=self.counts.backend_size_bytes,
+            rate=rates.highest_rate(
+                self.evidence.metrics,
+                self.applied_count,
+                self.written_bytes,
+                self.uptime_s,
+            ),
+        )
+
+    # The contents of the raft log and the WAL
+
+    @property
+    def is_log_read(self) -> bool:
+        """Whether the raft log's size comes from the WAL, or from miniet itself."""
+        name = "raft_payload_bytes"
+        is_read = self.capture.estimated.get(name, "").startswith(FROM_WAL)
+        return is_read or self.evidence.wal is not None or self.is_exact(name)
+
+    @property
+    def log_count(self) -> int:
+        """Entries in the raft log; 0 if unknown."""
+        count = self.counts.raft_entry_count
+        return count if self.is_log_read else min(count, self.full_log_count)
+
+    @property
+    def wal_replay_bytes(self) -> int:
+        """The most that a restart reads; 0 if the raft log is a good guide to that.
+
+        From 3.6 on, etcd truncates the log between the snapshots on disk.
+        """
+        if not (self.release.memory_snapshot_count and self.is_running):
+            return 0
+        if wal := self.evidence.wal:
+            return max(wal.replay_bytes, wal.size_bytes)
+        if self.knows_catch_up and self._wal_count <= 3 * self.full_log_count:
+            return 0
+        most = self._wal_count * self.request_bytes_max
+        return min(most, self.written_bytes + self._earlier_wal_bytes)
+
+    @property
+    def _wal_count(self) -> int:
+        """The most entries since the last snapshot on disk."""
+        last = self.counts.raft_last_index
+        return min(last, self.snapshot_count) if self.knows_snapshot_count else last
+
+    @property
+    def _earlier_wal_bytes(self) -> int:
+        """The most WAL data from before startup; the heap's peak included all of it."""
+        count = 0 if self.raft_snapshots else self._wal_count - self.applied_count
+        return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
+
+    @property
+    def needs_wal(self) -> bool:
+        """Whether entries that only the unread WAL has could double the limit."""
+        count = min(self._wal_count, self.snapshot_count)
+        known = 2 * self.log_payload_bytes(count)
+        if self._earlier_wal_bytes > NOISE_BYTES:
+            known = 0
+        elif not self.knows_catch_up:
+            known = self.live_heap_bytes
+        unread = self.wal_replay_bytes - known
+        return self.evidence.wal is None and unread > self.least_limit_bytes
+
+    @property
+    def recent_count(self) -> int:
+        """How many entries show the present load, which a restart may have changed."""
+        if self.applied_count < CHUNK_ENTRIES:
+            return RECENT_ENTRIES
+        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.applied_count_min))
+
+    @cached_property
+    def recent_entry_bytes(self) -> int:
+        """Mean size of the newest raft entries; 0 without the WAL."""
+        counts = self.recent_count, RECENT_ENTRIES
+        return max(next(self.tail_entry_bytes(count), 0) for count in counts)
+
+    @property
+    def sustained_entry_bytes(self) -> int:
+        """The same for the present load, apart from a few large entries."""
+        means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
+        return means[: self.recent_count // CHUNK_ENTRIES][-1] if means else 0
+
+    def tail_entry_bytes(self, least: int = RECENT_ENTRIES) -> Iterator[int]:
+        """Yield the mean size of the newest N raft entries, for N from `least` up."""
+        wal = self.evidence.wal
+        if wal is None or not wal.entry_count:
+            return
+        shortest = max(1, least // wal.chunk_entry_count)
+        for chunks, total in enumerate(accumulate(wal.chunk_bytes), 1):
+            if chunks >= min(shortest, len(wal.chunk_bytes)):
+                yield total // min(wal.entry_count, chunks * wal.chunk_entry_count)
+
+    @property
+    def mean_put_bytes(self) -> int:
+        """Mean size of a written key and value."""
+        written = self.counts.put_bytes_total or self.written_bytes
+        mean = written // self.counts.put_total if self.counts.put_total else 0
+        return min(mean, self.request_bytes_max)
