@@ -462,11 +462,10 @@ class _Captured:
             return withheld_note(MEMORY_VOLUME)
         # Without any raft log, the page already calls the limit a lower bound.
         is_measured = self.capture.product and case.knows("raft_entry_count")
-        reason = unmeasured_load(case) if is_measured else ""
-        # Such a reason ends with a second source, which this command cannot take.
-        if "also pass " in reason or "or pass " in reason:
-            reason += " to `miniet doctor`"
-        return reason and withheld_note(reason)
+        unknown = unmeasured_load(case) if is_measured else None
+        if unknown and unknown.asks_for_source:  # this command takes only one
+            unknown = replace(unknown, text=f"{unknown.text} to `miniet doctor`")
+        return withheld_note(unknown) if unknown else ""
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         evidence, capture = self.evidence, self.capture

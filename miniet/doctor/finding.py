@@ -62,6 +62,10 @@ class Step:
     defragments: bool = False
     demands_limit: bool = False
     """Whether the text or the precondition states a minimum memory limit."""
+    limit_request: str = ""
+    """The sentence in either of them that asks for more memory before the fixes."""
+    lacks_limit: bool = False
+    """Whether the step asks for a higher limit in place of one that states its size."""
 
     def __post_init__(self) -> None:
         if self.how is How.START_WITH:

@@ -26,7 +26,6 @@ from miniet.doctor.parts import Part
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import kind_of
 from miniet.doctor.raft_findings import (
-    RAISE_FOR_LOG,
     advised_flags,
     burst_bytes,
     entry_bytes,
@@ -58,6 +57,17 @@ from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replica
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB, rough_size, size
 
+
+@dataclass(frozen=True, slots=True)
+class Unknown:
+    """A fact without which no limit is advised."""
+
+    text: str
+    """The fact, and how to obtain it."""
+    asks_for_source: bool = False
+    """Whether the text ends with a further source to pass."""
+
+
 _FREED_BY = {
     "raft-log": Part.RAFT_LOG,
     "gogc": Part.GARBAGE,
@@ -82,21 +92,23 @@ _LIMIT_SUFFICES = by_hand(
 )
 _MAX_WALS = 5
 """The default of --max-wals."""
-_UNLIMITED_WAL = (
+_UNLIMITED_WAL = Unknown(
     "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
     f"{_MAX_WALS}, or move the WAL to a disk"
 )
-MEMORY_VOLUME = (
+MEMORY_VOLUME = Unknown(
     "the size of the files on a volume in memory, which count against the limit; run "
     "`miniet doctor` on the running member's host, or move the data to a disk"
 )
-VALUE_SIZES = (
+VALUE_SIZES = Unknown(
     "the sizes of the values, which decide what a defragmentation needs; diagnose one "
-    "member again, and also pass its data directory or a new snapshot file"
+    "member again, and also pass its data directory or a new snapshot file",
+    asks_for_source=True,
 )
 _ON_HOST = "run `miniet doctor` as root on the member's host"
-_UNREAD_WAL = f"the size of the WAL; {_ON_HOST}"
-_DAMAGED_VALUES = (
+_UNREAD_WAL = Unknown(f"the size of the WAL; {_ON_HOST}")
+_SHORT_WAL = Unknown("the size of the writes, of which the WAL has too few")
+_DAMAGED_VALUES = Unknown(
     "the sizes of the values, which the damaged files do not show; pass an intact "
     "snapshot instead, if necessary from another member"
 )
@@ -294,8 +306,8 @@ class Advice:
     observed: MemoryLimit | None = None
     after_remedies: ReducedLimit | None = None
     knows_recent_writes: bool = False
-    withheld: str = ""
-    """Why there is no limit, as a note."""
+    withheld: Unknown | None = None
+    """Why there is no limit."""
     startup_bytes: int | None = None
     with_fixes: MemoryLimit | None = None
 
@@ -338,7 +350,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     needed = max((each.observed_workload() for each in raised), key=_size)
     findings = _in_agreement(case, findings, needed)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
-    must_rise = is_too_low or any(RAISE_FOR_LOG in each.steps for each in findings)
+    must_rise = is_too_low or any(s.lacks_limit for f in findings for s in f.steps)
     findings = _raising_first(case, findings, steps, must_rise * needed.limit_bytes)
     lacks_writes = all(map(_unmeasured_writes, period.peaks))
     if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
@@ -352,29 +364,34 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
 
 def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
     """Replace the step "Raise the memory limit" with one that states `limit`."""
-    if not finding.steps or finding.steps[0].text != RAISE_FOR_LOG.text:
+    if not (finding.steps and finding.steps[0].lacks_limit):
         return finding
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
-    step = Step(How.BY_HAND, f"{SET_FIRST} {advised}.", demands_limit=True)
+    text = f"{SET_FIRST} {advised}."
+    step = Step(How.BY_HAND, text, demands_limit=True, limit_request=text)
     return replace(finding, steps=[step, *finding.steps[1:]])
 
 
-def _unknown_fact(period: Period) -> str:
+def _unknown_fact(period: Period) -> Unknown | None:
     """Name what even a limit for the present state would have to guess."""
     case, facts = period.present, period.present.facts
     if facts.has_unmeasured_tmpfs:
         return MEMORY_VOLUME
     if not (case.is_running and case.ledger.resident_bytes):
-        return ""
+        return None
     if not facts.knows_release:
         source = "miniet does not know" if facts.version else "no source shows"
-        return f"the etcd release, which {source}"
+        return Unknown(f"the etcd release, which {source}")
     if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
-        return "the size at the OOM kill; pass --memory-limit or the kernel log"
-    return _unread_log(case) or _UNLIMITED_WAL * facts.has_unlimited_wal_on_tmpfs
+        return Unknown(
+            "the size at the OOM kill; pass --memory-limit or the kernel log"
+        )
+    return _unread_log(case) or (
+        _UNLIMITED_WAL if facts.has_unlimited_wal_on_tmpfs else None
+    )
 
 
-def _unread_log(case: Case) -> str:
+def _unread_log(case: Case) -> Unknown | None:
     """Name what is missing to know the raft entries that a restart would load."""
     facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
     most = known + case.ledger.suspected(Part.RAFT_LOG)
@@ -382,46 +399,53 @@ def _unread_log(case: Case) -> str:
         known = min(known, facts.written_bytes)  # the ledger assumes the rest
     if most - known > max(known, NOISE_BYTES):
         return _UNREAD_WAL
-    return facts.needs_wal * (_UNREAD_WAL if facts.knows_catch_up else _flags(facts))
+    if not facts.needs_wal:
+        return None
+    return _UNREAD_WAL if facts.knows_catch_up else _flags(facts)
 
 
-def _unknown_growth(case: Case) -> str:
+def _unknown_growth(case: Case) -> Unknown | None:
     """Name what is missing to know the size of a full raft log."""
     return _unknown_flags(case) or uncounted_entries(case)
 
 
-def uncounted_entries(case: Case) -> str:
+def uncounted_entries(case: Case) -> Unknown | None:
     """Name the entries' size if txns of many keys could use up the limit's reserve."""
     facts = case.facts
     if facts.is_log_read or not facts.may_overcount_entries:
-        return ""
+        return None
     largest = facts.written_bytes // max(1, facts.applied_count_min)
     excess = largest - MARGIN * max(entry_bytes(case), facts.mean_entry_bytes)
     if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
-        return ""
+        return None
     log = ", or also pass the log of etcd's latest startup" * facts.has_all_entries
-    return (
-        f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}"
+    return Unknown(
+        f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}",
+        asks_for_source=bool(log),
     )
 
 
-def _unknown_flags(case: Case) -> str:
+def _unknown_flags(case: Case) -> Unknown | None:
     """Name the flags if they were not read, and a full raft log doubles the limit."""
     facts, each = case.facts, entry_bytes(case)
     has_cycled = facts.applied_count > facts.full_log_count
     is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
     if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
-        return ""
+        return None
     if not facts.knows_catch_up:  # the log may have fewer and larger entries
         each = max(each, facts.mean_entry_bytes)
     full = each * max(facts.full_log_count, facts.snapshot_count, facts.applied_count)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
-    return _flags(facts) * (is_large and case.is_running and not case.is_miniet)
+    return (
+        _flags(facts) if is_large and case.is_running and not case.is_miniet else None
+    )
 
 
-def _flags(facts: Facts) -> str:
+def _flags(facts: Facts) -> Unknown:
     host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
-    return f"the raft log flags; {host}also pass etcd's startup log"
+    return Unknown(
+        f"the raft log flags; {host}also pass etcd's startup log", asks_for_source=True
+    )
 
 
 def _startup_bytes(case: Case, steps: int) -> int | None:
@@ -457,41 +481,47 @@ def _raising_first(
     return with_precondition(findings, text, demands_limit=True)
 
 
-def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
+def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
     """Return the sentence that takes the place of a limit."""
+    reason = unknown.text
     if any(step.demands_limit for finding in findings for step in finding.steps):
         return f"The limit in the steps is a minimum. The full one depends on {reason}."
     return f"No memory limit is advised, because it depends on {reason}."
 
 
-def unmeasured_load(case: Case) -> str:
-    """Name what a limit for the future load would have to guess; empty if nothing."""
+def unmeasured_load(case: Case) -> Unknown | None:
+    """Name what a limit for the future load would have to guess, if anything."""
     return (
         unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
     )
 
 
-def unmeasured_contents(case: Case) -> str:
+def unmeasured_contents(case: Case) -> Unknown | None:
     """Return the reason to withhold a limit if the WAL or the values are unknown."""
     files = case.capture.files
     values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
-    return _unread_log(case) or values * case.facts.needs_value_sizes
+    return _unread_log(case) or (values if case.facts.needs_value_sizes else None)
 
 
-def _unmeasured_writes(case: Case) -> str:
+def _unmeasured_writes(case: Case) -> Unknown | None:
     facts = case.facts
     if not case.is_running:
         is_short = _has_wal(case) and not knows_entry_bytes(case)
-        return "the size of the writes, of which the WAL has too few" * is_short
+        return _SHORT_WAL if is_short else None
     retry = f"try again after {LEARNT_ENTRIES} writes of the usual load"
     if not knows_entry_bytes(case):
-        if facts.is_restarted and not facts.is_log_read:
-            retry += ", or pass the data directory"
-        return f"the size of the writes, of which too few were measured; {retry}"
+        wal_may_help = facts.is_restarted and not facts.is_log_read
+        retry += ", or pass the data directory" * wal_may_help
+        return Unknown(
+            f"the size of the writes, of which too few were measured; {retry}",
+            asks_for_source=wal_may_help,
+        )
     is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
     if is_new and facts.applied_count < LEARNT_ENTRIES and not facts.was_oom_killed:
-        return f"the clients, which may not have resumed since the restart; {retry}"
-    return ""
+        return Unknown(
+            f"the clients, which may not have resumed since the restart; {retry}"
+        )
+    return None
 
 
 def _has_wal(case: Case) -> bool:

@@ -4,7 +4,7 @@ from dataclasses import replace
 from math import ceil, prod
 
 from miniet.doctor.case import Case, NotKnownError
-from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.doctor.finding import Confidence, Finding, How, Severity, Step, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
@@ -28,7 +28,9 @@ _SAVED_SHARE_MIN = 0.25
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
 """Advised flags aim at a mean, and the log varies. A second fix must free this much."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
-RAISE_FOR_LOG = by_hand("Raise the memory limit, or make the writes smaller.")
+RAISE_FOR_LOG = Step(
+    How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
+)
 _MORE_WRITES = f"{LEARNT_ENTRIES} writes"
 _NOT_BY_COMPACTION = "Compaction and defragmentation do not shrink the raft log."
 

@@ -61,7 +61,12 @@ def with_precondition(
         if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":
             first, *others = finding.steps
             text = f"{sentence} {first.precondition}".strip()
-            first = replace(first, precondition=text, demands_limit=demands_limit)
+            first = replace(
+                first,
+                precondition=text,
+                demands_limit=demands_limit,
+                limit_request=sentence,
+            )
             changed[number] = replace(finding, steps=[first, *others])
             break
     return changed

@@ -6,7 +6,6 @@ from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding
-from miniet.doctor.limit import RAISE_FIRST, SET_FIRST
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import (
@@ -180,11 +179,10 @@ def _limits_to_raise(members: Sequence[MemberReport]) -> Iterator[str]:
     names: dict[str, list[str]] = {}
     for member in members:
         for step in (s for finding in member.diagnosis.findings for s in finding.steps):
-            sentence = (step.precondition or step.text).partition(".")[0]
-            if sentence.startswith((RAISE_FIRST, SET_FIRST)):
-                names.setdefault(sentence, []).append(member.name)
+            if step.limit_request:
+                names.setdefault(step.limit_request, []).append(member.name)
     for sentence, found in names.items():
-        yield f"On {', '.join(found)}: {sentence}."
+        yield f"On {', '.join(found)}: {sentence}"
 
 
 def _outlier(members: Sequence[MemberReport]) -> Iterator[str]:

@@ -5,7 +5,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.doctor.case import Case
-from miniet.doctor.limit import uncounted_entries, unmeasured_contents, withheld_note
+from miniet.doctor.limit import (
+    Unknown,
+    uncounted_entries,
+    unmeasured_contents,
+    withheld_note,
+)
 from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
@@ -181,10 +186,10 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
     yield from step_blocks(outcome.steps)
 
 
-def _why_no_limit(case: Case, scenario: Scenario) -> str:
+def _why_no_limit(case: Case, scenario: Scenario) -> Unknown | None:
     """Name what the limit would have to guess; a typed write size needs no count."""
     is_typed = scenario.value_bytes != present_scenario(case).value_bytes
-    return unmeasured_contents(case) or ("" if is_typed else uncounted_entries(case))
+    return unmeasured_contents(case) or (None if is_typed else uncounted_entries(case))
 
 
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
