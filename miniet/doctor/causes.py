@@ -104,10 +104,12 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     if added * each - displaced * old.mean_entry_bytes < least:
         return None
     text = (
-        f"During the rise, the member applied {counted(count, 'write')} of "
-        f"{size(each)} on average."
+        "During the rise, the member applied "
+        f"{counted(count, 'raft entry', 'raft entries')} of {size(each)} on average."
     )
-    return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
+    writes = new.write_count_max - old.write_count_max
+    write_bytes = (new.put_bytes - old.put_bytes) // writes if writes > 0 else 0
+    return Cause(Part.RAFT_LOG, text, max(each, write_bytes) * new.full_log_count)
 
 
 def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:

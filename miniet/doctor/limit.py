@@ -31,6 +31,7 @@ from miniet.doctor.raft_findings import (
     entry_bytes,
     knows_entry_bytes,
     mean_entry_bytes,
+    write_bytes,
 )
 from miniet.doctor.retention import (
     advised_retention_s,
@@ -268,6 +269,7 @@ class Sizing:
         each = max(
             entry_bytes(case),
             round(ALLOCATION_FACTOR * facts.recent_entry_bytes),
+            round(ALLOCATION_FACTOR * write_bytes(case)),
             self.full_log_bytes // facts.full_log_count,
         )
         return Observed(
@@ -331,7 +333,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
         ((each, each.worst_case()) for each in sizings),
         key=lambda pair: [limit.limit_bytes for limit in pair[1]],
     )
-    is_recent = bool(full_log or sizing.case.facts.recent_entry_bytes)
+    is_recent = bool(full_log or sizing.case.facts.recent_write_bytes)
     if not limits:
         return Advice(findings, startup_bytes=_startup_bytes(case, 0))
     steps = steps_bytes(facts, findings, Sizing(case, findings).observed_workload())
@@ -412,16 +414,22 @@ def _unknown_growth(case: Case) -> Unknown | None:
 def uncounted_entries(case: Case) -> Unknown | None:
     """Name the entries' size if txns of many keys could use up the limit's reserve."""
     facts = case.facts
-    if facts.is_log_read or not facts.may_overcount_entries:
+    if facts.is_log_read:
         return None
-    largest = facts.written_bytes // max(1, facts.applied_count_min)
-    excess = largest - MARGIN * max(entry_bytes(case), facts.mean_entry_bytes)
+    # Other entries hide the number of writes, as keys hide the number of entries.
+    largest = facts.put_bytes // max(1, facts.write_count_min)
+    excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
+    if facts.may_overcount_entries:
+        largest = facts.written_bytes // max(1, facts.applied_count_min)
+        expected = max(entry_bytes(case), facts.mean_entry_bytes)
+        excess = max(excess, largest - MARGIN * expected)
     if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
         return None
-    log = ", or also pass the log of etcd's latest startup" * facts.has_all_entries
+    log_may_help = facts.has_all_entries and not facts.knows_applied_count
+    log = ", or also pass the log of etcd's latest startup" * log_may_help
     return Unknown(
         f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}",
-        asks_for_source=bool(log),
+        asks_for_source=log_may_help,
     )
 
 
@@ -517,7 +525,7 @@ def _unmeasured_writes(case: Case) -> Unknown | None:
             asks_for_source=wal_may_help,
         )
     is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
-    if is_new and facts.applied_count < LEARNT_ENTRIES and not facts.was_oom_killed:
+    if is_new and facts.write_count_min < LEARNT_ENTRIES and not facts.was_oom_killed:
         return Unknown(
             f"the clients, which may not have resumed since the restart; {retry}"
         )
@@ -601,9 +609,8 @@ def pinned_bytes(facts: Facts) -> int:
     rate = facts.replication.rate
     # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
     files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1
-    unsnapped = (
-        facts.snapshot_count * facts.mean_entry_bytes + _OPEN_WALS * SEGMENT_BYTES
-    )
+    each = max(facts.mean_entry_bytes, facts.knows_mean_write * facts.mean_write_bytes)
+    unsnapped = facts.snapshot_count * each + _OPEN_WALS * SEGMENT_BYTES
     wal = max(files * SEGMENT_BYTES, unsnapped)
     wal += round(rate.bytes_per_s * _PURGE_INTERVAL_S) if rate else 0
     # A defragmentation, or a received snapshot, writes a second database file.

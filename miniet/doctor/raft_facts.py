@@ -11,12 +11,14 @@ Three things are counted, and none stands in for another:
            count keys, which give the revisions in the backend and the watch events.
 
 `applied_count` is the number of entries since startup. `log_count` is the number in
-memory, which includes those that the startup replayed from the WAL.
+memory, which includes those that the startup replayed from the WAL. No metric counts
+writes, so `write_count_min` and `write_count_max` bound those since startup.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate
+from math import ceil
 
 from miniet.doctor import rates
 from miniet.doctor.member_facts import MemberFacts
@@ -24,12 +26,17 @@ from miniet.doctor.thresholds import (
     NOISE_BYTES,
 )
 from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
-from miniet.evidence.traffic import FROM_WAL
+from miniet.evidence.model import WalWrites
+from miniet.evidence.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
+from miniet.predict.limit import LEARNT_ENTRIES, is_learnt
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
+_RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
+_KEYLESS_ENTRY_BYTES = 256
+"""The most that a probe or a lease grant adds to the WAL, with raft's own records."""
 
 
 class RaftFacts(MemberFacts):
@@ -100,7 +107,7 @@ class RaftFacts(MemberFacts):
         """The fewest raft entries that can hold the writes since startup."""
         if self.knows_applied_count:
             return self.applied_count
-        keys = go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
+        keys = self._txn_keys_max
         txns = self.sample.get(*_TXNS_OF_SEVERAL_OPERATIONS)
         txns = self.calls("Txn") if txns is None else int(txns)
         interval = go_integer(self.setting("snapshot-count")) or 0
@@ -210,9 +217,9 @@ class RaftFacts(MemberFacts):
     @property
     def recent_count(self) -> int:
         """How many entries show the present load, which a restart may have changed."""
-        if self.applied_count < CHUNK_ENTRIES:
+        if self.write_count_max < CHUNK_ENTRIES:
             return RECENT_ENTRIES
-        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.applied_count_min))
+        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.write_count_min))
 
     @cached_property
     def recent_entry_bytes(self) -> int:
@@ -224,7 +231,11 @@ class RaftFacts(MemberFacts):
     def sustained_entry_bytes(self) -> int:
         """The same for the present load, apart from a few large entries."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
-        return means[: self.recent_count // CHUNK_ENTRIES][-1] if means else 0
+        return self._of_present_load(means) if means else 0
+
+    def _of_present_load(self, means: Sequence[int]) -> int:
+        """Choose among the means of the newest 100, 200, ... 500 entries."""
+        return means[: self.recent_count // CHUNK_ENTRIES][-1]
 
     def tail_entry_bytes(self, least: int = RECENT_ENTRIES) -> Iterator[int]:
         """Yield the mean size of the newest N raft entries, for N from `least` up."""
@@ -236,9 +247,179 @@ class RaftFacts(MemberFacts):
             if chunks >= min(shortest, len(wal.chunk_bytes)):
                 yield total // min(wal.entry_count, chunks * wal.chunk_entry_count)
 
+    # Writes since startup
+
+    @property
+    def _txn_keys_max(self) -> int:
+        return go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
+
+    def _requests(self, method: str) -> int:
+        """Return the entries of a method; before 3.5, its calls to this member."""
+        return self.applies(method) if self.request_count else self.calls(method)
+
+    def _rejected(self, method: str) -> int:
+        """Return how many of those requests ended with an error."""
+        if self.request_count:
+            return self.applies(method, success="false")
+        handled = "grpc_server_handled_total"
+        if not self.sample.by_label(handled, "grpc_code"):  # as in a time series
+            return 0
+        succeeded = self.total(handled, grpc_method=method, grpc_code="OK")
+        return self.total(handled, grpc_method=method) - succeeded
+
+    @cached_property
+    def _attempt_count(self) -> int:
+        """Accepted puts and txns that the member counted, failed txns included."""
+        return sum(self._requests(m) - self._rejected(m) for m in ("Put", "Txn"))
+
+    @property
+    def _attempt_count_max(self) -> int:
+        """The same with those that other members may have received."""
+        sees_all = self.request_count or not self.has_peers
+        count = self._attempt_count if sees_all else 0
+        return min(count or self.applied_count, self.applied_count)
+
+    def _within_revisions(self, write_count: int) -> int:
+        """Cap a count at the store's revisions, of which each write creates one."""
+        revision = self.counts.current_revision
+        return min(write_count, revision - 1) if revision else write_count
+
+    @cached_property
+    def write_count_max(self) -> int:
+        """The most writes since startup. Exact if each put one key, or none failed."""
+        most = min(self.counts.put_total, self._attempt_count_max)
+        return self._within_revisions(most) + self.v2_write_count
+
+    @cached_property
+    def write_count_min(self) -> int:
+        """The fewest: failed txns beside large ones look like txns of one key."""
+        last, most = self.counts.raft_last_index, self.write_count_max
+        if self.knows_applied_count and self.applied_count == last:
+            return most  # the revision has counted them
+        puts = self._requests("Put") - self._rejected("Put")
+        keys, batches = max(0, self.counts.put_total - puts), self._batch_count
+        txns = max(min(batches, keys // 2), ceil(keys / self._txn_keys_max))
+        if batches or self.counts.put_total > most:  # some txns had several keys
+            batches = self.total(*_TXNS_OF_SEVERAL_OPERATIONS)
+        txns = max(txns, keys - (self._txn_keys_max - 1) * batches)
+        return min(most, puts + txns + self.v2_write_count)
+
+    @property
+    def _batch_count(self) -> int:
+        """Txns of several operations that neither reads nor revoked leases explain."""
+        ranges = self.total(*_RANGE_TOTAL) - self.calls("Range")
+        reads = min(self.calls("Txn") - self.applies("Txn"), ranges // 2)
+        deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
+        revokes = min(self.total(LEASES_REVOKED), deletes // 2)
+        others = max(0, reads) + max(0, revokes)
+        return max(0, self.total(*_TXNS_OF_SEVERAL_OPERATIONS) - others)
+
+    @property
+    def put_bytes(self) -> int:
+        """Size of the keys and values that the writes since startup have put."""
+        if self.counts.put_bytes_total and not self.v2_write_count:
+            return self.counts.put_bytes_total
+        return self._bytes_of(self.write_count_max)
+
+    def _bytes_of(self, count: int) -> int:
+        """Return the size of `count` entries, if no other entry has a value."""
+        others = _KEYLESS_ENTRY_BYTES * max(0, self.applied_count - count)
+        return min(max(0, self.written_bytes - others), count * self.request_bytes_max)
+
+    @property
+    def knows_mean_write(self) -> bool:
+        """Whether the writes since startup are enough to predict later ones."""
+        return self.is_running and is_learnt(self.write_count_min, self.put_bytes)
+
+    @cached_property
+    def mean_write_bytes(self) -> int:
+        """Mean size of a write since startup, at most; 0 without any."""
+        if not self.write_count_min:
+            return 0
+        # An entry is larger than what it puts, above all if it compares a value.
+        rejected = self._rejected("Put") + self._rejected("Txn")
+        count = max(1, self._attempt_count_max + rejected + self.v2_write_count)
+        stored = self.put_bytes // self.write_count_min
+        return min(max(stored, self._bytes_of(count) // count), self.request_bytes_max)
+
     @property
     def mean_put_bytes(self) -> int:
         """Mean size of a written key and value."""
         written = self.counts.put_bytes_total or self.written_bytes
         mean = written // self.counts.put_total if self.counts.put_total else 0
         return min(mean, self.request_bytes_max)
+
+    # Writes in the raft log
+
+    @property
+    def _wal_writes(self) -> WalWrites | None:
+        return self.evidence.wal.writes if self.evidence.wal else None
+
+    @cached_property
+    def _log_write_count(self) -> int:
+        """Entries in the raft log, without those that a source shows to be no writes.
+
+        The WAL does not record whether a request succeeded. The metrics do.
+        """
+        count, others = self.log_count, self.applied_count - self.write_count_min
+        if writes := self._wal_writes:
+            failed = max(0, self._attempt_count - self.write_count_min)
+            count, others = writes.count, min(failed, writes.conditional_count)
+            others += self._rejected("Put") + self._rejected("Txn")
+        return self._within_revisions(max(0, count - self.is_running * others))
+
+    @property
+    def _log_write_count_min(self) -> int:
+        """The same if the log has every entry that has ever created no revision."""
+        counts = self.counts
+        others = max(0, counts.raft_last_index - counts.current_revision)
+        count = self.log_count - others
+        if writes := self._wal_writes:
+            count = max(count, writes.count - writes.conditional_count)
+        return min(count, self._log_write_count)
+
+    @property
+    def knows_log_writes(self) -> bool:
+        """Whether the raft log was read, and its writes can predict later ones."""
+        count, writes = self._log_write_count, self._wal_writes
+        size = writes.size_bytes if writes else self.counts.raft_payload_bytes
+        most = count * self.request_bytes_max
+        return self.is_log_read and is_learnt(count, min(size, most))
+
+    @property
+    def _typical_writes(self) -> WalWrites | None:
+        """The WAL's writes, unless they are too few, or may all have failed."""
+        writes = self._wal_writes
+        if writes is None or not is_learnt(writes.count, writes.size_bytes):
+            return None
+        return writes if self.knows_log_writes or self.knows_mean_write else None
+
+    @property
+    def recent_write_bytes(self) -> int:
+        """Mean size of the newest writes; 0 unless the WAL shows enough of them."""
+        if self._wal_writes is None:
+            return self.recent_entry_bytes
+        writes = self._typical_writes
+        if writes is None or not writes.recent_bytes:
+            return 0
+        return max(self._of_present_load(writes.recent_bytes), writes.recent_bytes[-1])
+
+    def undiluted_bytes(self, log_bytes: int) -> int:
+        """Return a write's mean size, whatever else the raft log has; 0 if unknown.
+
+        Args:
+            log_bytes: the raft log's data, for when the WAL was not read.
+        """
+        wal, writes, means = self.evidence.wal, self._typical_writes, [0]
+        if wal and writes:
+            log_bytes = writes.size_bytes
+            means.append(log_bytes // max(1, writes.count))
+            if not self.knows_mean_write:  # the failed txns may be the small ones
+                each = log_bytes // self._log_write_count
+                means.append(min(each, wal.entry_bytes_max))
+        if self.knows_mean_write:
+            each, count = self.mean_write_bytes, self._log_write_count_min
+            if count >= LEARNT_ENTRIES:  # smaller writes may have replaced larger ones
+                each = min(each, log_bytes // count)
+            means.append(each)
+        return max(means)

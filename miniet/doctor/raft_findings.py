@@ -12,7 +12,7 @@ from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN, NOISE_BYTES
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.evidence.entry_sizes import outlier_count
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES, is_learnt
+from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
 from miniet.predict.raft_log import (
     CATCH_UP,
     TARGET_BYTES,
@@ -217,7 +217,7 @@ def _written_entry_bytes(case: Case) -> int:
     each = _usual_entry_bytes(case)
     if wal and wal.entry_count:
         logged = max(wal.size_bytes // wal.entry_count, facts.recent_entry_bytes)
-        each = facts.log_heap_bytes(logged, 1)
+        each = facts.log_heap_bytes(max(logged, facts.recent_write_bytes), 1)
     return min(each, entry_bytes(case))
 
 
@@ -232,7 +232,9 @@ def _kept_entry_bytes(case: Case) -> int:
 def _usual_entry_bytes(case: Case) -> int:
     """Return the size of an entry that holds a typical stored or written value."""
     facts = case.facts
-    written = facts.mean_entry_bytes if facts.applied_count >= LEARNT_ENTRIES else 0
+    written = max(facts.mean_entry_bytes, facts.mean_write_bytes)
+    if facts.write_count_min < LEARNT_ENTRIES:
+        written = 0
     return facts.log_heap_bytes(max(facts.mean_record_bytes, written), 1)
 
 
@@ -241,24 +243,30 @@ def knows_entry_bytes(case: Case) -> bool:
 
     Only the WAL shows the entries that a startup has read.
     """
-    facts, counts = case.facts, case.facts.counts
-    measured = [(facts.applied_count, facts.written_bytes)] if case.is_running else []
-    if facts.is_log_read:
-        measured.append((counts.raft_entry_count, counts.raft_payload_bytes))
-    return any(is_learnt(*each) for each in measured)
+    return case.facts.knows_mean_write or case.facts.knows_log_writes
 
 
 def entry_bytes(case: Case) -> int:
-    """Return the size to expect of future entries: the mean, or that of the newest."""
+    """Return the size to expect of future entries: the mean, or that of the newest.
+
+    Probes and other small entries can stop, so it is at least the size of a write.
+    """
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG) + ledger.suspected(Part.RAFT_LOG)
     mean = mean_entry_bytes(case, held)
     if facts.has_replayed_log and not facts.is_log_read and knows_entry_bytes(case):
         # The log's length is a guess, but the writes since the startup were measured.
-        written = max(facts.mean_entry_bytes, facts.mean_put_bytes)
+        written = max(facts.mean_entry_bytes, facts.mean_write_bytes)
         mean = max(mean, facts.log_heap_bytes(written, 1))
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
-    return max(1, min(mean, most), facts.recent_entry_bytes)
+    return max(1, min(mean, most), facts.recent_entry_bytes, write_bytes(case))
+
+
+def write_bytes(case: Case) -> int:
+    """Return the same for the data of the writes alone; 0 if it is unknown."""
+    facts = case.facts
+    payload = facts.payload_of_heap(case.ledger.size(Part.RAFT_LOG), facts.log_count)
+    return max(facts.undiluted_bytes(payload), facts.recent_write_bytes)
 
 
 def mean_entry_bytes(case: Case, held_bytes: int) -> int:
@@ -331,7 +339,7 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
 def _is_rate_premature(case: Case) -> bool:
     """Return whether a cluster's write rate rests on the moments after a restart."""
     facts = case.facts
-    is_early = facts.applied_count < LEARNT_ENTRIES
+    is_early = facts.write_count_min < LEARNT_ENTRIES
     is_new = facts.is_just_restarted or facts.has_new_log_flags
     return facts.has_peers and is_early and is_new
 
@@ -422,7 +430,8 @@ def _growth(case: Case, each: int) -> str:
     text = f"The raft log has {about}{counted(count, 'entry', 'entries')}."
     if not facts.setting("snapshot-count"):
         return f"{text} etcd truncates it by entry count, not by size."
-    basis = ", like the newest" * (each == facts.recent_entry_bytes)
+    newest = facts.recent_entry_bytes, facts.recent_write_bytes
+    basis = ", like the newest" * (each in newest)
     return (
         f"{text} etcd keeps up to {number(facts.full_log_count)} entries, which would "
         f"take about {rough_size(each * facts.full_log_count)} at {size(each)} each"

@@ -22,11 +22,15 @@ def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
     The `outlier_count` largest entries count only as much as the next largest one.
 
     Args:
-        sizes: of all entries in the raft log, newest first.
+        sizes: of consecutive entries of the raft log, newest first.
     """
     if not sizes:
         return ()
     cap = nlargest(outlier_count(len(sizes)) + 1, sizes)[-1]
-    capped = [min(size, cap) for size in sizes[:RECENT_ENTRIES]]
+    return recent_means([min(size, cap) for size in sizes[:RECENT_ENTRIES]])
+
+
+def recent_means(sizes: Sequence[int]) -> tuple[int, ...]:
+    """Return the mean of the first 100, 200, ... 500 sizes; empty without any."""
     counts = range(CHUNK_ENTRIES, RECENT_ENTRIES + 1, CHUNK_ENTRIES)
-    return tuple(round(fmean(capped[:count])) for count in counts)
+    return tuple(round(fmean(sizes[:count])) for count in counts) if sizes else ()

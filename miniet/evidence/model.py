@@ -298,6 +298,18 @@ class Share:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class WalWrites:
+    """The entries of `WalFacts` that contain a put, whether or not it was applied."""
+
+    count: int
+    size_bytes: int
+    conditional_count: int
+    """Txns among them that have a comparison, and so may have written nothing."""
+    recent_bytes: Sequence[int]
+    """Mean size of the newest 100, 200, ... 500 of these entries."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class WalFacts:
     """The WAL entries that the raft log holds in memory, or would after startup."""
 
@@ -324,7 +336,10 @@ class WalFacts:
     """What a restart reads, if that includes entries that have left the raft log."""
     sustained_entry_bytes: Sequence[int] = ()
     """Mean size of the newest 100, 200, ... 500 entries, apart from a few large ones.
+    Entries before the first write and after the last one are left out.
     Empty in evidence that a release before 0.12 saved."""
+    writes: WalWrites | None = None
+    """None in evidence that a release before 0.13 saved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,6 +23,7 @@ ALLOCATION_FACTOR = 1.07
 FROM_WAL = "the WAL"
 """How the basis begins if the sizes were read, and only the first index is not."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
+_KEY_OPERATIONS = ("Put", "Txn", "DeleteRange", "LeaseRevoke")
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
 _STARTUP_S = 60
 """A process logs its startup within this time, even if another program embeds etcd."""
@@ -94,6 +95,10 @@ class Traffic:
         """
         return self.total(_APPLIES) - self.total(_APPLIES, op="unknown")
 
+    def applies(self, *operations: str, **labels: str) -> int:
+        """Return the part of `request_count` for operations such as `Put`."""
+        return sum(self.total(_APPLIES, op=each, **labels) for each in operations)
+
     @property
     def has_all_entries(self) -> bool:
         """Whether the member has received no snapshot since startup; False if unknown.
@@ -126,8 +131,9 @@ class Traffic:
         """Whether the process started on existing data, or has received a snapshot."""
         if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
             return True
-        # Each revision takes a request, and a put or a delete.
-        created = min(self.key_change_count, self.request_count or inf)
+        # Each revision takes a request, and a put or the delete of a key that was put.
+        requests = self.applies(*_KEY_OPERATIONS) or self.request_count or inf
+        created = min(self.key_change_count, 2 * self.counts.put_total, requests)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
 
     @cached_property
@@ -160,7 +166,7 @@ class Traffic:
     @cached_property
     def login_count(self) -> int:
         """Logins; every member applies those of the whole cluster."""
-        return max(self.calls("Authenticate"), self.total(_APPLIES, op="Authenticate"))
+        return max(self.calls("Authenticate"), self.applies("Authenticate"))
 
     @cached_property
     def v2_write_count(self) -> int:

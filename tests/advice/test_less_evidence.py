@@ -10,6 +10,7 @@ from miniet.client import EtcdClient
 from miniet.evidence import collect
 from miniet.units import MIB
 from tests.support.ablation.members import (
+    BACKGROUND_SEED,
     LOG_SEED,
     MIXED_SEED,
     SHAPES,
@@ -31,15 +32,15 @@ BULK_SEEDS = range(1001, 1071, len(SHAPES))
 MIXED_SEEDS = range(MIXED_SEED, MIXED_SEED + 5)
 LOG_SEEDS = range(LOG_SEED, LOG_SEED + 8)
 TXN_SEEDS = range(TXN_SEED + 3, TXN_SEED + 11)
+BACKGROUND_SEEDS = range(BACKGROUND_SEED, BACKGROUND_SEED + 12)
+SEEDS = [*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS, *TXN_SEEDS, *BACKGROUND_SEEDS]
 
 
 def slow(seeds):
     return [pytest.param(seed, marks=pytest.mark.slow) for seed in seeds]
 
 
-@pytest.mark.parametrize(
-    "seed", [119, *slow([*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS, *TXN_SEEDS])]
-)
+@pytest.mark.parametrize("seed", [119, *slow(SEEDS)])
 def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(seed, tmp_path):
     assert violations(record(seed, tmp_path)) == []
 

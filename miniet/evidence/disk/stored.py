@@ -5,6 +5,7 @@ This module needs the storage packages, which are Unix-only: import it where it 
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from enum import Enum, auto
 from pathlib import Path
 
 from miniet import datadir
@@ -14,7 +15,11 @@ from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
 from miniet.evidence.endpoint.raft_log import list_snapshots
-from miniet.evidence.entry_sizes import CHUNK_ENTRIES, sustained_entry_bytes
+from miniet.evidence.entry_sizes import (
+    CHUNK_ENTRIES,
+    recent_means,
+    sustained_entry_bytes,
+)
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
 from miniet.evidence.model import (
     Configuration,
@@ -24,6 +29,7 @@ from miniet.evidence.model import (
     Kind,
     Origin,
     WalFacts,
+    WalWrites,
 )
 from miniet.evidence.options import Options
 from miniet.protowire import LENGTH_DELIMITED, read_varint
@@ -56,6 +62,19 @@ _KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
     # success.request_put.key, success.request_delete_range.key, compare.key
     b"txn": [(2, 2, 1), (2, 3, 1), (1, 3)],
 }
+_TXN = 6
+_COMPARE = 1
+"""A field of TxnRequest. Each of the others is a RequestOp."""
+_REQUEST_PUT, _REQUEST_TXN = 2, 4
+"""Fields of RequestOp."""
+
+
+class _Puts(Enum):
+    """Whether an entry puts a key, unless etcd rejects it."""
+
+    NEVER = auto()
+    CONDITIONALLY = auto()
+    ALWAYS = auto()
 
 
 def read_data(path: Path, options: Options) -> Evidence:
@@ -137,13 +156,15 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     """Summarize the entries from `first_index` on; None if they cannot be read."""
     types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
+    puts: list[_Puts] = []
     try:
         oldest = list_segments(directory)[0].first_index
         after = max(first_index - 1, oldest)
         for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
-            del sizes[index - after - 1 :]  # a new leader may overwrite entries
-            sizes.append(size)
             kind, key, own = _request(head)
+            # A new leader may overwrite entries.
+            sizes[index - after - 1 :] = [size]
+            puts[index - after - 1 :] = [_puts(kind, head)]
             types.add(kind, size)
             if key and size - own > max(own, _ENVELOPE_BYTES):
                 batches.add(key, size)
@@ -159,6 +180,9 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     except (OSError, MinietError):
         return None
     sizes.reverse()
+    puts.reverse()
+    writes = [n for n, each in enumerate(puts) if each is not _Puts.NEVER]
+    while_writing = sizes[writes[0] : writes[-1] + 1] if writes else sizes
     step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
     return WalFacts(
         first_index=after + 1,
@@ -174,8 +198,32 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         batches=batches.shares(),
         snapshot_file_bytes=snapshot_bytes,
         replay_bytes=replay_bytes,
-        sustained_entry_bytes=sustained_entry_bytes(sizes),
+        sustained_entry_bytes=sustained_entry_bytes(while_writing),
+        writes=WalWrites(
+            count=len(writes),
+            size_bytes=sum(sizes[n] for n in writes),
+            conditional_count=puts.count(_Puts.CONDITIONALLY),
+            recent_bytes=recent_means([sizes[n] for n in writes]),
+        ),
     )
+
+
+def _puts(kind: bytes, head: bytes) -> _Puts:
+    if kind != b"txn":
+        return _Puts.ALWAYS if kind == b"put" else _Puts.NEVER
+    txn, size = _find(head, (_TXN,))
+    has_compare = False
+    for number, body, _ in _fields(txn):
+        if number == _COMPARE:
+            has_compare = True
+            continue
+        for operation, _, _ in _fields(body):
+            if operation == _REQUEST_PUT and not has_compare:
+                return _Puts.ALWAYS
+            if operation in (_REQUEST_PUT, _REQUEST_TXN):
+                return _Puts.CONDITIONALLY
+    # The part of a long txn that was not read may have a put.
+    return _Puts.CONDITIONALLY if len(txn) < size else _Puts.NEVER
 
 
 def _request(head: bytes) -> tuple[bytes, bytes, int]:

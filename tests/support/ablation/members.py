@@ -14,7 +14,13 @@ from urllib.request import urlopen
 
 import pytest
 
-from benchmarks.incidents.client import delete_prefix, grant, put, put_batch
+from benchmarks.incidents.client import (
+    delete_prefix,
+    grant,
+    guarded_put,
+    put,
+    put_batch,
+)
 from benchmarks.workloads.http2 import Connection
 from miniet.client import EtcdClient
 from miniet.evidence import Evidence, collect
@@ -25,6 +31,7 @@ from miniet.pb import rpc_pb2
 from miniet.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB
+from tests.support.ablation.background import draw_kinds, send_background
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -38,6 +45,8 @@ LOG_FLAGS = ("advised", "low catch-up", "default", "high snapshot count")
 LOG_SEED = 200_000
 TXN_SEED = 300_000
 """From this seed on, members write txns of 1 to 128 keys before and after a restart."""
+BACKGROUND_SEED = 400_000
+"""From this seed on, entries that write no key surround equal writes."""
 _WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
@@ -69,6 +78,8 @@ class Member:
     """A startup with little garbage, after the `running` and `restarted` readings."""
     full_log_bytes: dict[str, int] = field(default_factory=dict)
     """The values in a raft log that is full of the txns since each startup."""
+    write_counts: dict[str, int] = field(default_factory=dict)
+    """The writes since each startup, for members with background traffic."""
 
     def save(self, path):
         text = json.dumps(vars(self), default=Evidence.to_json)
@@ -84,6 +95,8 @@ class Member:
 
 def record(seed, folder):
     """Run the member of a seed, with its files in `folder`."""
+    if seed >= BACKGROUND_SEED:
+        return _record_background(seed, folder)
     if seed >= TXN_SEED:
         return _record_txns(seed, folder)
     if seed >= LOG_SEED:
@@ -159,6 +172,45 @@ def _send_txns(etcd, rng):
             _send(etcd, [txn] * 20)
             client.compact(client.status().header.revision)
     return size // keys * keys
+
+
+def _record_background(seed, folder):
+    """Send other entries before, between and after the writes of two startups."""
+    rng, release = random.Random(seed), CURRENT[seed % len(CURRENT)]
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    count = rng.choice((10_000, 100_000))
+    length = LogLength.of(release_of(release), {"snapshot-count": str(count)})
+    flags = (*_FLAGS, f"--snapshot-count={count}", "--bcrypt-cost=4")
+    size, keys = rng.randint(20_000, 90_000), rng.randint(2, 128)
+    batch = put_batch((b"/app/%d" % n, size // keys + 1, 0) for n in range(keys))
+    write = rng.choice((put(b"/app/0", size), guarded_put(b"/app/0", size), batch))
+    readings, counts = {}, {}
+    with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
+        for moment in ("running", "restarted"):
+            if moment == "restarted":
+                restart(etcd)
+            counts[moment] = rng.choice((0, 40, 120, 120, 300, 300))
+            _write_in_background(etcd, write, counts[moment], rng)
+            readings[moment] = _readings(etcd, folder)
+    return Member(
+        **readings,
+        needed_bytes=0,
+        steps_bytes=0,
+        full_log_bytes=dict.fromkeys(readings, length.longest * size),
+        write_counts=counts,
+    )
+
+
+def _write_in_background(etcd, write, count, rng):
+    kinds, between = draw_kinds(rng), rng.choice((0, 20, 200))
+    send_background(etcd, kinds, rng.choice((0, 105, 2000)))
+    with EtcdClient(etcd.client_url, timeout_s=60) as client:
+        for _ in range(count // 20):
+            _send(etcd, [write] * 20)
+            client.compact(client.status().header.revision)
+            send_background(etcd, kinds, between)
+    send_background(etcd, kinds, rng.choice((0, 105, 600, 6000)))
 
 
 def _log_flags(kind, line, size, rng):

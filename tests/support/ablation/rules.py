@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.finding import Confidence
+from miniet.predict.limit import LEARNT_ENTRIES, Term
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
@@ -13,6 +14,8 @@ WITHHELD = "No memory limit is advised"
 DEMAND = re.compile(r"limit (?:is|to) at least (\d+) MiB")
 _EXCESS = 3
 """A limit may be this many times the one that the full evidence gives."""
+_LOG_EXCESS = 1.5
+"""A full raft log may take this multiple of its values: it has keys and padding too."""
 _SUBJECTS = {
     "leases-without-keys": "leases",
     "deleted-keys": "deleted keys",
@@ -43,6 +46,7 @@ def violations(member):
                 problems = (
                     *_wrong_limits(needed, full, less, report),
                     *_wrong_worst_case(member.full_log_bytes.get(moment, 0), less),
+                    *_wrong_with_background(member, moment, evidence, less),
                     *_wrong_steps(member, less, report),
                     *_wrong_findings(causes, full, less),
                 )
@@ -88,6 +92,24 @@ def _wrong_worst_case(full_log, less):
     for size in (limit.limit_bytes for limit in less.limits):
         if size < full_log:
             yield f"worst case of {size // MIB} < {full_log // MIB} MiB of raft log"
+
+
+def _wrong_with_background(member, moment, evidence, less):
+    """Entries that write no key neither unlock a limit, nor withhold or inflate it.
+
+    `_wrong_worst_case` checks that they do not lower it.
+    """
+    if (writes := member.write_counts.get(moment)) is None:
+        return
+    has_all_sources = evidence is getattr(member, moment)[""]
+    if less.limits and writes < LEARNT_ENTRIES:
+        yield f"a limit after {writes} writes"
+    if not less.limits and writes >= LEARNT_ENTRIES and has_all_sources:
+        yield f"no limit after {writes} writes"
+    for limit in less.limits:
+        ratio = limit.terms[Term.RAFT_LOG] / member.full_log_bytes[moment]
+        if ratio > _LOG_EXCESS:
+            yield f"the raft log of the worst case is {ratio:.1f} times too large"
 
 
 def _wrong_steps(member, less, report):

@@ -1,0 +1,145 @@
+"""Entries that write no key neither unlock a limit nor lower it."""
+
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.doctor.facts import Facts
+from miniet.evidence.disk.stored import read_wal
+from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+from miniet.predict.limit import Term
+from miniet.raft import Entry
+from tests.support.ablation.background import KINDS, NOT_DRAWN
+from tests.unit.doctor.members import scraped, with_default_flags
+from tests.unit.doctor.test_entry_count import APPLIES
+from tests.unit.wal.logs import write_log
+
+SIZE = 10_000
+FULL_LOG = 105_000 * SIZE
+OTHERS = {
+    "probes": [f'{APPLIES}{{op="Alarm"}}'],
+    "failed txns": [f'{APPLIES}{{op="Txn"}}'],
+    "rejected puts": [f'{APPLIES}{{op="Put",success="false"}}'],
+    "deletes of nothing": [f'{APPLIES}{{op="DeleteRange"}}', "etcd_mvcc_delete_total"],
+}
+"""The series that each kind of entry raises."""
+PUT = {"key": b"k", "value": bytes(SIZE)}
+COMPARE = {"key": b"k", "version": 1}
+
+
+def member(writes, kind, others, *, before=300, keys=1, **more):
+    """Return a scrape after `writes` txns and `others` entries of a kind."""
+    series = dict.fromkeys(OTHERS[kind], others) | {
+        f'{APPLIES}{{op="Txn",success="true"}}': writes,
+        "etcd_mvcc_txn_total": writes * (keys > 1),
+    }
+    evidence = scraped(
+        "3.5.33",
+        puts=writes * keys,
+        put_bytes=writes * SIZE,
+        **dict.fromkeys(("wal", "received"), writes * SIZE + others * 100),
+        revision=before + writes + 1,
+        entries=before + writes + others,
+        uptime_s=7200,
+        series=series | more,
+    )
+    return with_default_flags(evidence)
+
+
+def full_log_bytes(evidence):
+    [limit] = miniet.diagnose(evidence).limits
+    return pytest.approx(limit.terms[Term.RAFT_LOG], rel=0.15)
+
+
+def wal_of(folder, requests):
+    data = (InternalRaftRequest(**each).SerializeToString() for each in requests)
+    log = [Entry(term=1, index=n, data=each) for n, each in enumerate(data, 1)]
+    write_log(folder / "wal", [log])
+    return read_wal(folder / "wal", folder, 1)
+
+
+def test_generator_knows_every_kind_of_entry():
+    assert {*KINDS, *NOT_DRAWN} == set(InternalRaftRequest.DESCRIPTOR.fields_by_name)
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+@pytest.mark.parametrize(
+    ("writes", "keys", "others"), [(0, 1, 400_000), (99, 1, 105), (20, 128, 3000)]
+)
+def test_other_entries_unlock_no_limit(writes, keys, kind, others):
+    diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
+    assert not diagnosis.limits
+    assert "try again after 100 writes" in diagnosis.notes[0]
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+@pytest.mark.parametrize(("before", "keys"), [(0, 1), (0, 20), (300, 1)])
+def test_worst_case_is_a_log_full_of_writes(before, keys, kind):
+    assert full_log_bytes(member(100, kind, 3000, before=before, keys=keys)) == FULL_LOG
+
+
+def test_limit_is_withheld_if_failed_txns_hide_the_number_of_writes():
+    assert full_log_bytes(member(100, "probes", 3000, keys=20)) == FULL_LOG
+    diagnosis = miniet.diagnose(member(100, "failed txns", 3000, keys=20))
+    assert not diagnosis.limits
+    assert diagnosis.notes[0].endswith("on the member's host.")
+
+
+@pytest.mark.parametrize(
+    "series",
+    [
+        {"etcd_debugging_lease_revoked_total": 50, "etcd_mvcc_delete_total": 150},
+        {
+            'grpc_server_started_total{grpc_method="Txn"}': 300,
+            "etcd_mvcc_range_total": 450,
+        },
+    ],
+    ids=["expired leases", "read-only txns"],
+)
+def test_other_txns_of_several_operations_withhold_no_limit(series):
+    evidence = member(200, "failed txns", 50, etcd_mvcc_txn_total=50, **series)
+    assert full_log_bytes(evidence) == FULL_LOG
+
+
+@pytest.mark.parametrize(
+    "evidence",
+    [member(0, "deletes of nothing", 400), member(9, "probes", 400, keys=99)],
+)
+def test_other_entries_hide_no_restart(evidence):
+    assert Facts(evidence).is_restarted
+
+
+@pytest.mark.parametrize(
+    ("request_", "counts"),
+    [
+        ({"put": PUT}, (1, 0)),
+        ({"txn": {"success": [{"request_range": {}}, {"request_put": PUT}]}}, (1, 0)),
+        ({"txn": {"compare": [COMPARE], "failure": [{"request_put": PUT}]}}, (1, 1)),
+        ({"txn": {"compare": [PUT], "success": [{"request_put": PUT}]}}, (1, 1)),
+        ({"txn": {"success": [{"request_delete_range": {"key": b"k"}}]}}, (0, 0)),
+        ({"lease_grant": {"TTL": 5}}, (0, 0)),
+    ],
+)
+def test_wal_shows_which_entries_may_put_a_key(tmp_path, request_, counts):
+    writes = wal_of(tmp_path, [request_]).writes
+    assert (writes.count, writes.conditional_count) == counts
+
+
+@pytest.mark.parametrize("kind", ["probes", "failed txns"])
+@pytest.mark.parametrize("writes", [20, 100])
+def test_writes_from_before_a_restart_are_found_in_the_wal(tmp_path, writes, kind):
+    failed = {"compare": [COMPARE], "success": [{"request_put": {"key": b"k"}}]}
+    other = {"alarm": {}} if kind == "probes" else {"txn": failed}
+    wal = wal_of(tmp_path, [{"put": PUT}] * writes + [other] * 600)
+    evidence = replace(member(0, kind, 600), wal=wal)
+    if writes < 100:
+        assert not miniet.diagnose(evidence).limits
+    else:
+        assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_probes_around_the_writes_are_not_part_of_the_load(tmp_path):
+    probes = [{"alarm": {}}] * 600
+    wal = wal_of(tmp_path, [*probes, *[{"put": PUT}] * 100, *probes])
+    assert min(wal.sustained_entry_bytes) > SIZE
