@@ -23,7 +23,7 @@ from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import over_time
-from miniet.doctor.raft_findings import large_or_filling_log
+from miniet.doctor.raft_findings import filling_note, large_or_filling_log
 from miniet.doctor.release_findings import release_leak
 from miniet.doctor.retention import growth_note
 from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
@@ -132,6 +132,8 @@ class Diagnosis:
     timeline: Timeline = field(default_factory=Timeline)
     limit_during_fixes: MemoryLimit | None = None
     """Covers the load so far and all advised steps; None if `limits` is the advice."""
+    has_log_forecast: bool = False
+    """Whether a finding or a note is about the growth of the raft log."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -191,13 +193,12 @@ def diagnose(
     advice = advise(period, findings, listing_clients)
     findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
-    sign = evidence.context.kubernetes
-    background = [f"This etcd stores a Kubernetes cluster: {sign}."] * bool(sign)
-    if not any(finding.kind == "no-space" for finding in findings):
-        background += key_notes
+    background = _background(evidence, findings, key_notes)
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
-    notes = list(filter(None, [growth_note(case, findings), *notes]))
+    has_log_finding = any(finding.kind == "raft-log" for finding in findings)
+    forecast = "" if has_log_finding else filling_note(case)
+    notes = list(filter(None, [forecast, growth_note(case, findings), *notes]))
     if reason := advice.withheld:
         notes.insert(0, withheld_note(reason, findings))
     if (limit := case.ledger.limit_bytes) and advice.leaves_open(limit):
@@ -221,6 +222,7 @@ def diagnose(
         source=case.capture.source,
         time_s=case.capture.time_s,
         timeline=period.timeline(),
+        has_log_forecast=case.is_running and (has_log_finding or bool(forecast)),
     )
 
 
@@ -272,6 +274,15 @@ def _actions(finding: Finding) -> Iterator[str]:
             yield from step.arguments or step.text.splitlines()
         else:
             yield step.text
+
+
+def _background(
+    evidence: Evidence, findings: Sequence[Finding], key_notes: list[str]
+) -> list[str]:
+    sign = evidence.context.kubernetes
+    notes = [f"This etcd stores a Kubernetes cluster: {sign}."] * bool(sign)
+    is_full = any(finding.kind == "no-space" for finding in findings)
+    return notes if is_full else notes + key_notes
 
 
 def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:

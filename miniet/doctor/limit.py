@@ -180,10 +180,26 @@ class Sizing:
 
     def observed_workload(self) -> MemoryLimit:
         """Return the limit for a running member's load so far."""
-        facts, ledger = self.case.facts, self.case.ledger
-        mean = mean_entry_bytes(self.case, ledger.size(Part.RAFT_LOG))
+        held = self.case.ledger.size(Part.RAFT_LOG)
+        return self._for_entries(mean_entry_bytes(self.case, held))
+
+    def without_forecast(self) -> MemoryLimit:
+        """Return the same, but let the raft log grow only as this process has shown.
+
+        The present entries may come from a burst, and say little about the next ones.
+        """
+        facts, held = self.case.facts, self.case.ledger.size(Part.RAFT_LOG)
+        count, mean = facts.full_log_count, mean_entry_bytes(self.case, held)
+        if facts.applied_count > count:
+            missing = max(0, count - facts.log_count)
+            held += facts.log_heap_bytes(facts.log_payload_bytes(missing), missing)
+        if facts.counts.raft_last_index > count:  # the limit assumes a full log
+            mean = min(mean, held // count)
+        return self._for_entries(mean)
+
+    def _for_entries(self, mean: int) -> MemoryLimit:
         observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
-        return self._limit(self._capture(facts.log_length), observed, 0)
+        return self._limit(self._capture(self.case.facts.log_length), observed, 0)
 
     def after_remedies(self) -> ReducedLimit | None:
         """Return `predicted` if there are fixes, and nothing that it has to omit."""
@@ -350,7 +366,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     observed = max((each.observed_workload() for each in sizings), key=_size)
     raised = (replace(each, least_bytes=least) for each in sizings)
     needed = max((each.observed_workload() for each in raised), key=_size)
-    findings = _in_agreement(case, findings, needed)
+    findings = _in_agreement(case, findings, needed, sizings)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
     must_rise = is_too_low or any(s.lacks_limit for f in findings for s in f.steps)
     findings = _raising_first(case, findings, steps, must_rise * needed.limit_bytes)
@@ -561,11 +577,17 @@ def _after_remedies(period: Period, sizings: Sequence[Sizing]) -> ReducedLimit |
 
 
 def _in_agreement(
-    case: Case, findings: Sequence[Finding], needed: MemoryLimit
+    case: Case,
+    findings: Sequence[Finding],
+    needed: MemoryLimit,
+    sizings: Sequence[Sizing],
 ) -> list[Finding]:
     """Advise a higher limit exactly if the present one is below what is needed."""
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
-        return [*findings, *filter(None, [limit_too_low(case, needed)])]
+        too_low = limit_too_low(case, needed)
+        if too_low and not _rests_on_forecast(case, findings, sizings):
+            return [*findings, too_low]
+        return list(findings)
     is_too_low = (case.ledger.limit_bytes or 0) < needed.limit_bytes
     if is_too_low or case.facts.needs_value_sizes:
         return list(findings)
@@ -573,6 +595,15 @@ def _in_agreement(
         replace(f, steps=[_LIMIT_SUFFICES if s == RAISE_LIMIT else s for s in f.steps])
         for f in findings
     ]
+
+
+def _rests_on_forecast(
+    case: Case, findings: Sequence[Finding], sizings: Sequence[Sizing]
+) -> bool:
+    """Return whether the limit suffices unless a raft log that is no finding grows."""
+    if any(finding.kind == "raft-log" for finding in findings):
+        return False
+    return not any(limit_too_low(case, each.without_forecast()) for each in sizings)
 
 
 def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:

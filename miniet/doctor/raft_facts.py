@@ -23,6 +23,7 @@ from math import ceil
 from miniet.doctor import rates
 from miniet.doctor.member_facts import MemberFacts
 from miniet.doctor.thresholds import (
+    CONTINUING_SHARE,
     NOISE_BYTES,
 )
 from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
@@ -232,6 +233,12 @@ class RaftFacts(MemberFacts):
         """The same for the present load, apart from a few large entries."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
         return self._of_present_load(means) if means else 0
+
+    @property
+    def has_burst_ended(self) -> bool:
+        """Whether the WAL shows that much smaller writes have followed that load."""
+        means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
+        return bool(means) and means[0] < CONTINUING_SHARE * self.sustained_entry_bytes
 
     def _of_present_load(self, means: Sequence[int]) -> int:
         """Choose among the means of the newest 100, 200, ... 500 entries."""

@@ -8,7 +8,12 @@ from miniet.doctor.finding import Confidence, Finding, How, Severity, Step, by_h
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
-from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN, NOISE_BYTES
+from miniet.doctor.thresholds import (
+    FILLING_SHARE,
+    HOT_SHARE,
+    LOG_BYTES_MIN,
+    NOISE_BYTES,
+)
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.evidence.entry_sizes import outlier_count
 from miniet.evidence.traffic import ALLOCATION_FACTOR
@@ -105,19 +110,52 @@ def _is_capped(case: Case) -> bool:
     return case.is_miniet and bool(case.facts.setting("max-raft-log-bytes"))
 
 
-def _filling_log(case: Case) -> Finding | None:
-    """Find a raft log that more of the same writes would grow past the memory limit."""
-    facts, limit = case.facts, case.ledger.limit_bytes
+def _filling_entry_bytes(case: Case, limit: int) -> int:
+    """Return the size of the recent entries if more would exceed the limit; else 0."""
+    facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
-        return None
+        return 0
     if facts.is_restarted and not knows_entry_bytes(case):
         raise NotKnownError(_MORE_WRITES)
     mean_max = facts.written_bytes // max(1, facts.applied_count_min)
     each = facts.log_heap_bytes(facts.sustained_entry_bytes or mean_max, 1)
-    full = each * facts.full_log_count
-    if not _outgrows(case, full, limit):
+    if _outgrows(case, each * facts.full_log_count, limit):
+        _require_growth_facts(case, each * facts.full_log_count, limit)
+        return each
+    # Only the WAL shows whether the other entries accompany the writes.
+    only_writes = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
+    if not facts.sustained_entry_bytes and _outgrows(case, only_writes, limit):
+        raise NotKnownError("the WAL")
+    return 0
+
+
+def filling_note(case: Case) -> str:
+    """State the forecast for a raft log that is no finding; empty without one."""
+    facts, limit = case.facts, case.ledger.limit_bytes or 0
+    try:
+        each = _filling_entry_bytes(case, limit)
+    except NotKnownError:  # the rule has listed the raft log as not checked
+        return ""
+    if not each:
+        return ""
+    full, condition = each * facts.full_log_count, "If the same writes continue"
+    if facts.has_burst_ended:
+        condition = "A burst of large writes has ended. If such writes resume"
+    return (
+        f"{condition}, the raft log will grow from about "
+        f"{rough_size(case.ledger.size(Part.RAFT_LOG))} to {rough_size(full)}. With "
+        "its other memory and garbage, the member would then exceed its memory limit "
+        f"of {size(limit)}."
+    )
+
+
+def _filling_log(case: Case) -> Finding | None:
+    """Find a raft log that is well on its way past the memory limit."""
+    facts, limit = case.facts, case.ledger.limit_bytes or 0
+    each, held = _filling_entry_bytes(case, limit), case.ledger.size(Part.RAFT_LOG)
+    if not each or facts.has_burst_ended or held < FILLING_SHARE * limit:
         return None
-    _require_growth_facts(case, full, limit)
+    full = each * facts.full_log_count
     flags = advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
     if shorter.longest >= facts.full_log_count:  # they would only shorten a replay
@@ -126,7 +164,6 @@ def _filling_log(case: Case) -> Finding | None:
     if _outgrows(case, each * shorter.longest, limit):
         steps.insert(0, RAISE_FOR_LOG)
     effect = _effect(case, shorter) if flags else _ONLY_CLIENTS
-    held = case.ledger.size(Part.RAFT_LOG)
     return Finding(
         kind="raft-log",
         title="If the same writes continue, the raft log will take the member past its "
@@ -167,7 +204,7 @@ def _require_growth_facts(case: Case, full_bytes: int, limit: int) -> None:
     if not knows_entry_bytes(case):
         raise NotKnownError(_MORE_WRITES)
     if not facts.sustained_entry_bytes:  # a few large writes may explain the mean
-        outliers = outlier_count(facts.applied_count) * facts.request_bytes_max
+        outliers = outlier_count(facts.write_count_max) * facts.request_bytes_max
         if facts.written_bytes <= outliers or facts.may_overcount_entries:
             raise NotKnownError("the WAL")
     if not (

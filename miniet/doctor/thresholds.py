@@ -21,6 +21,12 @@ LOG_BYTES_MIN = 48 * MIB
 """A smaller raft log is normal: kubeadm's 15,000 entries of 3 KiB take this much."""
 HEALTHY_LOG_BYTES = 256 * MIB
 """A raft log that is seen to cycle below this is normal: 100,000 entries of 2.5 KiB."""
+FILLING_SHARE = 0.1
+"""A raft log below this share of the memory limit leaves time to see whether the writes
+continue, so its forecast is only a note. A burst at installation stays below it."""
+CONTINUING_SHARE = 0.5
+"""A burst has ended once the newest 100 entries fall below this share of the recent
+mean. A large write that recurs within 100 entries keeps them above it."""
 HOT_SHARE = 0.3
 """A key or prefix with this share of the raft log is worth naming as its writer."""
 LARGE_VALUE_BYTES = 100 * KIB

@@ -9,6 +9,7 @@ from miniet.doctor.finding import Finding
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import (
+    assumed_flags,
     diagnose_again,
     finding_blocks,
     folded,
@@ -305,8 +306,12 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."
         )
-    more = [*missing_terms(limit), diagnose_again(most.diagnosis)]
-    yield Paragraph(" ".join([f"On {most.name}: {text}", *more]).strip())
+    more = [
+        assumed_flags(most.diagnosis, limit),
+        *missing_terms(limit),
+        diagnose_again(most.diagnosis),
+    ]
+    yield Paragraph(" ".join([f"On {most.name}: {text}", *filter(None, more)]))
     yield terms_sheet(limit, most.diagnosis.observed_limit)
 
 

@@ -265,6 +265,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
     sentences = (
         f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
+        assumed_flags(diagnosis, limit),
         _present_limit(diagnosis, limit),
         _load_so_far(limit, observed),
         *missing_terms(limit),
@@ -277,6 +278,15 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
         diagnose_again(diagnosis),
     )
     return limit.limit_bytes, " ".join(filter(None, sentences))
+
+
+def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
+    """Name the raft log flags of a limit that stands beside a forecast for the log."""
+    if not diagnosis.has_log_forecast:
+        return ""
+    has_new_flags = any(each.flags for each in diagnosis.findings)
+    is_new = has_new_flags and limit is diagnosis.limit_during_fixes
+    return f"This limit assumes the {'new' if is_new else 'present'} raft log flags."
 
 
 def _to_start(limit_bytes: int) -> str:
@@ -314,6 +324,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         limit_verdict(
             limit, listing_clients=diagnosis.listing_clients, observed=observed
         ),
+        assumed_flags(diagnosis, limit),
         _during_fixes(diagnosis),
         _present_limit(diagnosis, limit),
         *missing_terms(limit),
@@ -374,8 +385,9 @@ def _during_fixes(diagnosis: Diagnosis) -> str:
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
     return (
         f"The fixes need {advised}: that covers their steps, and then a full raft log "
-        "and a defragmentation with all retained history."
-    )
+        "and a defragmentation with all retained history. "
+        f"{assumed_flags(diagnosis, needed)}"
+    ).strip()
 
 
 def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:

@@ -154,7 +154,7 @@ def with_puts(sizes, version="3.6.14", *, has_wal=True, **values):
         with_puts(LARGE * 400),
         with_puts(LARGE * 400, has_wal=False),
         with_puts(SMALL * 3000 + LARGE * 400),
-        with_puts((SMALL * 29 + LARGE) * 80, "3.5.33"),
+        with_puts((SMALL * 29 + LARGE) * 280, "3.5.33"),
         with_puts([MIB] * 40),
     ],
     ids=["equal", "remote", "just begun", "every 30th", "only large"],
@@ -165,8 +165,47 @@ def test_writes_that_would_exceed_a_known_limit_are_a_finding(evidence):
     assert finding.title.startswith(FILLING)
     assert finding.flags
     assert "load so far and the fixes" in page(limited(evidence, 256), is_brief=True)
+    assert "assumes the new raft log flags" in page(
+        limited(evidence, 256), is_brief=True
+    )
     assert not miniet.diagnose(evidence).findings
     assert not miniet.diagnose(limited(evidence, 16_384)).findings
+
+
+@pytest.mark.parametrize(
+    ("sizes", "limit", "condition"),
+    [
+        (LARGE * 400, 512, "If the same writes continue"),
+        ((SMALL * 29 + LARGE) * 80, 256, "If the same writes continue"),
+        (LARGE * 400 + SMALL * 100, 256, "A burst of large writes has ended"),
+    ],
+)
+def test_forecast_for_a_small_log_or_a_past_burst_is_a_note(sizes, limit, condition):
+    evidence = limited(with_puts(sizes, "3.5.33"), limit)
+    assert not miniet.diagnose(evidence).findings
+    report = page(evidence, is_brief=True)
+    assert f"Note: {condition}" in report
+    assert "assumes the present raft log flags" in report
+
+
+@pytest.mark.parametrize(
+    ("puts", "mib", "kinds"),
+    [(600, 35, []), (200_600, 70, []), (200_600, 1200, ["limit-too-low"])],
+    ids=["import after a restart", "import", "usual load"],
+)
+def test_limit_is_too_low_only_for_entries_that_have_filled_the_log(puts, mib, kinds):
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), mib * MIB)
+    values = {"revision": 200_601, "compacted": 200_601, "snapshots": puts // 100_000}
+    evidence = with_default_flags(
+        scraped("3.5.33", puts=puts, live=42, **sizes, **values)
+    )
+    counts = replace(evidence.capture.counts, raft_payload_bytes=35 * MIB)
+    evidence = replace(
+        evidence,
+        capture=replace(evidence.capture, counts=counts),
+        wal=with_puts(LARGE * 360 + SMALL * 240).wal,
+    )
+    assert [f.kind for f in miniet.diagnose(limited(evidence, 512)).findings] == kinds
 
 
 @pytest.mark.parametrize("has_wal", [True, False])
@@ -198,7 +237,7 @@ def test_log_that_may_exceed_the_limit_is_listed_as_not_checked(evidence, missin
 
 @pytest.mark.parametrize(("go_limit", "is_found"), [("off", True), ("200MiB", False)])
 def test_garbage_counts_unless_gomemlimit_bounds_it(go_limit, is_found):
-    evidence = with_puts([30_000] * 400)
+    evidence = with_puts([30_000] * 900)
     capture = replace(evidence.capture, flags={"GOGC": "100", "GOMEMLIMIT": go_limit})
     report = page(limited(replace(evidence, capture=capture), 256))
     assert (FILLING in report) == is_found
