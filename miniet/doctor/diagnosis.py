@@ -18,7 +18,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, advise, withheld_note
+from miniet.doctor.limit import ReducedLimit, advise, may_cover_old_wal, withheld_note
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
@@ -134,6 +134,8 @@ class Diagnosis:
     """Covers the load so far and all advised steps; None if `limits` is the advice."""
     has_log_forecast: bool = False
     """Whether a finding or a note is about the growth of the raft log."""
+    may_cover_old_wal: bool = False
+    """Whether `limits` may still reflect the raft log flags before the last restart."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -223,6 +225,7 @@ def diagnose(
         time_s=case.capture.time_s,
         timeline=period.timeline(),
         has_log_forecast=case.is_running and (has_log_finding or bool(forecast)),
+        may_cover_old_wal=any(may_cover_old_wal(case, n) for n in advice.worst_case),
     )
 
 

@@ -10,6 +10,7 @@ the fixes does that.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from miniet.doctor import usage
 from miniet.doctor.case import Case
 from miniet.doctor.claims import total
 from miniet.doctor.container_findings import (
@@ -52,6 +53,7 @@ from miniet.predict.limit import (
     MARGIN,
     Observed,
     Situation,
+    Term,
     rounded_limit,
 )
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
@@ -378,6 +380,24 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
     return Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+
+
+def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
+    """Return whether a startup on the WAL of higher flags may have raised a limit."""
+    facts, spike = case.facts, case.ledger.spike
+    is_first_startup = facts.has_replayed_long_wal
+    if not (case.is_running and facts.is_restarted):
+        return False
+    if not (is_first_startup or facts.has_low_log_flags):
+        return False
+    full = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
+    if facts.has_replayed_log and case.ledger.size(Part.RAFT_LOG) > full + NOISE_BYTES:
+        return True  # its entries are still in the heap
+    is_from_peak = limit.largest.situation is Situation.SPIKE or limit.terms[Term.PEAK]
+    if spike is None or not is_from_peak:
+        return False
+    has_other_cause = any(usage.spike_bytes(case, each.part) for each in spike.suspects)
+    return is_first_startup or not has_other_cause
 
 
 def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:

@@ -37,6 +37,11 @@ _DIAGNOSE_AGAIN = (
     "the limit."
 )
 _SECOND_RESTART = "It falls after a second restart: the first still loads the old WAL."
+_OLD_WAL = (
+    "The limit covers the peak since startup. If that was the first startup with lower "
+    "raft log flags, it still loaded the old WAL: to get a lower limit, restart once "
+    "more and diagnose again under the usual load."
+)
 _MOSTLY_MAPPED = (
     "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
@@ -256,7 +261,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     elif needed := diagnosis.limit_during_fixes:
         scope = "for the load so far"
         is_shortened = any(each.flags for each in diagnosis.findings)
-        if is_shortened or diagnose_again(diagnosis):
+        if is_shortened or any(each.at_stake_bytes for each in diagnosis.findings):
             scope += " and the fixes"
         if needed.log_entry_count < limit.log_entry_count and not is_shortened:
             scope += ", but the raft log is not full yet"
@@ -407,9 +412,11 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
 
 
 def diagnose_again(diagnosis: Diagnosis) -> str:
-    """Return the way to a lower limit; empty if no fix frees memory."""
+    """Return the way to a lower limit; empty if there is none."""
     if any(each.flags and each.at_stake_bytes for each in diagnosis.findings):
         return f"{_DIAGNOSE_AGAIN} {_SECOND_RESTART}"
+    if diagnosis.may_cover_old_wal:
+        return _OLD_WAL
     return _DIAGNOSE_AGAIN * any(each.at_stake_bytes for each in diagnosis.findings)
 
 

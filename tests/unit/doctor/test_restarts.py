@@ -64,6 +64,23 @@ def test_advice_to_lower_the_flags_explains_when_the_limit_falls():
     assert "second restart" not in page(written(1900, 1000))
 
 
+@pytest.mark.parametrize("is_brief", [True, False])
+@pytest.mark.parametrize(
+    ("changes", "is_explained"),
+    [
+        ({}, True),
+        ({"released": 0}, False),
+        ({"before": 0}, False),
+        ({"flags": KUBEADM_LOG}, False),
+    ],
+)
+def test_limit_explains_a_peak_from_the_old_wal(changes, is_explained, is_brief):
+    values = {"before": 7400, "flags": SHORT_LOG, "released": 200} | changes
+    evidence = written(2500, 1000, **values)
+    assert not causes(evidence)
+    assert ("restart once more" in page(evidence, is_brief=is_brief)) == is_explained
+
+
 def test_failed_txns_beside_puts_are_no_sign_of_a_long_replay():
     puts = {'grpc_server_started_total{grpc_method="Put"}': 2500}
     values = {"txns": 2500, "series": puts, "snapshots": 5, "freed": 400}
