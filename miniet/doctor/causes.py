@@ -16,6 +16,7 @@ from miniet.doctor.thresholds import (
     UNUSUAL_FACTOR,
 )
 from miniet.predict.calibration import READ_COPIES
+from miniet.predict.limit import is_learnt
 from miniet.units import counted, number, size
 
 _COUNTS = {
@@ -108,8 +109,10 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
         f"{counted(count, 'raft entry', 'raft entries')} of {size(each)} on average."
     )
     writes = new.write_count_max - old.write_count_max
-    write_bytes = (new.put_bytes - old.put_bytes) // writes if writes > 0 else 0
-    return Cause(Part.RAFT_LOG, text, max(each, write_bytes) * new.full_log_count)
+    put_bytes = new.put_bytes - old.put_bytes
+    if writes > 0 and is_learnt(writes, put_bytes):  # the other entries may stop
+        each = max(each, put_bytes // writes)
+    return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
 
 
 def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:

@@ -472,13 +472,14 @@ def uncounted_entries(case: Case) -> Unknown | None:
 def _unknown_flags(case: Case) -> Unknown | None:
     """Name the flags if they were not read, and a full raft log doubles the limit."""
     facts, each = case.facts, entry_bytes(case)
-    has_cycled = facts.applied_count > facts.full_log_count
+    # The heap shows the length of a log that writes have filled, but not of probes.
+    has_cycled = facts.write_count_max > facts.full_log_count
     is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
     if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
         return None
     if not facts.knows_catch_up:  # the log may have fewer and larger entries
         each = max(each, facts.mean_entry_bytes)
-    full = each * max(facts.full_log_count, facts.snapshot_count, facts.applied_count)
+    full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
     return (
         _flags(facts) if is_large and case.is_running and not case.is_miniet else None

@@ -38,6 +38,8 @@ _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_t
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
 _KEYLESS_ENTRY_BYTES = 256
 """The most that a probe or a lease grant adds to the WAL, with raft's own records."""
+_PROFILE_ERROR = 2
+"""How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
 
 
 class RaftFacts(MemberFacts):
@@ -425,8 +427,13 @@ class RaftFacts(MemberFacts):
                 each = log_bytes // self._log_write_count
                 means.append(min(each, wal.entry_bytes_max))
         if self.knows_mean_write:
-            each, count = self.mean_write_bytes, self._log_write_count_min
-            if count >= LEARNT_ENTRIES:  # smaller writes may have replaced larger ones
-                each = min(each, log_bytes // count)
-            means.append(each)
+            means.append(self._remaining_write_bytes(log_bytes))
         return max(means)
+
+    def _remaining_write_bytes(self, log_bytes: int) -> int:
+        """Return `mean_write_bytes`, unless the larger writes have left the log."""
+        mean, count = self.mean_write_bytes, self._log_write_count_min
+        if count < LEARNT_ENTRIES or self.applied_count <= self.log_count:
+            return mean
+        error = 1 if self.is_log_read else _PROFILE_ERROR
+        return log_bytes // count if error * log_bytes < mean * count else mean

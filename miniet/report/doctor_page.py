@@ -265,6 +265,8 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
             scope += " and the fixes"
         if needed.log_entry_count < limit.log_entry_count and not is_shortened:
             scope += ", but the raft log is not full yet"
+        elif _adds_log(limit, needed) and not is_shortened:
+            scope += ", but more of the same writes would enlarge the raft log"
         limit = needed
     least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)

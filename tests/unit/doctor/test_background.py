@@ -5,14 +5,17 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.doctor.causes import _writes
 from miniet.doctor.facts import Facts
 from miniet.evidence.disk.stored import read_wal
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 from miniet.predict.limit import Term
 from miniet.raft import Entry
 from tests.support.ablation.background import KINDS, NOT_DRAWN
-from tests.unit.doctor.members import scraped, with_default_flags
+from tests.unit.doctor.members import configured, page, scraped, with_default_flags
+from tests.unit.doctor.test_claims import limited
 from tests.unit.doctor.test_entry_count import APPLIES
+from tests.unit.doctor.test_restarts import KUBEADM_LOG
 from tests.unit.wal.logs import write_log
 
 SIZE = 10_000
@@ -77,6 +80,28 @@ def test_other_entries_unlock_no_limit(writes, keys, kind, others):
 @pytest.mark.parametrize(("before", "keys"), [(0, 1), (0, 20), (300, 1)])
 def test_worst_case_is_a_log_full_of_writes(before, keys, kind):
     assert full_log_bytes(member(100, kind, 3000, before=before, keys=keys)) == FULL_LOG
+
+
+@pytest.mark.parametrize(("share", "expected"), [(0.7, SIZE), (0.1, SIZE // 10)])
+def test_only_a_much_smaller_log_outranks_the_mean_write(share, expected):
+    facts = Facts(member(300_000, "probes", 0, before=0))
+    assert facts.undiluted_bytes(round(share * SIZE * facts.log_count)) == expected
+
+
+def test_rise_in_a_time_series_gives_a_log_full_of_writes():
+    old, new = (Facts(member(n, "probes", 9 * n)) for n in (100, 5000))
+    assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
+
+
+def test_probes_that_fill_the_log_do_not_show_its_flags():
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
+    evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
+    assert "depends on the raft log flags" in page(evidence)
+
+
+def test_limit_for_a_log_full_of_probes_warns_of_more_writes():
+    evidence = limited(member(100, "probes", 200_000, before=0), 48)
+    assert "would enlarge the raft log" in page(evidence, is_brief=True)
 
 
 def test_limit_is_withheld_if_failed_txns_hide_the_number_of_writes():
