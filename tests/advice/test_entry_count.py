@@ -95,6 +95,8 @@ def test_filling_log_is_found_only_once_the_large_writes_are_usual():
         client.put_all([(b"small", b"")] * 1000 + [(b"large", bytes(MIB))] * 5)
         assert findings_under(256, cluster.leader) == []
         write_txns(cluster)
+        assert findings_under(256, cluster.leader) == []  # below a tenth of the limit
+        write_txns(cluster)
         [(kind, title)] = findings_under(256, cluster.leader)
         assert kind == "raft-log"
         assert title.startswith("If the same writes continue")
