@@ -287,7 +287,8 @@ class Sizing:
         each = max(
             entry_bytes(case),
             round(ALLOCATION_FACTOR * facts.recent_entry_bytes),
-            round(ALLOCATION_FACTOR * write_bytes(case)),
+            round(ALLOCATION_FACTOR * facts.recent_write_bytes),
+            facts.log_heap_bytes(write_bytes(case), 1),
             self.full_log_bytes // facts.full_log_count,
         )
         return Observed(
