@@ -41,7 +41,7 @@ def raft_log(etcd: Server) -> Iterator[Step]:
     etcd.compact()
     etcd.client().defragment()
     yield Step("Compact and defragment: the log still has every value")
-    count = CATCHUP_ENTRIES + 100  # etcd 3.6 truncates its log every 100 entries
+    count = CATCHUP_ENTRIES + 100  # etcd 3.6 keeps at most this many entries
     for _ in range(count):
         etcd.client().put("key", "")
     text = f"Put {count:,} empty values: a truncation drops the oldest entries"

@@ -1,6 +1,6 @@
 """The members in a raft snapshot, as the tree of etcd's v2 store.
 
-etcd 3.6 takes a snapshot every 100 entries, but members change seldom: their part of
+etcd 3.6 takes a snapshot every 101 entries, but members change seldom: their part of
 the text is kept, and only the index is new.
 
 Source: etcd v3.4.9 etcdserver/api/membership, etcdserver/api/v2store.

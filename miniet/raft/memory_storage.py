@@ -162,7 +162,7 @@ class MemoryStorage:
         dropped = self._entries[: position + 1]
         self._payload_bytes -= payload_bytes(dropped)
         # In place: a new list would touch all 5,000 kept entries, and from etcd 3.6 on
-        # this happens after every 100 entries.
+        # this happens after every 101 entries.
         self._entries[: position + 1] = [Entry(dropped[-1].term, index)]
 
     def create_snapshot(

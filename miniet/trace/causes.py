@@ -193,7 +193,7 @@ class Causes:
         result, rule = self._result, self._result.truncation
         text = (
             f"Compaction does not free the log; etcd {result.end.sizes.profile} "
-            f"truncates it every {rule.interval - 1:,} entries, and keeps the last "
+            f"truncates it every {rule.interval:,} entries, and keeps the last "
             f"{rule.catchup_entries:,}."
         )
         if result.log_bytes_max:

@@ -94,7 +94,7 @@ def test_concurrent_ranges_add_up():
 
 
 def test_summary_gives_the_rule_of_the_emulated_release():
-    expected = "every 100,000 entries, and keeps the last 5,000."
+    expected = "every 100,001 entries, and keeps the last 5,000."
     assert expected in summary_of(hot_key, emulate="3.4")
 
 
