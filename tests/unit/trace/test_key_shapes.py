@@ -163,11 +163,12 @@ def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
     assert sum(a - b > 10 for a, b in pairwise(counts)) >= 8
 
 
-def test_memory_is_bounded():
+@pytest.mark.parametrize("size_bytes", [10, 10_000])
+def test_memory_is_bounded(size_bytes):
     rng, new, total = Random(0), NewKeys(), KeyCount()
     for n in range(30_000):
         new.advance(n * 100)
-        new.on_create(bytes(rng.choices(b"abc/", k=32)), 2, 10)
+        new.on_create(bytes(rng.choices(b"abc/", k=32)), 2, size_bytes)
         total.add(n, n)
     assert len(pickle.dumps(new)) < 100_000
     assert len(pickle.dumps(total)) < 10_000
