@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from heapq import nlargest
+from itertools import pairwise
 from statistics import fmean
 
 CHUNK_ENTRIES = 100
@@ -28,6 +29,24 @@ def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
         return ()
     cap = nlargest(outlier_count(len(sizes)) + 1, sizes)[-1]
     return recent_means([min(size, cap) for size in sizes[:RECENT_ENTRIES]])
+
+
+def while_writing(sizes: Sequence[int], writes: Sequence[int]) -> Sequence[int]:
+    """Leave out the entries around the writes, and those of their latest pause.
+
+    Otherwise, the first write after a pause would add all of its probes to the mean.
+
+    Args:
+        sizes: of all entries in the raft log, newest first.
+        writes: the positions of the writes among them.
+    """
+    if not writes:
+        return sizes
+    start, stop = writes[0], writes[-1] + 1
+    for newer, older in pairwise(writes):
+        if older - newer > CHUNK_ENTRIES:
+            return [*sizes[start : newer + 1], *sizes[older:stop]]
+    return sizes[start:stop]
 
 
 def recent_means(sizes: Sequence[int]) -> tuple[int, ...]:

@@ -336,7 +336,7 @@ class WalFacts:
     """What a restart reads, if that includes entries that have left the raft log."""
     sustained_entry_bytes: Sequence[int] = ()
     """Mean size of the newest 100, 200, ... 500 entries, apart from a few large ones.
-    Entries before the first write and after the last one are left out.
+    Entries around the writes, and in their latest pause, are left out.
     Empty in evidence that a release before 0.12 saved."""
     writes: WalWrites | None = None
     """None in evidence that a release before 0.13 saved."""

@@ -49,7 +49,7 @@ _MOSTLY_MAPPED = (
 _FULL_LOG = "The worst case assumes that writes like the recent ones fill the raft log."
 _FULL_LOG_OF_MEAN = (
     "The limit assumes a full raft log of entries of the present mean size, and "
-    "is too low if large writes continue."
+    "is too low if later writes are larger."
 )
 _NO_BYTE_LIMIT = (
     "etcd has no --max-raft-log-bytes, so its raft log would outgrow this server's."

@@ -19,6 +19,7 @@ from miniet.evidence.entry_sizes import (
     CHUNK_ENTRIES,
     recent_means,
     sustained_entry_bytes,
+    while_writing,
 )
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
 from miniet.evidence.model import (
@@ -182,7 +183,6 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     sizes.reverse()
     puts.reverse()
     writes = [n for n, each in enumerate(puts) if each is not _Puts.NEVER]
-    while_writing = sizes[writes[0] : writes[-1] + 1] if writes else sizes
     step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
     return WalFacts(
         first_index=after + 1,
@@ -198,7 +198,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         batches=batches.shares(),
         snapshot_file_bytes=snapshot_bytes,
         replay_bytes=replay_bytes,
-        sustained_entry_bytes=sustained_entry_bytes(while_writing),
+        sustained_entry_bytes=sustained_entry_bytes(while_writing(sizes, writes)),
         writes=WalWrites(
             count=len(writes),
             size_bytes=sum(sizes[n] for n in writes),

@@ -168,3 +168,11 @@ def test_probes_around_the_writes_are_not_part_of_the_load(tmp_path):
     probes = [{"alarm": {}}] * 600
     wal = wal_of(tmp_path, [*probes, *[{"put": PUT}] * 100, *probes])
     assert min(wal.sustained_entry_bytes) > SIZE
+
+
+@pytest.mark.parametrize(("pauses", "expected"), [(1, SIZE), (5, SIZE * 3 // 500)])
+def test_one_pause_does_not_hide_the_writes_before_it(tmp_path, pauses, expected):
+    """Pauses that recur are the load: such a log fills with small entries."""
+    put, probe = {"put": {"key": b"k", "value": bytes(SIZE)}}, {"alarm": {}}
+    wal = wal_of(tmp_path, [put] * 400 + ([probe] * 300 + [put]) * pauses)
+    assert wal.sustained_entry_bytes[-1] == pytest.approx(expected, rel=0.1)

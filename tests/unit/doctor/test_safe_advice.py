@@ -348,7 +348,7 @@ def test_brief_report_keeps_the_conditions_of_its_promises():
         with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=4)), is_brief=True
     )
     assert "MiB, only by changing the client." in busy
-    assert "too low if large writes continue" in busy
+    assert "too low if later writes are larger" in busy
     unknown_rate = page(
         with_default_flags(scraped(**LARGE_WRITES, peers=2)), is_brief=True
     )
