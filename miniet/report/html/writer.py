@@ -34,6 +34,8 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         refresh_s: how often a served page fetches `page_update`; 0 for never.
     """
     names = ["common.js", "ledger.js", "timeline.js", "trace.js", "report.js"]
+    if any(track.lines for track in page.tracks):
+        names.insert(names.index("trace.js"), "key_lines.js")
     if page.flames:
         names.append("flame.js")
     if is_served:
