@@ -35,6 +35,8 @@ _RECORDED = (
     "held_event_bytes",
 )
 _WATCHERS_MAX = 1000
+_WATCHERS_STEP = 1.25
+"""The watchers are sampled again when their number has grown by this factor."""
 
 
 class Activity:
@@ -63,6 +65,8 @@ class Activity:
         """Return what the clients did."""
         usage = self._usage
         self._responses.find_peak()
+        if self._engine.watch.places.watcher_count > self._watcher_count:
+            self._sample_watchers()
         self._note_key_count()
         usage.stored = self._stored.split()
         usage.new_keys.finish()
@@ -91,17 +95,20 @@ class Activity:
         for count, record in usage.records.items():
             if getattr(counts, count) >= getattr(record, count):
                 usage.records[count] = counts
-        if counts.watcher_count > 1.25 * self._watcher_count:
-            self._watcher_count, usage.watched = counts.watcher_count, KeyTally()
-            watchers = [w for s in self._engine.watch.streams() for w in s.watchers()]
-            for each in self._random.sample(
-                watchers, min(len(watchers), _WATCHERS_MAX)
-            ):
-                usage.watched.add(range_name(each.key, each.range_end))
+        if counts.watcher_count > _WATCHERS_STEP * self._watcher_count:
+            self._sample_watchers()
         if counts.held_event_bytes > 1.5 * self._event_bytes + LARGE_RESPONSE_BYTES:
             self._event_bytes, usage.unread = counts.held_event_bytes, KeyTally()
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
+
+    def _sample_watchers(self) -> None:
+        watch = self._engine.watch
+        self._watcher_count = watch.places.watcher_count
+        self._usage.watched = tally = KeyTally()
+        watchers = [each for stream in watch.streams() for each in stream.watchers()]
+        for each in self._random.sample(watchers, min(len(watchers), _WATCHERS_MAX)):
+            tally.add(range_name(each.key, each.range_end))
 
     def _begin_change(self) -> None:
         self._note_key_count()

@@ -2,7 +2,6 @@
 
 import re
 from contextlib import ExitStack, suppress
-from random import Random
 
 import pytest
 
@@ -266,7 +265,6 @@ def text_of(trace):
 )
 def test_mostly_names_all_or_none_of_similar_rows(counts, names):
     keys = [key.encode() for key, count in counts.items() for _ in range(count)]
-    Random(0).shuffle(keys)  # the tracer may look before the last ones exist
     with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
         watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
         stack.enter_context(watch).wait_created()
