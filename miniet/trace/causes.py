@@ -18,7 +18,7 @@ from miniet.units import KIB, MIB, counted, rough_size, size
 
 NOTICED_BYTES = 2 * MIB
 MOST_SHARE = 0.5
-"""A part must have this share of a whole to be named as its cause, or with "mostly"."""
+"""The summary names a cause, or writes "mostly", from this share of the total on."""
 _MANY = 200
 """This many new watchers, leases or connections are notable."""
 _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50

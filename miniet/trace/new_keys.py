@@ -52,7 +52,7 @@ class _Group:
 
     live_count: int = 0
     large_bytes: int = 0
-    """The size of its large records, when they were created."""
+    """The total size of the creating puts that had at least `_LARGE_BYTES`."""
     recent_count: int = 0
     """The keys that were created; each merge halves this."""
     changes: dict[int, int] = field(default_factory=dict)

@@ -15,7 +15,8 @@ _NAMES_MAX = 3
 _RECORD_BYTES = 50
 """About what the backend needs for a revision, besides its key and value."""
 _MENTIONED_SHARE = 0.25
-"""A part of the file, such as its free pages, matters above this share of growth."""
+"""The summary mentions free pages, defragmented pages and, after NOSPACE, the keys of
+the history if they exceed this share of the backend's growth."""
 _NAMED_HISTORY_BYTES = 512 * KIB
 """The keys of less history are not named, unless it helped to fill the quota."""
 
