@@ -11,6 +11,7 @@ from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.units import KIB, MIB
 from tests.memory.key_loads import is_close, table_of
+from tests.memory.trace_clock import trace_clock
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -224,10 +225,9 @@ def test_sentence_names_the_common_prefix_of_many_rows():
 
 
 @pytest.mark.parametrize("prefix", ["/new/", "/old/"])
-def test_shape_ignores_rewritten_old_keys(monkeypatch, prefix):
+def test_shape_ignores_rewritten_old_keys(prefix):
     n = 0
-    monkeypatch.setattr("miniet.trace.sampler.monotonic", lambda: n)
-    with miniet.Server() as etcd:
+    with trace_clock(lambda: n), miniet.Server() as etcd:
         etcd.load({f"/old/{m}": "" for m in range(1000)})
         with etcd.trace_memory() as trace:
             for n in range(30):

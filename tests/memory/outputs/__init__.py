@@ -9,10 +9,10 @@ import re
 from contextlib import ExitStack
 from pathlib import Path
 from textwrap import fill
-from unittest.mock import patch
 
 import miniet
 from tests.memory.outputs.loads import LOADS
+from tests.memory.trace_clock import trace_clock
 
 _SIZE = r"(?:~ )?[\d.]+ (?:[KMG]i)?B"
 _VARYING = (
@@ -32,7 +32,7 @@ def trace_of(name):
     load, older, settings = LOADS[name]
     now_s = 0.0
     with (
-        patch("miniet.trace.sampler.monotonic", lambda: now_s),
+        trace_clock(lambda: now_s),
         miniet.Server(clock="frozen", **settings) as etcd,
         ExitStack() as left_open,
     ):
