@@ -462,7 +462,7 @@ def uncounted_entries(case: Case) -> Unknown | None:
         excess = max(excess, largest - MARGIN * expected)
     if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
         return None
-    log_may_help = facts.has_all_entries and not facts.knows_applied_count
+    log_may_help = facts.has_all_entries and facts.startup_index is None
     log = ", or also pass the log of etcd's latest startup" * log_may_help
     return Unknown(
         f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}",

@@ -297,6 +297,8 @@ class RaftFacts(MemberFacts):
     def write_count_max(self) -> int:
         """The most writes since startup. Exact if each put one key, or none failed."""
         most = min(self.counts.put_total, self._attempt_count_max)
+        if self.new_revision_count is not None:
+            most = min(most, self.new_revision_count)
         return self._within_revisions(most) + self.v2_write_count
 
     @cached_property
@@ -311,7 +313,9 @@ class RaftFacts(MemberFacts):
         if batches or self.counts.put_total > most:  # some txns had several keys
             batches = self.total(*_TXNS_OF_SEVERAL_OPERATIONS)
         txns = max(txns, keys - (self._txn_keys_max - 1) * batches)
-        return min(most, puts + txns + self.v2_write_count)
+        # Each revision is a write, or deletes at least one key.
+        revisions = (self.new_revision_count or 0) - self.total(*DELETE_TOTAL)
+        return min(most, max(puts + txns, revisions) + self.v2_write_count)
 
     @property
     def _batch_count(self) -> int:

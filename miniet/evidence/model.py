@@ -172,6 +172,8 @@ class LogEvent:
     of a v2 store."""
     stamp: str = ""
     """The time as it was logged, if it has no year and no other source shows one."""
+    revision: int | None = None
+    """The store's revision at a `start`; etcd logs it from 3.5 on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ from math import inf
 
 from miniet.deprecated import moved_attribute
 from miniet.evidence.metrics import STARTED, MetricSample
-from miniet.evidence.model import LogDigest
+from miniet.evidence.model import LogDigest, LogEvent
 from miniet.memory.counts import Counts
 from miniet.releases import Release
 
@@ -107,9 +107,20 @@ class Traffic:
         """
         return self.sample.get(_SNAPSHOTS_RECEIVED) == 0
 
-    @cached_property
+    @property
     def startup_index(self) -> int | None:
         """The commit index that this process logged at startup, if it is usable."""
+        return self._startup.value if self._startup else None
+
+    @property
+    def new_revision_count(self) -> int | None:
+        """Revisions created since startup; None unless the log has the first one."""
+        first = self._startup.revision if self._startup else None
+        last = self.counts.current_revision
+        return last - first if first and first <= last else None
+
+    @cached_property
+    def _startup(self) -> LogEvent | None:
         started_s, last = self.sample.get(STARTED), self.counts.raft_last_index
         if started_s is None or not self.has_all_entries:
             return None
@@ -120,7 +131,7 @@ class Traffic:
             is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
             index = event.value if event.kind == "start" and is_near else None
             if index is not None and index < last:  # not that of a later process
-                return index if self._may_have_applied(last - index) else None
+                return event if self._may_have_applied(last - index) else None
         return None
 
     def _may_have_applied(self, entry_count: int) -> bool:

@@ -8,6 +8,8 @@ import pytest
 import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence import collect
+from miniet.pb.rpc_pb2 import TxnRequest
+from miniet.predict.limit import Term
 from miniet.units import MIB
 from tests.support.binaries import find_binary
 
@@ -75,6 +77,41 @@ def test_follower_counts_each_txn_as_one_entry(release, tmp_path):
         evidence = saved(follower, follower.log_path.read_text(), tmp_path)
         assert not Facts(evidence).has_all_entries
         assert covers_full_log(evidence) == without_log
+
+
+def guarded_txn(compare_count, key_count, size_bytes, *, succeeds):
+    compare = {"key": b"absent", "version": 0 if succeeds else 1}
+    value = bytes(size_bytes // key_count)
+    puts = ({"key": b"/app/%d" % n, "value": value} for n in range(key_count))
+    return TxnRequest(
+        compare=[compare] * compare_count,
+        success=[{"request_put": put} for put in puts],
+    )
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])  # 3.4 does not log its revision
+@pytest.mark.parametrize(("compare_count", "key_count"), [(2, 20), (1, 20), (2, 1)])
+def test_log_tells_failed_txns_from_writes(release, compare_count, key_count, tmp_path):
+    write = guarded_txn(compare_count, key_count, TXN_BYTES, succeeds=True)
+    failure = guarded_txn(compare_count, 1, 10, succeeds=False)
+    with cluster_of(1, release, "--unsafe-no-fsync") as cluster:
+        [member] = cluster.members
+        member.client().put_all([(b"small", b"")] * 30)
+        member.stop()
+        member.start()
+
+        def evidence_after(requests):
+            for request in requests:
+                member.client().txn(request)
+            member.client().compact(member.client().status().header.revision)
+            return saved(member, member.log_path.read_text(), tmp_path)
+
+        early = evidence_after([write] * 20 + [failure] * 400)
+        later = evidence_after([write] * 100)
+    assert not miniet.diagnose(early).limits
+    [limit] = miniet.diagnose(later).limits
+    full_log_bytes = Facts(later).full_log_count * TXN_BYTES
+    assert 1 < limit.terms[Term.RAFT_LOG] / full_log_bytes < 1.15
 
 
 def findings_under(limit_mib, member):

@@ -121,7 +121,7 @@ _TEXT_CONFIG_FILE = re.compile(r'Loading server configuration from "([^"]+)"')
 MESSAGES = (
     *(message.replace("(", r"\(").replace(")", r"\)") for message in _EVENTS),
     "request stats", "apply request took too long", "alarm raised", "alarm disarmed",
-    "recovered v2 store from snapshot", "starting an etcd server",
+    "recovered v2 store from snapshot", "starting an etcd server", "kvstore restored",
     "(re)?starting local member", "(serving )?/health[a-z ;]*",
     r"raft.node: \w+ (elected|changed) leader [a-z0-9 ]*",
 )  # fmt: skip
@@ -130,6 +130,7 @@ FIELDS = (
     "local-member-id", "cluster-id", "alarm", "output", "from", "snapshot-size",
     "etcd-version", "go-version", "quota-size-bytes", "remote", "time spent", "took",
     "prefix", "request size", "response (type|size|count)", "commit-index",
+    "current-rev",
 )  # fmt: skip
 """The zap messages and fields that are read. The collector keeps no others."""
 _decode = json.JSONDecoder().raw_decode
@@ -344,6 +345,8 @@ class _Stream:
             self._report(record)
         elif message in ("starting local member", "restarting local member"):
             self._start_member(message, get("commit-index"))
+        elif message == "kvstore restored":
+            self._start_store(get("current-rev"))
         elif message.startswith("raft.node: ") and TEXT_EVENT.match(message):
             self._event("election")
 
@@ -400,6 +403,13 @@ class _Stream:
         if index is not None and starts and starts[-1][1].value is None:
             line, event = starts.pop()
             starts.append((line, replace(event, value=int(index))))
+
+    def _start_store(self, revision: int | None) -> None:
+        """Add the first revision; each snapshot from the leader logs a later one."""
+        starts = self._events["start"]
+        if revision is not None and starts and starts[-1][1].revision is None:
+            line, event = starts[-1]
+            starts[-1] = line, replace(event, revision=int(revision))
 
     def _report(self, values: Mapping[str, Any]) -> None:
         for flag, value in values.items():

@@ -259,6 +259,7 @@ def test_log_keeps_all_that_the_doctor_reads(cluster, script, tmp_path, shell):
         + line("alarm raised", alarm="NOSPACE", **{"from": "a1"})
         + line("serving /health false due to an alarm", alarm="alarm:NOSPACE")
         + line("recovered v2 store from snapshot", **{"snapshot-size": "50 MB"})
+        + line("kvstore restored", **{"current-rev": 7})
         + line("raft.node: a1 elected leader a1 at term 2")
         + line("request stats", **{"request content": sorted_list})
         + "2026-01-01T00:00:40Z\tinfo\tetcdserver/a.go:1\tsaved snapshot\t"

@@ -1,5 +1,6 @@
 """Entries that write no key neither unlock a limit nor lower it."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -8,13 +9,20 @@ import miniet
 from miniet.doctor.causes import _writes
 from miniet.doctor.facts import Facts
 from miniet.evidence.disk.stored import read_wal
+from miniet.evidence.logfiles.digest import read_log
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 from miniet.predict.limit import Term
 from miniet.raft import Entry
 from tests.support.ablation.background import KINDS, NOT_DRAWN
-from tests.unit.doctor.members import configured, page, scraped, with_default_flags
+from tests.unit.doctor.members import (
+    STARTED_S,
+    configured,
+    page,
+    scraped,
+    with_default_flags,
+)
 from tests.unit.doctor.test_claims import limited
-from tests.unit.doctor.test_entry_count import APPLIES
+from tests.unit.doctor.test_entry_count import APPLIES, RECEIVED
 from tests.unit.doctor.test_restarts import KUBEADM_LOG
 from tests.unit.wal.logs import write_log
 
@@ -109,6 +117,32 @@ def test_limit_is_withheld_if_failed_txns_hide_the_number_of_writes():
     diagnosis = miniet.diagnose(member(100, "failed txns", 3000, keys=20))
     assert not diagnosis.limits
     assert diagnosis.notes[0].endswith("on the member's host.")
+
+
+def with_log(evidence, revisions, *, age_s=0):
+    """Add a startup at index 300, and the revision of each restore of the store."""
+    records = [
+        {"msg": "starting an etcd server"},
+        {"msg": "restarting local member", "commit-index": 300},
+        *({"msg": "kvstore restored", "current-rev": each} for each in revisions),
+    ]
+    head = {"ts": STARTED_S + 1 - age_s, "caller": "etcdserver/server.go:1"}
+    [part] = read_log((json.dumps(head | each) for each in records), "etcd.log")
+    return replace(evidence, log=part.log)
+
+
+@pytest.mark.parametrize("revisions", [[301], [301, 9000]])
+def test_revision_at_startup_gives_the_number_of_writes(revisions):
+    evidence = member(100, "failed txns", 3000, keys=20, **{RECEIVED: 0})
+    assert "latest startup" in miniet.diagnose(evidence).notes[0]
+    assert full_log_bytes(with_log(evidence, revisions)) == FULL_LOG
+    assert not miniet.diagnose(with_log(evidence, revisions, age_s=900)).limits
+
+
+def test_revisions_of_deletes_are_not_writes():
+    series = {RECEIVED: 0, "etcd_mvcc_delete_total": 200}
+    evidence = member(20, "failed txns", 3000, keys=20, **series)
+    assert Facts(with_log(evidence, [101])).write_count_min == 20
 
 
 @pytest.mark.parametrize(
