@@ -1,7 +1,7 @@
 """`Activity`: observe what the clients of a traced member write and watch."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from random import Random
 
@@ -13,6 +13,7 @@ from miniet.engine.requests import (
     TxnRequest,
 )
 from miniet.memory.counts import Counts
+from miniet.mvcc.key_index import KeyIndex
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
 from miniet.trace.key_tally import KeyTally, Name, range_name
@@ -56,10 +57,11 @@ class Activity:
         self._logged = LoggedWrites(member.engine.raft_storage)
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
-        self._clock, self._start_key_count = clock, start.key_count
+        self._clock = clock
+        # Requests may have run since `start` was counted, and no observer saw them.
+        self._start_key_count = member.engine.store.index.live_count
         self._applied_s = 0.0  # the time of the last request
-        new_keys = self._usage.new_keys
-        self.on_create, self.on_delete = new_keys.on_create, new_keys.on_delete
+        self.on_create = self._usage.new_keys.on_create
 
     def finish(self) -> Usage:
         """Return what the clients did."""
@@ -82,6 +84,12 @@ class Activity:
             self._count_writes(request)
         else:
             self._usage.keyless_count += 1
+
+    def on_delete(self, entries: Sequence[KeyIndex]) -> None:
+        """Count keys that a request, or the end of their lease, is about to delete."""
+        self._usage.new_keys.on_delete(entries)
+        if self._start_key_count:
+            self._stored.on_delete(entries)
 
     def on_clear(self) -> None:
         """Note a reset, or a snapshot from the leader; neither is a request."""

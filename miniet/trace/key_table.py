@@ -19,6 +19,7 @@ _WRITTEN_SHARE_MIN = 0.8
 """A row with less `Written` than this share of its stored bytes has lost writes."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
+_Amounts = list[tuple[Name, int]]
 
 
 def table_rows(usage: Usage) -> dict[str, KeyRow]:
@@ -29,11 +30,17 @@ def table_rows(usage: Usage) -> dict[str, KeyRow]:
     new_keys = (
         usage.new_keys.counts() if stored.older_keys or stored.are_keys_sampled else []
     )
-    rows = key_rows(
-        [*columns, stored.live, stored.history, stored.keys, new_keys],
-        stored=(LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS),
-        counts=(LIVE_KEYS, _NEW_KEYS),
-    )
+
+    def rows_with(history: _Amounts) -> list[KeyRow]:
+        return key_rows(
+            [*columns, stored.live, history, stored.keys, new_keys],
+            stored=(LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS),
+            counts=(LIVE_KEYS, _NEW_KEYS),
+        )
+
+    rows = rows_with(stored.history)
+    if stored.older_deleted:
+        rows = rows_with(stored.history + _in_live_rows(rows, stored.older_deleted))
     if stored.are_keys_sampled:
         _correct_live_keys(rows, usage)
     return labelled(rows)
@@ -52,6 +59,17 @@ def labelled(rows: Sequence[KeyRow]) -> dict[str, KeyRow]:
 def key_cells(rows: dict[str, KeyRow], stored: Stored) -> list[list[str]]:
     """Return the text below `HEADER`."""
     return [[label, *_figures(row, stored)] for label, row in rows.items()]
+
+
+def _in_live_rows(rows: list[KeyRow], deleted: _Amounts) -> _Amounts:
+    """Keep deleted keys in the row of the live keys that may have replaced them."""
+    names = {
+        name: row.name
+        for row, part in zip(rows, divide(rows, deleted), strict=True)
+        if row.name and row.amounts[LIVE_KEYS]
+        for name, _ in part.amounts
+    }
+    return [(names.get(name, name), size_bytes) for name, size_bytes in deleted]
 
 
 def _correct_live_keys(rows: list[KeyRow], usage: Usage) -> None:
@@ -75,6 +93,8 @@ def _figures(row: KeyRow, stored: Stored) -> list[str]:
     amounts, rough = row.amounts[:_NEW_KEYS], set(row.uncertain)
     if stored.is_estimate:
         rough |= {column for column in (LIVE, HISTORY) if amounts[column]}
+    if stored.older_bytes and amounts[HISTORY]:
+        rough.add(HISTORY)  # the sizes of older values include metadata
     if row.name and row.name[1] == Kind.KEY and amounts[LIVE_KEYS]:
         rough.discard(LIVE_KEYS)  # a single key that is live
     cells = [_cell(n, column, column in rough) for column, n in enumerate(amounts)]

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from miniet.memory.counts import Counts
 from miniet.trace.causes import MOST_SHARE, NOTICED_BYTES
-from miniet.trace.key_rows import largest
+from miniet.trace.key_rows import divide, largest
 from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS, OTHER
 from miniet.trace.marks import COMPACTION, NOSPACE
 from miniet.trace.result import Result
@@ -59,7 +59,17 @@ def older_keys_deleted(result: Result) -> str:
     count = result.new_key_count - result.usage.key_count.final
     if count <= 0:
         return ""
-    return f"{counted(count, 'older key was', 'older keys were')} deleted."
+    text = f"{counted(count, 'older key was', 'older keys were')} deleted"
+    rows = result.key_rows
+    parts = divide([*rows.values()], result.usage.new_keys.older_deleted.amounts())
+    counts = {label: part.total for label, part in zip(rows, parts, strict=True)}
+    if sum(counts.values()) == count:  # a reset removes keys without naming them
+        labels = largest(counts)
+        has_all = sum(counts[label] for label in labels) == count
+        is_exact = not any(part.is_uncertain for part in parts)
+        share = "all" if has_all and is_exact else "mostly"
+        text += f", {share} in {_listed(labels)}"
+    return f"{text}."
 
 
 def _backend(result: Result) -> str:
@@ -107,15 +117,15 @@ def _history(result: Result) -> str:
         return ""
     text = f"{counted(revisions, 'old revision')} remained "
     text += f"after {counted(count, 'compaction')}" if count else "without compaction"
+    has_older = _added_revisions(result) < revisions  # the table lacks their size
     if size_bytes:
-        # The table lacks the deleted values of older keys, which may be the largest.
-        bound = "at least" if start.index_key_count else "about"
+        bound = "at least" if has_older else "about"
         text += f", with {bound} {rough_size(size_bytes)}"
         is_named = size_bytes >= _NAMED_HISTORY_BYTES and len(sizes) > 1
         is_large_part = size_bytes > _MENTIONED_SHARE * result.rises[FILE]
         if is_named or (is_large_part and result.event_count(NOSPACE)):
             text += f", mostly in {_listed(largest(sizes))}"
-    if _added_revisions(result) < revisions:
+    if has_older:
         text += (
             f". The store began with {counted(_old_revisions(start), 'old revision')}"
         )
@@ -151,7 +161,7 @@ def _history_bytes(result: Result) -> int:
 def _live_share(result: Result) -> float:
     """Return the share of live data in what the writes have added to the store."""
     live = _total(result, LIVE) + _RECORD_BYTES * _total(result, LIVE_KEYS)
-    live -= result.usage.stored.older_bytes
+    live = max(live - result.usage.stored.older_bytes, 0)
     return live / (live + _history_bytes(result) or 1)
 
 

@@ -3,26 +3,31 @@
 It lists every put. When the list is full, it asks the keyIndex what became of each, and
 drops the compacted ones. If too many remain, a few puts stand for each group of similar
 keys. Live values are grouped apart from history, so no busy key can displace a leak.
+
+A value from before the trace becomes history when its key is overwritten or deleted.
+Its size is read from the backend at the end, so deleted keys are sampled by count.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import accumulate
 from operator import itemgetter
 from random import Random
 
 from miniet.inspection.live_store import record_size
-from miniet.mvcc.key_index import MOD_REVISION
+from miniet.mvcc.key_index import MOD_REVISION, KeyIndex
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.key_tally import Name, common_name, own_copy, similar_keys
+from miniet.trace.key_tally import Name, common_name, own_copy, range_name, similar_keys
 from miniet.trace.usage import Stored
 
 _RECENT_MAX = 768
 _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
 """A sampled put stands for at most 1/128 of the bytes, and of the puts."""
+_SAMPLED_DELETES_MIN = 16
+"""Of the older keys that are deleted together, at least this many are sampled."""
 
 _Put = tuple[Name, int, bytes, int, int, int]
 """A put's name, revision, key, size, weight and count.
@@ -40,6 +45,8 @@ class StoredPuts:
         self._start_revision, self._random = self._store.current_revision, Random(0)
         self._puts: list[_Put] = []
         self._replaced: list[_Put] = []  # known to be history, and not in `_puts`
+        self._older_deleted: list[_Put] = []  # each key has a size of 1
+        self._older_deleted_total = 0
         self._count_max = _RECENT_MAX
         self._is_estimate = self._are_keys_sampled = False
         self._unconfirmed: dict[bytes, _Put] = {}
@@ -54,6 +61,21 @@ class StoredPuts:
             # Both branches of a txn put this key, and only one of them will run.
             self._unconfirmed[key] = name, self._revision, key, 0, 0, 1
 
+    def on_delete(self, entries: Sequence[KeyIndex]) -> None:
+        """Sample the keys from before the trace that are about to be deleted."""
+        keys = sorted(e.key for e in entries if e.created_main <= self._start_revision)
+        self._older_deleted_total += len(keys)
+        run_length = 1 + min(
+            self._older_deleted_total // _RECENT_MAX, len(keys) // _SAMPLED_DELETES_MIN
+        )
+        for start in range(0, len(keys), run_length):
+            run = keys[start : start + run_length]
+            name = common_name(range_name(run[0]), range_name(run[-1]))
+            key, count = own_copy(self._random.choice(run)), len(run)
+            self._older_deleted.append((name, self._revision, key, 1, count, count))
+        if len(self._older_deleted) >= _RECENT_MAX:
+            self._older_deleted = [*self._thin(self._older_deleted)]
+
     def confirm(self) -> None:
         """Before each request, keep those puts of the last one that were stored."""
         store, puts = self._store, self._unconfirmed
@@ -61,10 +83,12 @@ class StoredPuts:
         has_all = store.put_total - self._put_total == len(puts)
         for name, revision, key, size_bytes, _, _ in puts.values():
             if has_all or self._has(key, revision):
-                size_bytes = size_bytes or self._record_bytes(key, revision) or len(key)
+                if not size_bytes:
+                    size_bytes = self._record_bytes(key, revision) or len(key)
+                    self._is_estimate = True
                 self._puts.append((name, revision, key, size_bytes, size_bytes, 1))
         if store.current_revision < self._revision - 1:  # a test has reset the server
-            self._puts, self._replaced = [], []
+            self._puts, self._replaced, self._older_deleted = [], [], []
             self._start_revision = store.current_revision
         puts.clear()
         self._revision, self._put_total = store.current_revision + 1, store.put_total
@@ -79,20 +103,27 @@ class StoredPuts:
         self.confirm()
         current, replaced = self._by_fate()
         stored = Stored(history=[(_NAME(put), _WEIGHT(put)) for put in replaced])
+        older = []
         for put in current:
-            name, _, key, size_bytes, weight, count = put
+            name, _, _, _, weight, count = put
             stored.live.append((name, weight))
             stored.keys.append((name, count))
             if self._created(put) <= self._start_revision:
                 stored.older_keys.append((name, count))
-            # If the key is older than the trace, its value from then is history, too.
-            if old_bytes := self._record_bytes(key, self._start_revision):
-                old_weight = old_bytes * weight // size_bytes
-                stored.history.append((name, old_weight))
-                stored.older_bytes += old_weight
+                older.append(put)
+        overwritten = [*self._sizes_at_start(older)]
+        stored.history += overwritten
+        stored.older_deleted = [*self._sizes_at_start(self._older_deleted)]
+        stored.older_bytes = sum(n for _, n in overwritten + stored.older_deleted)
         stored.is_estimate = self._is_estimate
         stored.are_keys_sampled = self._are_keys_sampled
         return stored
+
+    def _sizes_at_start(self, puts: list[_Put]) -> Iterator[tuple[Name, int]]:
+        """Yield the bytes that these keys had before the trace, unless compacted."""
+        for name, _, key, size_bytes, weight, _ in puts:
+            if old_bytes := self._record_bytes(key, self._start_revision):
+                yield name, old_bytes * weight // size_bytes
 
     def _created(self, put: _Put) -> int:
         """Return the revision that created a put's key; 0 if the key is deleted."""
@@ -100,10 +131,9 @@ class StoredPuts:
         return 0 if entry is None else entry.created_main
 
     def _record_bytes(self, key: bytes, at: int) -> int:
-        """Return about the size of a key and its value at a revision; 0 if missing."""
+        """Return the size of a key, its value and some metadata; 0 if missing."""
         if not (found := self._store.index.get(key, at)):
             return 0
-        self._is_estimate = True  # a record also has a few bytes of metadata
         extents = self._backend.extents(KEY_BUCKET)
         return record_size(self._backend, extents, revision_key(*found[:2]))
 

@@ -129,8 +129,9 @@ def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
     if result.start.sizes.counts.key_count and result.key_rows:
         older = counted(result.start.sizes.counts.key_count, "key")
         notes.append(
-            f"The store began with {older}; `Live`, `History` and `Live keys` count "
-            "only keys that were put during the trace."
+            f"The store began with {older}; `Live` and `Live keys` count "
+            "only keys that were put during the trace, and `History` only values that "
+            "were replaced or deleted in it."
         )
         if deleted := older_keys_deleted(result):
             notes[-1] += f" {deleted}"

@@ -22,7 +22,9 @@ class Stored:
     """Those of them that were created before the trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
-    """The part of `history` that was live before the trace."""
+    """The part of `history` and `older_deleted` that was live before the trace."""
+    older_deleted: list[tuple[Name, int]] = field(default_factory=list)
+    """More history, in bytes: the values that deleted keys had before the trace."""
 
 
 @dataclass(slots=True)

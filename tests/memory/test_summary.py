@@ -1,5 +1,6 @@
 """The keys and the summary of a trace name what the clients did."""
 
+import asyncio
 import re
 from contextlib import ExitStack, suppress
 
@@ -9,6 +10,7 @@ import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
+from miniet.trace.block import Block
 from miniet.units import KIB, MIB
 from tests.memory.key_loads import is_close, table_of
 from tests.memory.trace_clock import trace_clock
@@ -310,3 +312,75 @@ def test_new_keys_follow_resets_failed_txns_and_leases():
             client.txn(failure={"/jobs/never": ""})
             etcd.advance(300)
     assert "7 new keys remained, all in /jobs/*. 50 older keys" in text_of(trace)
+
+
+@pytest.mark.parametrize(("deleted_count", "is_live"), [(30, False), (3, True)])
+def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
+    deleted_count, is_live
+):
+    with miniet.Server() as etcd:
+        fill(etcd.client(), "/v1/", 30)
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/v2/", 30)
+            for n in range(deleted_count):
+                etcd.delete(f"/v1/{n}")
+    assert ("mostly live data" in text_of(trace)) == is_live
+    assert f"{deleted_count} older keys were deleted, all in /v1/*." in text_of(trace)
+    assert is_close(table_of(trace)["/v1/*"]["History"], deleted_count * 100 * KIB)
+    assert table_of(trace)["/v2/*"]["Live"] == "2.9 MiB"
+
+
+@pytest.mark.parametrize(
+    ("steps", "copies"),
+    [
+        ("delete", 1),
+        ("expire", 1),
+        ("put delete", 2),
+        ("delete put", 1),
+        ("delete put delete", 2),
+        ("put compact delete", 1),
+        ("delete compact put", 0),
+    ],
+)
+def test_history_has_each_deleted_older_value_once(steps, copies):
+    pairs = [(b"/old/%02d" % n, bytes(10_000)) for n in range(20)]
+    with miniet.Server(clock="frozen") as etcd:
+        actions = {
+            "put": lambda: etcd.client().put_together(pairs),
+            "delete": lambda: etcd.delete("/old/", prefix=True),
+            "expire": lambda: etcd.advance(61),
+            "compact": etcd.compact,
+        }
+        etcd.client().put_together(pairs, lease=etcd.client().lease(60))
+        with etcd.trace_memory() as trace:
+            for step in steps.split():
+                actions[step]()
+    size_bytes = sum(len(key + value) for key, value in pairs)
+    assert is_close(table_of(trace)["/old/*"]["History"], copies * size_bytes)
+
+
+def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
+    with miniet.Server() as etcd:
+        etcd.load({f"/app/rows/{n}": bytes(100 + n % 2 * 600) for n in range(6000)})
+        etcd.load({f"/app/videos/{n}": bytes(20_000) for n in range(150)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/app/", prefix=True)
+    assert is_close(table_of(trace)["/app/rows/*"]["History"], 6000 * 414)
+    assert is_close(table_of(trace)["/app/videos/*"]["History"], 150 * 20_000)
+
+
+def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatch):
+    async def read_end_and_delete(block, read_end=Block._read_end):
+        end = await read_end(block)
+        await asyncio.to_thread(client.delete, "/jobs/0")
+        return end
+
+    monkeypatch.setattr(Block, "_read_end", read_end_and_delete)
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        etcd.load({f"/jobs/{n}": "" for n in range(10)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/jobs/", prefix=True)
+            etcd.load({f"/jobs/{n}": "" for n in range(12)})
+    assert "+12 (net +3)" in text_of(trace)
+    assert "9 older keys were deleted, all in /jobs/*." in text_of(trace)

@@ -26,7 +26,10 @@ class Recorder:
         self.usage = Usage({})
         engine = SimpleNamespace(store=self)
         self.stored = StoredPuts(SimpleNamespace(engine=engine, backend=None))
-        self.stored._record_bytes = lambda key, at: 0  # there is no backend
+        self.stored._record_bytes = self.record_bytes
+
+    def record_bytes(self, key, at):
+        return 100 if self.index.get(key, at) else 0  # there is no backend
 
     def put_together(self, pairs):
         self.stored.confirm()
@@ -50,6 +53,7 @@ class Recorder:
         self.usage.written.add(range_name(*prefix_range(key)), 2 * len(key))
         live = [e for e in self.index.walk(*prefix_range(key)) if e.revisions]
         self.usage.new_keys.on_delete(live)
+        self.stored.on_delete(live)
         self.index.tombstone_all(live, self.current_revision, 0)
 
     def compact_all(self):
@@ -218,3 +222,14 @@ def test_combining_and_wide_characters_keep_the_columns_aligned():
     assert (
         len({row.removeprefix(n) for n, row in zip(names, rows[2:5], strict=True)}) == 1
     )
+
+
+@pytest.mark.parametrize("digit_count", [0, 2, 4])
+def test_sample_of_deleted_older_keys_is_bounded(digit_count):
+    keys = series(b"/old/%04d", 10_000)
+    recorder = Recorder().put_each(keys)
+    recorder.begin_trace()
+    for prefix in sorted({key[: len(b"/old/") + digit_count] for key in keys}):
+        recorder.delete(prefix, prefix=True)
+        assert len(recorder.stored._older_deleted) < 800
+    assert is_close(recorder.table()["/old/*"]["History"], 100 * len(keys))
