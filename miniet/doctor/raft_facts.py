@@ -27,6 +27,7 @@ from miniet.doctor.thresholds import (
     NOISE_BYTES,
 )
 from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
+from miniet.evidence.key_sizes import TOP_COUNT
 from miniet.evidence.model import WalWrites
 from miniet.evidence.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
@@ -304,28 +305,93 @@ class RaftFacts(MemberFacts):
     @cached_property
     def write_count_min(self) -> int:
         """The fewest: failed txns beside large ones look like txns of one key."""
-        last, most = self.counts.raft_last_index, self.write_count_max
-        if self.knows_applied_count and self.applied_count == last:
-            return most  # the revision has counted them
+        bounds = self._writes_by_keys, self._writes_by_revisions, self._writes_by_size
+        return min(self.write_count_max, max(bounds) + self.v2_write_count)
+
+    @property
+    def _writes_by_keys(self) -> int:
+        """The fewest writes that can have put all keys."""
         puts = self._requests("Put") - self._rejected("Put")
-        keys, batches = max(0, self.counts.put_total - puts), self._batch_count
-        txns = max(min(batches, keys // 2), ceil(keys / self._txn_keys_max))
-        if batches or self.counts.put_total > most:  # some txns had several keys
-            batches = self.total(*_TXNS_OF_SEVERAL_OPERATIONS)
-        txns = max(txns, keys - (self._txn_keys_max - 1) * batches)
-        # Each revision is a write, or deletes at least one key.
-        revisions = (self.new_revision_count or 0) - self.total(*DELETE_TOTAL)
-        return min(most, max(puts + txns, revisions) + self.v2_write_count)
+        keys, keys_max = max(0, self.counts.put_total - puts), self._txn_keys_max
+        likely = max(
+            min(self._batch_count, keys // 2),
+            keys - (keys_max - 1) * self._batch_count_max,
+        )
+        if self._changing_request_count is not None:
+            likely = min(likely, self._changing_request_count - puts)
+        certain = max(
+            ceil(keys / keys_max),
+            keys - (keys_max - 1) * self.total(*_TXNS_OF_SEVERAL_OPERATIONS),
+            # A failed txn has several operations only if it has two reads.
+            min(self._batch_count - self._txn_read_count // 2, keys // 2),
+        )
+        return puts + max(likely, certain)
+
+    @property
+    def _writes_by_revisions(self) -> int:
+        """The new revisions that no delete can explain; 0 if they are unknown."""
+        count = (self.new_revision_count or 0) - self.total(*DELETE_TOTAL)
+        wal, changes = self.evidence.wal, self._changing_request_count
+        if wal and wal.writes and wal.writes.count and changes:
+            # The WAL shows how many of the txns only delete.
+            requests = sum(s.count for s in wal.by_type if s.name in ("put", "txn"))
+            deletes = self._since_startup(requests - wal.writes.count)
+            count = max(count, changes - deletes)
+        return max(0, count)
+
+    @property
+    def _writes_by_size(self) -> int:
+        """The writes if each had the size of the WAL's largest entry; 0 if unknown."""
+        wal = self.evidence.wal
+        if not (wal and wal.entry_bytes_max):
+            return 0
+        count = ceil(self.put_bytes / wal.entry_bytes_max)
+        # A higher count means that larger entries have left the raft log.
+        return count if count <= self.write_count_max else 0
+
+    @property
+    def _changing_request_count(self) -> int | None:
+        """The fewest puts and txns that have created a revision; None if unknown."""
+        if self.new_revision_count is None:
+            return None
+        deletes = self._requests("DeleteRange") + self.total(LEASES_REVOKED)
+        return self.new_revision_count - min(deletes, self.total(*DELETE_TOTAL))
+
+    @property
+    def _batch_count_max(self) -> int:
+        """The txns that may have put several keys."""
+        every, wal = self.total(*_TXNS_OF_SEVERAL_OPERATIONS), self.evidence.wal
+        if self.counts.put_total > self.write_count_max:
+            return every
+        if wal is None:
+            return every if self._long_txn_count else 0
+        if len(wal.batches) >= TOP_COUNT:  # the list is incomplete
+            return every
+        logged = self._since_startup(sum(share.count for share in wal.batches))
+        return min(every, max(logged, self._batch_count))
+
+    def _since_startup(self, count: int) -> int:
+        """Scale a number of entries in the WAL to all entries since startup."""
+        logged = self.evidence.wal.entry_count if self.evidence.wal else 0
+        return max(count, ceil(count * self.applied_count / max(1, logged)))
+
+    @property
+    def _txn_read_count(self) -> int:
+        """Comparisons and ranges within txns."""
+        return max(0, self.total(*_RANGE_TOTAL) - self.calls("Range"))
+
+    @property
+    def _long_txn_count(self) -> int:
+        """Txns of several operations that revoked leases cannot explain."""
+        deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
+        revokes = min(self.total(LEASES_REVOKED), deletes // 2)
+        return max(0, self.total(*_TXNS_OF_SEVERAL_OPERATIONS) - max(0, revokes))
 
     @property
     def _batch_count(self) -> int:
-        """Txns of several operations that neither reads nor revoked leases explain."""
-        ranges = self.total(*_RANGE_TOTAL) - self.calls("Range")
-        reads = min(self.calls("Txn") - self.applies("Txn"), ranges // 2)
-        deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
-        revokes = min(self.total(LEASES_REVOKED), deletes // 2)
-        others = max(0, reads) + max(0, revokes)
-        return max(0, self.total(*_TXNS_OF_SEVERAL_OPERATIONS) - others)
+        """Those of them that read-only txns cannot explain either."""
+        reads = min(self.calls("Txn") - self.applies("Txn"), self._txn_read_count // 2)
+        return max(0, self._long_txn_count - max(0, reads))
 
     @property
     def put_bytes(self) -> int:

@@ -114,8 +114,11 @@ class Traffic:
 
     @property
     def new_revision_count(self) -> int | None:
-        """Revisions created since startup; None unless the log has the first one."""
+        """Revisions created since startup; None if the revision then is unknown."""
         first = self._startup.revision if self._startup else None
+        has_applied_all = self.applied_count == self.counts.raft_last_index
+        if first is None and self.knows_applied_count and has_applied_all:
+            first = 1  # of an empty store
         last = self.counts.current_revision
         return last - first if first and first <= last else None
 

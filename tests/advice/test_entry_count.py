@@ -79,10 +79,13 @@ def test_follower_counts_each_txn_as_one_entry(release, tmp_path):
         assert covers_full_log(evidence) == without_log
 
 
-def guarded_txn(compare_count, key_count, size_bytes, *, succeeds):
+def guarded_txn(compare_count, key_count, size_bytes, *, succeeds, lease=0):
     compare = {"key": b"absent", "version": 0 if succeeds else 1}
     value = bytes(size_bytes // key_count)
-    puts = ({"key": b"/app/%d" % n, "value": value} for n in range(key_count))
+    puts = (
+        {"key": b"/app/%d" % n, "value": value, "lease": lease}
+        for n in range(key_count)
+    )
     return TxnRequest(
         compare=[compare] * compare_count,
         success=[{"request_put": put} for put in puts],
@@ -112,6 +115,33 @@ def test_log_tells_failed_txns_from_writes(release, compare_count, key_count, tm
     [limit] = miniet.diagnose(later).limits
     full_log_bytes = Facts(later).full_log_count * TXN_BYTES
     assert 1 < limit.terms[Term.RAFT_LOG] / full_log_bytes < 1.15
+
+
+@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("is_leased", [False, True])
+def test_deletes_do_not_turn_failed_txns_into_writes(
+    release, is_restarted, is_leased, tmp_path
+):
+    """Each delete creates a revision, which could be taken for that of a txn."""
+    with cluster_of(1, release, "--unsafe-no-fsync") as cluster:
+        [member] = cluster.members
+        if is_restarted:
+            member.client().put("older")
+            member.stop()
+            member.start()
+        client = member.client()
+        for _ in range(20):
+            lease = client.lease(600) if is_leased else 0
+            client.txn(guarded_txn(3, 8, TXN_BYTES, succeeds=True, lease=lease))
+            for n in range(6):
+                client.txn(guarded_txn(3, 1, 10, succeeds=False))
+                client.delete(f"/app/{n}")
+            if lease:
+                client.revoke(lease)
+        evidence = saved(member, member.log_path.read_text(), tmp_path)
+    assert Facts(evidence).write_count_min == 20
+    assert not miniet.diagnose(evidence).limits
 
 
 def findings_under(limit_mib, member):

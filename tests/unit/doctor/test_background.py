@@ -58,6 +58,20 @@ def member(writes, kind, others, *, before=300, keys=1, **more):
     return with_default_flags(evidence)
 
 
+def revoked(lease_count, key_count):
+    """Return the series after leases with several keys each have ended."""
+    return {
+        "etcd_debugging_lease_revoked_total": lease_count,
+        "etcd_mvcc_txn_total": lease_count,
+        "etcd_mvcc_delete_total": key_count,
+    }
+
+
+def guarded(*puts):
+    operations = [{"request_put": put} for put in puts]
+    return {"txn": {"compare": [COMPARE], "success": operations}}
+
+
 def full_log_bytes(evidence):
     [limit] = miniet.diagnose(evidence).limits
     return pytest.approx(limit.terms[Term.RAFT_LOG], rel=0.15)
@@ -145,20 +159,40 @@ def test_revisions_of_deletes_are_not_writes():
     assert Facts(with_log(evidence, [101])).write_count_min == 20
 
 
-@pytest.mark.parametrize(
-    "series",
-    [
-        {"etcd_debugging_lease_revoked_total": 50, "etcd_mvcc_delete_total": 150},
-        {
-            'grpc_server_started_total{grpc_method="Txn"}': 300,
-            "etcd_mvcc_range_total": 450,
-        },
-    ],
-    ids=["expired leases", "read-only txns"],
-)
-def test_other_txns_of_several_operations_withhold_no_limit(series):
-    evidence = member(200, "failed txns", 50, etcd_mvcc_txn_total=50, **series)
+def test_expired_leases_withhold_no_limit():
+    evidence = member(200, "failed txns", 50, **revoked(50, key_count=150))
     assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_only_the_wal_or_the_log_tells_read_only_txns_from_batches(tmp_path):
+    series = {
+        'grpc_server_started_total{grpc_method="Txn"}': 300,
+        "etcd_mvcc_range_total": 450,
+        "etcd_mvcc_txn_total": 50,
+        RECEIVED: 0,
+    }
+    evidence = member(200, "failed txns", 50, **series)
+    assert not miniet.diagnose(evidence).limits
+    assert full_log_bytes(with_log(evidence, [301])) == FULL_LOG
+    wal = wal_of(tmp_path, [guarded(PUT)] * 250)
+    assert full_log_bytes(replace(evidence, wal=wal)) == FULL_LOG
+
+
+def test_one_batch_does_not_make_every_txn_count_as_one(tmp_path):
+    evidence = member(5000, "failed txns", 50, **revoked(100, key_count=900))
+    wal = wal_of(tmp_path, [guarded({"key": b"k"})] * 5049 + [guarded(*[PUT] * 100)])
+    assert Facts(replace(evidence, wal=wal)).write_count_min == 5000 - 127
+
+
+@pytest.mark.parametrize("delete_count", [0, 60])
+def test_wal_shows_whether_txns_or_leases_deleted_the_keys(tmp_path, delete_count):
+    series = revoked(10, key_count=200) | {RECEIVED: 0}
+    evidence = member(100, "failed txns", delete_count, keys=2, **series)
+    delete = {"txn": {"success": [{"request_delete_range": {"key": b"k"}}]}}
+    requests = [guarded({"key": b"k"})] * 99 + [guarded(*[PUT] * 100)]
+    wal = wal_of(tmp_path, requests + [delete] * delete_count)
+    evidence = with_log(replace(evidence, wal=wal), [301 - 10 - delete_count])
+    assert Facts(evidence).write_count_min == 100
 
 
 @pytest.mark.parametrize(
