@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from miniet.memory.counts import Counts
 from miniet.trace.causes import MOST_SHARE, NOTICED_BYTES
-from miniet.trace.key_rows import divide, largest
-from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS, OTHER
+from miniet.trace.key_rows import key_rows, largest
+from miniet.trace.key_table import HISTORY, LIVE, LIVE_KEYS, OTHER, labelled
 from miniet.trace.marks import COMPACTION, NOSPACE
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE
@@ -60,14 +60,12 @@ def older_keys_deleted(result: Result) -> str:
     if count <= 0:
         return ""
     text = f"{counted(count, 'older key was', 'older keys were')} deleted"
-    rows = result.key_rows
-    parts = divide([*rows.values()], result.usage.new_keys.older_deleted.amounts())
-    counts = {label: part.total for label, part in zip(rows, parts, strict=True)}
+    # After a compaction, the table may have no row for these keys.
+    rows = labelled(key_rows([result.usage.new_keys.older_deleted.amounts()]))
+    counts = {label: row.amounts[0] for label, row in rows.items()}
     if sum(counts.values()) == count:  # a reset removes keys without naming them
         labels = largest(counts)
-        has_all = sum(counts[label] for label in labels) == count
-        is_exact = not any(part.is_uncertain for part in parts)
-        share = "all" if has_all and is_exact else "mostly"
+        share = "all" if len(labels) == len(rows) else "mostly"
         text += f", {share} in {_listed(labels)}"
     return f"{text}."
 

@@ -369,6 +369,17 @@ def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
     assert is_close(table_of(trace)["/app/videos/*"]["History"], 150 * 20_000)
 
 
+def test_deleted_older_keys_are_named_although_they_have_no_row():
+    with miniet.Server() as etcd:
+        etcd.load({f"/jobs/{n}": "" for n in range(40)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/jobs/", prefix=True)
+            etcd.load({f"/new/{n}": "" for n in range(100)})
+            etcd.compact()
+    assert "/jobs/*" not in table_of(trace)
+    assert "40 older keys were deleted, all in /jobs/*." in text_of(trace)
+
+
 def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatch):
     async def read_end_and_delete(block, read_end=Block._read_end):
         end = await read_end(block)
