@@ -3,14 +3,17 @@
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from itertools import accumulate, takewhile
+from itertools import takewhile
 from operator import eq, itemgetter
+from typing import TypeVar
 
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 
 _RECENT_MAX = 512
 _GROUP_COUNT = 96
 _HEAVY_SHARE = 0.04
+_AMOUNT, _COUNT = itemgetter(0), itemgetter(1)
+_Item = TypeVar("_Item")
 
 
 class Kind(IntEnum):
@@ -71,14 +74,14 @@ class KeyTally:
             for places in [[n] for n in group] if is_one_key else [group]:
                 name = common_name(names[places[0]], names[places[-1]])
                 amount, count = self._older.get(name, (0, 0))
-                for n in places:
-                    amount += older[n][0] + recent[n][0]
-                    count += older[n][1] + recent[n][1]
+                rows = items_at(older, places) + items_at(recent, places)
+                amount += sum(map(_AMOUNT, rows))
+                count += sum(map(_COUNT, rows))
                 self._older[name] = amount, count
 
 
 def similar_keys(
-    keys: Sequence[bytes], weights: Iterable[Iterable[int]], count: int
+    keys: Sequence[bytes], weights: Iterable[Sequence[int]], count: int
 ) -> Iterator[Sequence[int]]:
     """Divide sorted keys into about `count` groups; yield the positions of each.
 
@@ -86,10 +89,11 @@ def similar_keys(
     prefix stays apart from a busy one. The groups run out where keys branch widely, as
     IDs do. A branch with a large share of any of the `weights` always stays apart.
     """
-    totals = [[0, *accumulate(each)] for each in weights]
+    # Running totals would allocate an integer for each key, which `sum` does not.
+    limits = [(each, _HEAVY_SHARE * sum(each)) for each in weights]
 
     def is_heavy(part: range) -> bool:
-        return any(t[part.stop] - t[part.start] > _HEAVY_SHARE * t[-1] for t in totals)
+        return any(sum(each[part.start : part.stop]) > limit for each, limit in limits)
 
     pending = [(range(len(keys)), count)] if keys else []
     while pending:
@@ -114,6 +118,13 @@ def similar_keys(
             share = min(count // len(parts), len(parts[-1]))
             pending.append((parts.pop(), share))
             count -= share
+
+
+def items_at(items: list[_Item], places: Sequence[int]) -> list[_Item]:
+    """Return the items of one group of `similar_keys`."""
+    if isinstance(places, range):  # a slice allocates no integer for each place
+        return items[places.start : places.stop]
+    return [items[place] for place in places]
 
 
 def branches(keys: Sequence[bytes], whole: range) -> Iterator[range]:

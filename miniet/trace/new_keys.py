@@ -21,6 +21,7 @@ from miniet.trace.key_tally import (
     Kind,
     Name,
     common_name,
+    items_at,
     own_copy,
     range_name,
     similar_keys,
@@ -191,7 +192,7 @@ class NewKeys:
             weights.append([True] * len(lives))
         self._pending, self._ended = {}, []
         for places in similar_keys(keys, weights, name_count):
-            similar = [lives[place] for place in places]
+            similar = items_at(lives, places)
             group = self._groups[_name_of(keys, places)]
             group.recent_count += len(similar)
             for _, created, deleted in similar:

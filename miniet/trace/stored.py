@@ -19,7 +19,14 @@ from miniet.mvcc.key_index import MOD_REVISION, KeyIndex
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.trace.key_tally import Name, common_name, own_copy, range_name, similar_keys
+from miniet.trace.key_tally import (
+    Name,
+    common_name,
+    items_at,
+    own_copy,
+    range_name,
+    similar_keys,
+)
 from miniet.trace.usage import Stored
 
 _RECENT_MAX = 768
@@ -168,7 +175,7 @@ class StoredPuts:
         weight_max = sum(weights) / _SAMPLED_PUTS
         count_max = sum(map(_COUNT, puts)) / _SAMPLED_PUTS
         for group in similar_keys(keys, [weights], _GROUP_COUNT):
-            for similar in filter(None, _by_size([puts[n] for n in group])):
+            for similar in filter(None, _by_size(items_at(puts, group))):
                 yield from self._sample(similar, weight_max, count_max)
 
     def _sample(
