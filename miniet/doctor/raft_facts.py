@@ -267,6 +267,10 @@ class RaftFacts(MemberFacts):
         """Return the entries of a method; before 3.5, its calls to this member."""
         return self.applies(method) if self.request_count else self.calls(method)
 
+    @property
+    def _sees_all_requests(self) -> bool:
+        return self.request_count > 0 or not self.has_peers
+
     def _rejected(self, method: str) -> int:
         """Return how many of those requests ended with an error."""
         if self.request_count:
@@ -285,8 +289,7 @@ class RaftFacts(MemberFacts):
     @property
     def _attempt_count_max(self) -> int:
         """The same with those that other members may have received."""
-        sees_all = self.request_count or not self.has_peers
-        count = self._attempt_count if sees_all else 0
+        count = self._attempt_count if self._sees_all_requests else 0
         return min(count or self.applied_count, self.applied_count)
 
     def _within_revisions(self, write_count: int) -> int:
@@ -310,7 +313,11 @@ class RaftFacts(MemberFacts):
 
     @property
     def _writes_by_keys(self) -> int:
-        """The fewest writes that can have put all keys."""
+        """The fewest writes that can have put all keys.
+
+        A *batch* is a txn that puts several keys. etcd counts batches together with
+        other txns of several operations, so their number gives only a likely bound.
+        """
         puts = self._requests("Put") - self._rejected("Put")
         keys, keys_max = max(0, self.counts.put_total - puts), self._txn_keys_max
         likely = max(
@@ -354,8 +361,11 @@ class RaftFacts(MemberFacts):
         """The fewest puts and txns that have created a revision; None if unknown."""
         if self.new_revision_count is None:
             return None
-        deletes = self._requests("DeleteRange") + self.total(LEASES_REVOKED)
-        return self.new_revision_count - min(deletes, self.total(*DELETE_TOTAL))
+        deletes = self.total(*DELETE_TOTAL)
+        if self._sees_all_requests:
+            requests = self._requests("DeleteRange") + self.total(LEASES_REVOKED)
+            deletes = min(deletes, requests)
+        return self.new_revision_count - deletes
 
     @property
     def _batch_count_max(self) -> int:

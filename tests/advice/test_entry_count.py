@@ -144,6 +144,20 @@ def test_deletes_do_not_turn_failed_txns_into_writes(
     assert not miniet.diagnose(evidence).limits
 
 
+def test_follower_of_3_4_does_not_count_the_deletes_as_writes():
+    """It has no metric for the requests that other members have received."""
+    with cluster_of(3, "3.4", "--unsafe-no-fsync") as cluster:
+        leader = cluster.leader
+        follower = next(each for each in cluster.members if each is not leader)
+        for _ in range(20):
+            leader.client().txn(guarded_txn(0, 8, TXN_BYTES, succeeds=True))
+            for n in range(8):
+                leader.client().delete(f"/app/{n}")
+        follower.client().get("any")  # it catches up
+        evidence = collect(follower.url, follower.log_path, interval_s=0)
+    assert Facts(evidence).write_count_min == 20
+
+
 def findings_under(limit_mib, member):
     evidence = collect(member.url, interval_s=0)
     limited = replace(
