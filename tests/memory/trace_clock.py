@@ -1,5 +1,6 @@
-"""Let a test decide how much time has passed in a trace."""
+"""Make a trace independent of the machine's speed."""
 
+from math import inf
 from unittest.mock import patch
 
 from miniet.trace.sampler import Sampler
@@ -12,3 +13,12 @@ def trace_clock(read_s):
     of its walks, so it would lose each step that a test takes during one.
     """
     return patch.object(Sampler, "elapsed_s", lambda _: read_s())
+
+
+def measured_peaks():
+    """Return a context in which the sampler takes each walk that a maximum needs.
+
+    Its budget is in CPU time. On a busy machine it can run out, and the summary then
+    lacks a component whose temporary objects no count explains.
+    """
+    return patch("miniet.trace.sampler._OVERDRAFT", inf)

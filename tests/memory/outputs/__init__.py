@@ -12,7 +12,7 @@ from textwrap import fill
 
 import miniet
 from tests.memory.outputs.loads import LOADS
-from tests.memory.trace_clock import trace_clock
+from tests.memory.trace_clock import measured_peaks, trace_clock
 
 _SIZE = r"(?:~ )?[\d.]+ (?:[KMG]i)?B"
 _VARYING = (
@@ -33,6 +33,7 @@ def trace_of(name):
     now_s = 0.0
     with (
         trace_clock(lambda: now_s),
+        measured_peaks(),
         miniet.Server(clock="frozen", **settings) as etcd,
         ExitStack() as left_open,
     ):
