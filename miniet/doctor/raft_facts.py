@@ -336,7 +336,7 @@ class RaftFacts(MemberFacts):
 
     @property
     def _writes_by_revisions(self) -> int:
-        """The new revisions that no delete can explain; 0 if they are unknown."""
+        """A lower bound on the writes: new revisions minus deletes; 0 if unknown."""
         count = (self.new_revision_count or 0) - self.total(*DELETE_TOTAL)
         wal, changes = self.evidence.wal, self._changing_request_count
         if wal and wal.writes and wal.writes.count and changes:
@@ -348,17 +348,18 @@ class RaftFacts(MemberFacts):
 
     @property
     def _writes_by_size(self) -> int:
-        """The writes if each had the size of the WAL's largest entry; 0 if unknown."""
+        """A lower bound on the writes: bytes put / largest WAL entry; 0 if unknown."""
         wal = self.evidence.wal
         if not (wal and wal.entry_bytes_max):
             return 0
         count = ceil(self.put_bytes / wal.entry_bytes_max)
-        # A higher count means that larger entries have left the raft log.
+        # The bound is invalid if the largest writes were truncated from the raft log.
+        # That must have happened if it exceeds the most writes that are possible.
         return count if count <= self.write_count_max else 0
 
     @property
     def _changing_request_count(self) -> int | None:
-        """The fewest puts and txns that have created a revision; None if unknown."""
+        """A lower bound on the puts and txns that changed a key; None if unknown."""
         if self.new_revision_count is None:
             return None
         deletes = self.total(*DELETE_TOTAL)
@@ -381,25 +382,31 @@ class RaftFacts(MemberFacts):
         return min(every, max(logged, self._batch_count))
 
     def _since_startup(self, count: int) -> int:
-        """Scale a number of entries in the WAL to all entries since startup."""
+        """Extrapolate a count from the WAL entries that were read to all since startup.
+
+        The result is never below `count`.
+        """
         logged = self.evidence.wal.entry_count if self.evidence.wal else 0
         return max(count, ceil(count * self.applied_count / max(1, logged)))
 
     @property
     def _txn_read_count(self) -> int:
-        """Comparisons and ranges within txns."""
+        """The number of comparisons and ranges that txns have run since startup."""
         return max(0, self.total(*_RANGE_TOTAL) - self.calls("Range"))
 
     @property
     def _long_txn_count(self) -> int:
-        """Txns of several operations that revoked leases cannot explain."""
+        """etcd's count of txns with several operations, less possible lease revokes.
+
+        Revoking a lease deletes its keys in one txn, which that metric also counts.
+        """
         deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
         revokes = min(self.total(LEASES_REVOKED), deletes // 2)
         return max(0, self.total(*_TXNS_OF_SEVERAL_OPERATIONS) - max(0, revokes))
 
     @property
     def _batch_count(self) -> int:
-        """Those of them that read-only txns cannot explain either."""
+        """`_long_txn_count`, less the txns that may have been read-only."""
         reads = min(self.calls("Txn") - self.applies("Txn"), self._txn_read_count // 2)
         return max(0, self._long_txn_count - max(0, reads))
 

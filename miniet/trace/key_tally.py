@@ -89,7 +89,7 @@ def similar_keys(
     prefix stays apart from a busy one. The groups run out where keys branch widely, as
     IDs do. A branch with a large share of any of the `weights` always stays apart.
     """
-    # Running totals would allocate an integer for each key, which `sum` does not.
+    # Allocations are slow under tracemalloc, so sum slices and build no prefix sums.
     limits = [(each, _HEAVY_SHARE * sum(each)) for each in weights]
 
     def is_heavy(part: range) -> bool:

@@ -127,7 +127,10 @@ class StoredPuts:
         return stored
 
     def _sizes_at_start(self, puts: list[_Put]) -> Iterator[tuple[Name, int]]:
-        """Yield the bytes that these keys had before the trace, unless compacted."""
+        """Yield the sizes of these keys' values at the trace's start, if still stored.
+
+        Each size covers all keys that the sampled one stands for.
+        """
         for name, _, key, size_bytes, weight, _ in puts:
             if old_bytes := self._record_bytes(key, self._start_revision):
                 yield name, old_bytes * weight // size_bytes
