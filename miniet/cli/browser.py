@@ -7,7 +7,7 @@ from typing import NoReturn
 import click
 
 from miniet.cli.bounds import hide_bounds
-from miniet.cli.reading import give_up
+from miniet.cli.errors import give_up
 from miniet.errors import MinietError
 
 port_option = click.option(

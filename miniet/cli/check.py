@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from miniet.cli.bounds import hide_bounds
-from miniet.cli.reading import give_up
+from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.clock import monotonic
 from miniet.cluster.member import MINIET

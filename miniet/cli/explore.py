@@ -6,7 +6,7 @@ from contextlib import suppress
 import click
 
 from miniet.cli.browser import announce, cannot_listen, open_option, port_option
-from miniet.cli.reading import give_up
+from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.errors import MinietError
 from miniet.explore.explorer import exploring

@@ -1,13 +1,15 @@
-"""Save the HTML report of `miniet doctor`, `miniet memory` and `miniet lab run`."""
+"""The option `--html`, and saving its report."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from miniet.cli.reading import give_up
-from miniet.report.html.page import Page
-from miniet.report.html.writer import chart_warning, write_page
+from miniet.cli.errors import give_up
 from miniet.terminal import escape
+
+if TYPE_CHECKING:
+    from miniet.report.html.page import Page
 
 _DOCTYPE = b"<!DOCTYPE html>"
 
@@ -37,8 +39,11 @@ html_option = click.option(
 )
 
 
-def save_report(page: Page, path: Path) -> None:
+def save_report(page: "Page", path: Path) -> None:
     """Write the page and print its path; on an error, exit with status 2."""
+    # Pages import the doctor, which a command without --html need not wait for.
+    from miniet.report.html.writer import chart_warning, write_page
+
     try:
         path.write_text(write_page(page), "utf-8")
     except OSError as error:

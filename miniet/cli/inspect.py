@@ -5,7 +5,8 @@ import json
 import click
 
 from miniet.cli.bounds import hide_bounds
-from miniet.cli.reading import credentials_options, give_up, wal_dir_option
+from miniet.cli.errors import give_up
+from miniet.cli.reading import credentials_options, wal_dir_option
 from miniet.cli.target import choose_endpoint, drop_userinfo, is_path, progress
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.errors import MinietError

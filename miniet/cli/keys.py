@@ -8,12 +8,8 @@ from dataclasses import dataclass, field
 import click
 
 from miniet.cli.bounds import hide_bounds
-from miniet.cli.reading import (
-    credentials_options,
-    give_up,
-    target_argument,
-    wal_dir_option,
-)
+from miniet.cli.errors import give_up
+from miniet.cli.reading import credentials_options, target_argument, wal_dir_option
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient

@@ -12,8 +12,8 @@ from rich.progress import BarColumn, MofNCompleteColumn, TextColumn
 from rich.progress import Progress as Bars
 
 from miniet.cli.bounds import hide_bounds
+from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
-from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint
 from miniet.cli.types import Duration

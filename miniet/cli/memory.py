@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 
+from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.reading import (
     Reader,
     credentials_options,
-    give_up,
     pid_option,
     sources_argument,
     wal_dir_option,

@@ -11,7 +11,8 @@ from typing import Any
 import click
 
 from miniet import commands
-from miniet.cli.reading import Forecast, credentials_options, give_up
+from miniet.cli.errors import give_up
+from miniet.cli.reading import Forecast, credentials_options
 from miniet.cli.signals import exit_on_signals, recording_signals
 from miniet.cli.target import choose_endpoint, is_path, targets
 from miniet.cli.types import Duration

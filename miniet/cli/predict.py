@@ -9,9 +9,9 @@ from typing import Any, Self
 import click
 
 from miniet.cli.bounds import hide_bounds
+from miniet.cli.errors import give_up
 from miniet.cli.reading import (
     credentials_options,
-    give_up,
     read_member,
     require_counts,
     wal_dir_option,

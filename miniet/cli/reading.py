@@ -1,19 +1,19 @@
 """`Reader`: read a server or files for a command, and predict a Go etcd's memory."""
 
-import os
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any
 
 import click
 
 from miniet.cli.bounds import hide_bounds
+from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
-from miniet.client import NO_CREDENTIALS, ClientError, Credentials
+from miniet.client import NO_CREDENTIALS, Credentials
 from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of, reconciled
 from miniet.errors import MinietError
@@ -21,10 +21,6 @@ from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.options import no_progress
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, Prediction, model_of, step_capture
-from miniet.terminal import escape
-
-# gRPC would log failed handshakes; miniet's error reports them more clearly.
-os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 target_argument = targets("target")
 sources_argument = targets("sources", many=True)
@@ -39,7 +35,6 @@ wal_dir_option = click.option(
     metavar="DIR",
     help="The member's --wal-dir, when reading a data directory.",
 )
-_NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
 _CREDENTIALS: dict[str, dict[str, Any]] = {
     "cacert": {"metavar": "FILE", "help": "CA certificate to verify the server."},
     "cert": {"metavar": "FILE", "help": "Client certificate for mutual TLS."},
@@ -241,14 +236,3 @@ def _is_another(capture: Capture, before: Capture) -> bool:
         capture.product != before.product
         or capture.counts.put_total < before.counts.put_total
     )
-
-
-def give_up(error: Exception) -> NoReturn:
-    """Print an error in one line, and exit with status 2."""
-    said = str(error)
-    if isinstance(error, OSError) and error.filename:
-        said = f"{error.filename}: {error.strerror}"
-    elif isinstance(error, ClientError) and said.endswith(_NEEDS_USER):
-        said += "; pass --user with a user that has the root role"
-    click.echo(f"miniet: {escape(said)}", err=True)
-    raise SystemExit(2)

@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 import click
 
 from miniet.cli import INHERITED_VARIABLES, foreground
+from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option, save_report
-from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
@@ -30,7 +30,6 @@ from miniet.server.settings.command_line import QUESTIONS, read_config, split_ar
 from miniet.server.settings.config import Config
 from miniet.terminal import escape
 from miniet.trace.memory_trace import result_of
-from miniet.trace.page import page_of
 from miniet.trace.result import Result
 from miniet.trace.table import text_of
 
@@ -122,6 +121,8 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
             click.echo(text, err=True)
     finally:
         if html_path:
+            from miniet.trace.page import page_of
+
             name = Path(program[0]).name if program else ""
             save_report(page_of(result, name), html_path)
     raise SystemExit(status)

@@ -5,6 +5,7 @@ A load yields each step that it has done; `miniet demo STRUCTURE` shows them all
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from miniet import MemoryTrace, Server
@@ -164,10 +165,12 @@ def new_server() -> Server:
     )
 
 
-def measure() -> list[Result]:
+def measure(
+    server: Callable[[], AbstractContextManager[Server]] = new_server,
+) -> list[Result]:
     """Trace each load on an empty server."""
     results = []
-    with new_server() as etcd:
+    with server() as etcd:
         for name, load, row in STRUCTURES:
             etcd.reset()
             with etcd.trace_memory() as trace:

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from textwrap import fill
 
 from miniet import Server
-from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
+from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES
+from miniet.demo.servers import server_for_marks
 from miniet.inspection import layout
 from miniet.inspection.render import table_lines
 from miniet.memory.components import Component
@@ -148,7 +149,7 @@ def draw(screen: Screen) -> str:
     lines = [introduction, "", heading.rjust(_WIDTH)]
     sizes: list[int] = []
     largest: Line | None = None
-    with new_server() as etcd, etcd.trace_memory() as trace:
+    with server_for_marks() as etcd, etcd.trace_memory() as trace:
         start_bytes = trace.mark("start")[row] if screen.component else 0
         for step in load(etcd):
             sizes.append(trace.mark(step.text)[row] - start_bytes)

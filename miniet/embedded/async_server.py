@@ -332,11 +332,15 @@ class AsyncServer(Node):
         async with self._trace() as handle:
             yield MemoryTrace(handle)
 
-    def _trace(self) -> "AbstractAsyncContextManager[Handle]":
+    def _trace(
+        self, *, only_marks: bool = False
+    ) -> "AbstractAsyncContextManager[Handle]":
         from miniet.trace.block import trace_memory
 
         is_alone = not self._clients.are_local
-        return trace_memory(self, self._faults.holds, has_own_process=is_alone)
+        return trace_memory(
+            self, self._faults.holds, has_own_process=is_alone, only_marks=only_marks
+        )
 
     @asynccontextmanager
     async def memory_budget(self, limit: str | int) -> AsyncIterator[None]:

@@ -49,11 +49,12 @@ async def import_ahead(has_clients: bool) -> None:
 
 @asynccontextmanager
 async def trace_memory(
-    server: Node, holds: Holds, *, has_own_process: bool
+    server: Node, holds: Holds, *, has_own_process: bool, only_marks: bool = False
 ) -> AsyncIterator[Handle]:
     """Record the server's memory during an `async with` block, in its own process.
 
     The yielded `Handle` receives the result, and can be sent to another process.
+    With `only_marks`, nothing is recorded between the marks: no peaks and no keys.
     """
     await import_ahead(not has_own_process)
     server._check_running()
@@ -63,6 +64,8 @@ async def trace_memory(
         await reader.set_tracing(True, holder=block)
         with ExitStack() as hooks:
             handle = await block.begin(hooks)
+            if not only_marks:
+                block.observe()
             try:
                 yield handle
                 await block.settle_end()
@@ -91,7 +94,7 @@ class Block:
         self._has_settled = False
 
     async def begin(self, hooks: ExitStack) -> Handle:
-        """Measure the start, and sample the server until `hooks` is closed."""
+        """Measure the start, and accept marks until `hooks` is closed."""
         start = await self._read_end()
         self._activity = activity = Activity(
             self._member, start.sizes.counts, lambda: self._sampler.elapsed_s()
@@ -106,6 +109,11 @@ class Block:
         self._handle = Handle(start, self.mark, self.settle_and_mark, self.settle_end)
         self._hooks = hooks
         hooks.callback(self._handle.close)
+        return self._handle
+
+    def observe(self) -> None:
+        """Sample the server, and count what its clients do, until the trace ends."""
+        hooks, activity = self._hooks, self._activity
         hooks.callback(asyncio.create_task(self._tick()).cancel)
         steps.add_observer(self._check)
         hooks.callback(steps.remove_observer, self._check)
@@ -116,7 +124,6 @@ class Block:
         hooks.callback(engine.store.history_observers.remove, activity.on_history)
         engine.store.key_observers.append(activity)
         hooks.callback(engine.store.key_observers.remove, activity)
-        return self._handle
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
         """Wait before the end, unless a blocking caller has already done so."""

@@ -34,6 +34,7 @@ class HostedServer(AsyncServer):
         self._starting: asyncio.Task[None] | None = None
         self._blocks: dict[int, tuple[AbstractAsyncContextManager[Any], Any]] = {}
         self._block_numbers = count()
+        self._traces_only_marks = False
 
     async def dispatch(
         self,
@@ -158,9 +159,13 @@ class HostedServer(AsyncServer):
         """Prepare a server's own process for a trace whose snapshots nobody reads."""
         tracing.use_one_frame()
 
+    def trace_only_marks(self) -> None:
+        """Make later traces cheaper for a caller that reads nothing but their marks."""
+        self._traces_only_marks = True
+
     def trace_memory(self) -> Any:
         """Give the block a `Handle` as its value; the caller builds the trace."""
-        return self._trace()
+        return self._trace(only_marks=self._traces_only_marks)
 
     def resume_recording(
         self, *methods: str, key: str | bytes | None, prefix: bool

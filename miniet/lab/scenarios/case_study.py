@@ -210,9 +210,18 @@ def _predicted_rss(stage: Stage) -> int | None:
     return stage.prediction.resident.likely if stage.prediction else None
 
 
+def cause_summary(variant: Variant) -> Document:
+    """Return the beginning of `summary`, which needs only the first variant."""
+    evidence = _evidence(stage_of(variant, "defragmented"))
+    return Document(
+        f"What uses the memory after {_puts(variant)} of 1 MiB to one key?",
+        [Paragraph(_cause(variant)), *filter(None, [evidence])],
+    )
+
+
 def summary(variants: Sequence[Variant]) -> Document:
     """Return the cause, a chart of the stages and the fix, for `miniet demo`."""
-    first = variants[0]
+    cause = cause_summary(variants[0])
     stages = {
         _MOMENTS.get(name, name): counts
         for name, counts in _compared_stages(variants).items()
@@ -220,10 +229,9 @@ def summary(variants: Sequence[Variant]) -> Document:
     log = [Bar(moment, counts.raft_payload_bytes) for moment, counts in stages.items()]
     file = [Bar(moment, counts.backend_size_bytes) for moment, counts in stages.items()]
     return Document(
-        f"What uses the memory after {_puts(first)} of 1 MiB to one key?",
+        cause.title,
         [
-            Paragraph(_cause(first)),
-            *filter(None, [_evidence(stage_of(first, "defragmented"))]),
+            *cause.blocks,
             BarChart("Size of the raft log", log, is_comparison=True),
             BarChart("Size of the backend", file, is_comparison=True),
             Paragraph(f"{_fix()}. {_caveats(variants)}"),

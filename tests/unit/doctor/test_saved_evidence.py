@@ -4,8 +4,8 @@ import pytest
 from click.testing import CliRunner
 
 import miniet
+from miniet.cli.errors import give_up
 from miniet.cli.group import main
-from miniet.cli.reading import give_up
 from miniet.client import ClientError, EtcdClient
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import collect

@@ -1,0 +1,25 @@
+"""End a command with an error."""
+
+import os
+from typing import NoReturn
+
+import click
+
+from miniet.client import ClientError
+from miniet.terminal import escape
+
+# gRPC would log failed handshakes; miniet's error reports them more clearly.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
+_NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
+
+
+def give_up(error: Exception) -> NoReturn:
+    """Print an error in one line, and exit with status 2."""
+    message = str(error)
+    if isinstance(error, OSError) and error.filename:
+        message = f"{error.filename}: {error.strerror}"
+    elif isinstance(error, ClientError) and message.endswith(_NEEDS_USER):
+        message += "; pass --user with a user that has the root role"
+    click.echo(f"miniet: {escape(message)}", err=True)
+    raise SystemExit(2)
