@@ -21,6 +21,8 @@ Tolerance = tuple[float, int]
 REQUIRED: Tolerance = 0.06, 64 * KIB
 """A maximum that is less certain than this is an estimate."""
 DESIRED: Tolerance = 0.03, 16 * KIB
+_EXCESS_BYTES = 256 * KIB
+"""Measured lines may always be scaled up by this much."""
 
 
 class Peak:
@@ -40,7 +42,11 @@ class Peak:
 
     def is_in_doubt(self, bounds: Bounds, tolerance: Tolerance) -> bool:
         """Return whether these bounds would make a maximum too uncertain."""
-        return any(self._is_wide(row, *bounds[row], tolerance) for row in bounds)
+        return any(
+            self._is_wide(row, least, most, tolerance)
+            for row, (least, most) in bounds.items()
+            if least != most
+        )
 
     def has_outgrown_lines(self, sample: Sample) -> bool:
         """Return whether a component is too large to scale its measured lines to."""
@@ -57,8 +63,10 @@ class Peak:
     def add(self, sample: Sample, bounds: Bounds, lines: Lines) -> None:
         """Note a sample; `lines` is empty unless it was measured."""
         for row, (least, most) in bounds.items():
-            self.least[row] = max(self.least[row], least)
-            self.most[row] = max(self.most[row], most)
+            if least > self.least[row]:
+                self.least[row] = least
+            if most > self.most[row]:
+                self.most[row] = most
         if sample.sizes[HEAP] >= self.sample.sizes[HEAP]:
             self.sample, self._lines = sample, lines
         for component, found in lines.items():
@@ -99,10 +107,14 @@ class Peak:
 
     def _is_outgrown(self, component: Component, sample: Sample) -> bool:
         row, measured_bytes = component.label, self._largest[component][0]
-        grown_bytes = measured_bytes - self._start.sizes[row]
-        return sample.sizes[row] - measured_bytes > max(2 * grown_bytes, 256 * KIB)
+        excess_bytes = sample.sizes[row] - measured_bytes
+        if excess_bytes <= _EXCESS_BYTES:
+            return False
+        return excess_bytes > 2 * (measured_bytes - self._start.sizes[row])
 
     def _is_wide(self, row: str, least: int, most: int, tolerance: Tolerance) -> bool:
         share, size_bytes = tolerance
+        if most - least <= size_bytes:
+            return False
         least = max(least, self.least[row])
         return most - least > max(share * (least - self._start.sizes[row]), size_bytes)

@@ -8,6 +8,9 @@ instead add the change of the server's counts to the last walk. That leaves two 
 the size of the counted objects, and any rise of the traced size that no count explains.
 If the doubts could affect a maximum, the sampler walks again. If its budget does not
 allow that, `Peak` keeps the doubts, and the maximum is printed as an estimate.
+
+Each allocation is slow under tracemalloc, and `min` and `max` allocate. So loops that
+run for each sample compare instead, here and in `Peak`.
 """
 
 import tracemalloc
@@ -281,6 +284,8 @@ class Sampler:
             offsets[_SERVER] += copied_bytes
             rise_bytes -= copied_bytes
         for c in _TEMPORARY:
+            if rise_bytes >= 0:
+                break
             gone_bytes = max(min(-rise_bytes, offsets[c] - kept[c]), 0)
             offsets[c] -= gone_bytes
             rise_bytes += gone_bytes
@@ -297,7 +302,7 @@ class Sampler:
         return rise_bytes - idle_bytes
 
     def _sample_of(self, counts: Counts, sizes: Mapping[Component, int]) -> Sample:
-        rows = {row: max(sizes[c], 0) for c, row in _ROWS.items()}
+        rows = {row: sizes[c] if sizes[c] > 0 else 0 for c, row in _ROWS.items()}
         rows[HEAP] = sum(rows.values())
         # Adding 0 copies a number, which would otherwise count for the backend.
         rows[FILE] = counts.backend_size_bytes + 0
