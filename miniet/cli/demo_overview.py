@@ -14,7 +14,7 @@ from miniet.cli.lab import progress_line
 from miniet.cluster.member import Member
 from miniet.commands import quote
 from miniet.demo import five_structures, page
-from miniet.demo.servers import server_for_marks
+from miniet.demo.tracing import trace_only_marks, use_one_frame
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study
@@ -38,7 +38,7 @@ def run(scale: float | None, html_path: Path | None) -> None:
     click.echo(cause)
 
     with progress_line(is_brief=True) as progress, ThreadPoolExecutor(1) as pool:
-        tracing = pool.submit(five_structures.measure, server_for_marks)
+        tracing = pool.submit(five_structures.measure, trace_only_marks)
         answer = case_study.summary([default, *_run_fixed(scale, progress)])
         progress.begin("Tracing the five structures", None)
         results = tracing.result()
@@ -60,7 +60,7 @@ def _run_default(
     with lab.running:
         for subject in lab.subjects([Setup("Default flags", has_timeline=False)]):
             member = cast(Member, subject.members[0])
-            member._link().call("use_one_frame")
+            use_one_frame(member)
             member.set_tracing(True)
             if has_chart:
                 steps = _trace_case_study(lab, subject)

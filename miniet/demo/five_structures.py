@@ -5,12 +5,12 @@ A load yields each step that it has done; `miniet demo STRUCTURE` shows them all
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from miniet import MemoryTrace, Server
 from miniet.client import SlowClient
 from miniet.compiled import restart_interpreted
+from miniet.demo.tracing import trace_only_marks
 from miniet.pb import rpc_pb2
 
 PUTS = 50
@@ -165,12 +165,11 @@ def new_server() -> Server:
     )
 
 
-def measure(
-    server: Callable[[], AbstractContextManager[Server]] = new_server,
-) -> list[Result]:
+def measure(prepare: Callable[[Server], None] = lambda etcd: None) -> list[Result]:
     """Trace each load on an empty server."""
     results = []
-    with server() as etcd:
+    with new_server() as etcd:
+        prepare(etcd)
         for name, load, row in STRUCTURES:
             etcd.reset()
             with etcd.trace_memory() as trace:
@@ -200,4 +199,5 @@ def table(results: list[Result]) -> str:
 
 if __name__ == "__main__":
     restart_interpreted()  # tracemalloc cannot see into a compiled installation
-    print(table(measure()))  # noqa: T201
+    # To print a whole `Result.trace`, call `measure()` without this argument.
+    print(table(measure(trace_only_marks)))  # noqa: T201

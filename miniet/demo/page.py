@@ -5,9 +5,9 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
-from miniet.demo.five_structures import STRUCTURES
+from miniet.demo.five_structures import STRUCTURES, new_server
 from miniet.demo.screens import SCREENS
-from miniet.demo.servers import server_for_charts
+from miniet.demo.tracing import use_one_frame
 from miniet.memory.components import Component
 from miniet.report.document import BarChart, Document, Paragraph
 from miniet.report.html.page import Mark, Page, Track
@@ -76,7 +76,8 @@ def structure_tabs() -> list[Track]:
     """Run each load step by step, and explain it as `miniet demo STRUCTURE` does."""
     screens = {screen.name: screen for screen in SCREENS.values()}
     tabs = []
-    with server_for_charts() as etcd:
+    with new_server() as etcd:
+        use_one_frame(etcd)
         for name, load, row in STRUCTURES:
             etcd.reset()
             with etcd.trace_memory() as trace:

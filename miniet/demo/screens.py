@@ -1,12 +1,13 @@
 """`miniet demo STRUCTURE`: the size and contents after each step of one load."""
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from textwrap import fill
 
 from miniet import Server
-from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES
-from miniet.demo.servers import server_for_marks
+from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
+from miniet.demo.tracing import trace_only_marks
 from miniet.inspection import layout
 from miniet.inspection.render import table_lines
 from miniet.memory.components import Component
@@ -149,7 +150,9 @@ def draw(screen: Screen) -> str:
     lines = [introduction, "", heading.rjust(_WIDTH)]
     sizes: list[int] = []
     largest: Line | None = None
-    with server_for_marks() as etcd, etcd.trace_memory() as trace:
+    with new_server() as etcd, ExitStack() as stack:
+        trace_only_marks(etcd)
+        trace = stack.enter_context(etcd.trace_memory())
         start_bytes = trace.mark("start")[row] if screen.component else 0
         for step in load(etcd):
             sizes.append(trace.mark(step.text)[row] - start_bytes)

@@ -199,7 +199,7 @@ class RawNode:
         entries = []
         for request in data:
             if isinstance(request, tuple):
-                request_copy = b"".join(request)  # stays until raft log truncation
+                request_copy = b"".join(request)  # kept until raft log truncation
             else:
                 request_copy = bytes(memoryview(request))  # until raft log truncation
             entries.append(Entry(data=request_copy))  # until raft log truncation

@@ -1,0 +1,35 @@
+"""The demo prints its answer early, and takes no samples that it does not show."""
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli import demo
+from miniet.demo.five_structures import PUTS, VALUE, new_server, overwrite
+from miniet.demo.tracing import trace_only_marks
+from miniet.lab.scenarios import case_study
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+
+def test_cause_is_printed_even_if_the_run_with_the_fix_fails(monkeypatch):
+    def fail(lab):
+        raise OSError("the disk is full")
+
+    monkeypatch.setattr(case_study, "fix_flags", fail)
+    done = CliRunner().invoke(demo.command, ["--scale=0.01"])
+    assert "The raft log is the cause." in done.stdout
+    assert "tracemalloc   10.0 MiB in the raft log" in done.stdout
+    assert "until raft log truncation\n" in done.stdout  # the line is not wrapped
+    assert done.stderr.endswith("miniet: the disk is full\n")
+    assert done.exit_code == 2
+
+
+def test_screens_server_measures_only_at_marks_and_ends():
+    with new_server() as etcd:
+        trace_only_marks(etcd)
+        with etcd.trace_memory() as trace:
+            overwrite(etcd)
+            size_bytes = trace.mark("written")["raft log"]
+    assert size_bytes == pytest.approx(PUTS * len(VALUE), rel=0.01)
+    assert len(trace.timeline["time_s"]) <= 4
+    assert trace.snapshots[1].traceback_limit == 1
