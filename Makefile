@@ -47,7 +47,11 @@ PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# Python compiles a module when it first imports it, and most are never imported. Unlike
+# --no-compile, the variable also applies to pip's build environment.
+PIP_ENVIRONMENT := PIP_COMPILE=0 PIP_QUIET=1 PIP_DISABLE_PIP_VERSION_CHECK=1 \
+	PYTHONWARNINGS='ignore:Editable installation'
+PIP := $(PIP_ENVIRONMENT) $(BIN)/python -m pip install
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 
@@ -55,6 +59,9 @@ INSTALLED := .venv/.installed
 WORKERS ?= auto
 PYTEST := python -m pytest -n $(WORKERS) --maxprocesses 12 --dist worksteal
 QUICK := not (slow or extended or etcd)
+# Runs every linter, even if one fails.
+LINT := status=0; $(BIN)/ruff check . || status=1; \
+	$(BIN)/ruff format --check . || status=1; $(BIN)/mypy || status=1; exit $$status
 
 # The compiled build needs a C compiler and takes minutes. OPTIMIZE=0 builds faster and
 # is enough for tests.
@@ -82,18 +89,21 @@ LAB_TESTS := $(wildcard tests/embedded/test_lab*.py)
 
 ARGS ?=
 
+# Two installations into .venv must not overlap.
+.NOTPARALLEL:
+
 .PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time failures crash lessons article cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
 
-# Run every check even if one fails, and end with pytest's summary.
+# The linters run beside pytest. If they pass, the output ends with its summary.
 test: $(INSTALLED)
-	@status=0; \
-	$(BIN)/ruff check . || status=1; \
-	$(BIN)/ruff format --check . || status=1; \
-	$(BIN)/mypy || status=1; \
-	$(BIN)/$(PYTEST) -m '$(QUICK)' $(PYTEST_ARGS) || status=1; \
+	@echo "running ruff and mypy beside the tests; any errors follow at the end"
+	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
+	{ $(LINT); } >"$$log" 2>&1 & linting=$$!; \
+	$(BIN)/$(PYTEST) -m '$(QUICK)' $(PYTEST_ARGS); status=$$?; \
+	wait $$linting || { cat "$$log"; status=1; }; \
 	exit $$status
 
 test-all: test
@@ -120,9 +130,7 @@ test-compiled: $(COMPILED)
 	@cd $(COMPILED_TREE) && ../bin/python -m tests.docs.readme
 
 lint: $(INSTALLED)
-	$(BIN)/ruff check .
-	$(BIN)/ruff format --check .
-	$(BIN)/mypy
+	@$(LINT)
 
 bench: $(COMPILED)
 	@.venv-compiled/bin/python benchmarks/run.py $(ARGS)
@@ -227,17 +235,24 @@ clients: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.clients $(ARGS)
 
-$(RUNNABLE): pyproject.toml
+# A current pip installs twice as fast as the one that comes with Python 3.11. That one
+# is the fallback, for a Python whose own pip is missing or too old for --python.
+$(BIN)/pip:
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
+	@echo "creating .venv"
+	@"$(PYTHON)" -m venv --without-pip .venv
+	@$(PIP_ENVIRONMENT) "$(PYTHON)" -m pip --python $(BIN)/python install --retries 0 \
+		'pip<27' 2>/dev/null || "$(PYTHON)" -m venv .venv
+
+$(RUNNABLE): pyproject.toml | $(BIN)/pip
 	@echo "installing miniet into .venv"
-	@test -x $(BIN)/pip || "$(PYTHON)" -m venv .venv
-	@$(PIP) --no-compile --editable '.[examples]'
+	@$(PIP) --editable '.[examples]'
 	@touch $@
 
-$(INSTALLED): $(RUNNABLE)
-	@echo "installing the development tools into .venv"
-	@$(PIP) --no-compile --editable '.[dev]'
-	@touch $@
+$(INSTALLED): pyproject.toml | $(BIN)/pip
+	@echo "installing miniet and the development tools into .venv"
+	@$(PIP) --editable '.[examples,dev]'
+	@touch $(RUNNABLE) $@
 
 # Checks the prerequisites of the compiled build.
 compiler:
