@@ -26,7 +26,7 @@ _PACKAGES = (
     "watch",
     "wire",
 )
-"""The core, whole."""
+"""The storage core; every module of these packages is compiled."""
 
 _MODULES = (
     "miniet/protowire.py",
@@ -53,11 +53,11 @@ _MODULES = (
     "miniet/server/transport/unary_call.py",
     "miniet/server/transport/wire_protocol.py",
 )
-"""The way of a request to the core and back."""
+"""The modules that carry a request to the core, and its response back."""
 
 _OPTIONS = (
     "--strict",
-    # The compiler's environment has none of the libraries; what comes of them is Any.
+    # The build environment lacks miniet's dependencies, so their types are Any.
     "--ignore-missing-imports",
     "--follow-imports=silent",
     "--allow-subclassing-any",
@@ -71,8 +71,8 @@ def _compiled() -> dict[str, object]:
     try:
         from mypyc.build import mypycify
     except ImportError:
-        # The installer asks first what else it needs, then comes again with it. What
-        # mypyc 2.5.0 makes crashes when Python collects garbage.
+        # pip first runs this file to learn the build requirements, and again with them.
+        # Code from mypyc 2.5.0 crashes during garbage collection.
         return {"setup_requires": ["mypy==2.4.*"]}
     modules = list(_MODULES)
     for package in _PACKAGES:

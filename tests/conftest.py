@@ -1,23 +1,21 @@
-"""What holds for all tests.
+"""Configuration of all tests; `tiers.py` lists those that `make test` leaves out.
 
-Profiles of hypothesis, chosen with `--hypothesis-profile`:
+Choose a Hypothesis profile with `--hypothesis-profile`:
 
-- `default`: the same examples in every run, so that a run that failed fails again,
-  here and elsewhere. New ones are drawn when a test changes.
-- `thorough`: other examples in each run, twenty times as many. For a night, or
-  before a release.
+- `default` draws the same examples in every run, until the test changes.
+- `thorough` draws twenty times as many, and new ones in each run.
 
-With either, `--hypothesis-seed=N` draws the examples of that seed.
-
-A failure prints the steps that lead to it, made as short as can be, and a line that
-repeats it.
+With either, `--hypothesis-seed=N` draws the examples of that seed. A failure prints a
+minimal example, and how to reproduce it.
 
 `--compiled` is for `make test-compiled`: it adds the tests marked `compiled`.
 """
 
+import fcntl
 import gc
 import os
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -25,43 +23,13 @@ from hypothesis import strategies as st
 
 from miniet import pytest_plugin
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from tests import tiers
 from tests.support.workers import worker_count
 
 # Tests fork beside open channels, and no forked child uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-LAWS = "tests/property/compaction/test_memory_laws.py"
-"""Its markers are set here, so that a copy of the file runs in any project."""
-EXTENDED_SUITES = (
-    LAWS,
-    "tests/advice/",
-    "tests/browser/",
-    "tests/conformance/client/test_collector.py",
-    "tests/conformance/cluster/",
-    "tests/conformance/crash/",
-    "tests/conformance/hostile/",
-    "tests/embedded/test_cluster.py",
-    "tests/embedded/test_fork.py",
-    "tests/embedded/test_lab.py::TestRunningServer",
-    "tests/embedded/test_lab_",
-    "tests/embedded/test_selected_calls.py",
-    "tests/embedded/test_status_pages.py",
-    "tests/monitoring/",
-    "tests/property/test_member_power.py",
-    "tests/property/test_requests.py",
-    "tests/property/test_wal_power.py",
-    "tests/soak/",
-    "tests/unit/backend/test_model.py",
-    "tests/unit/testing/test_check_cache.py",
-)
-"""Their tests have the marker `extended`, except for `QUICK_TESTS`."""
-QUICK_TESTS = (
-    f"{LAWS}::test_compaction_",
-    f"{LAWS}::test_raft_log_stays_within_its_settings",
-    "tests/unit/testing/test_check_cache.py::test_history_without_writes",
-)
-
-# Machines under test differ in speed: no deadline, and no complaint of slowness.
+# Machines differ in speed, so Hypothesis must not fail a slow example.
 _UNHURRIED = settings(
     deadline=None,
     print_blob=True,
@@ -101,9 +69,41 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("seeded")
         # A few tests fix their own examples.
         config.addinivalue_line("filterwarnings", "ignore:The --hypothesis-seed")
-    # Else all of them might pass, and nothing that was compiled have run.
+    # Otherwise, the tests could pass without running any compiled code.
     if config.getoption("--compiled") and not is_compiled():
-        raise pytest.UsageError("--compiled, but the miniet here is not")
+        raise pytest.UsageError(
+            "--compiled needs a compiled miniet; run `make test-compiled`"
+        )
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Pause the garbage collector: imports create many objects, and little garbage."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare `make test` the import of modules in which it would select nothing."""
+    if config.getoption("markexpr") != tiers.QUICK or collection_path.is_dir():
+        return None
+    path = os.path.relpath(collection_path, config.rootpath)
+    return tiers.has_only_extended_tests(path) or None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    """Let one worker compile a module; the others wait, and then read its bytecode."""
+    is_worker = hasattr(collector.config, "workerinput")
+    if not (is_worker and isinstance(collector, pytest.Module)):
+        return (yield)
+    with collector.path.open("rb") as file:
+        with suppress(OSError):  # some network file systems refuse this lock
+            fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects
@@ -111,11 +111,8 @@ def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> None:
     for item in items:
-        if item.nodeid.startswith(LAWS):
-            item.add_marker("traced")
-        is_quick = item.nodeid.startswith(QUICK_TESTS)
-        if item.nodeid.startswith(EXTENDED_SUITES) and not is_quick:
-            item.add_marker("extended")
+        for marker in tiers.markers_of(item.nodeid):
+            item.add_marker(marker)
     if not config.getoption("--compiled"):
         left_out = {item for item in items if item.get_closest_marker("compiled")}
         config.hook.pytest_deselected(items=[*left_out])
@@ -142,7 +139,7 @@ def _short_collections() -> None:
 
 @pytest.fixture
 def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the processes that a test starts run interpreted: they are to be traced."""
+    """Run the test's subprocesses interpreted, so that they can be traced."""
     monkeypatch.setenv(INTERPRETED_VARIABLE, "1")
 
 

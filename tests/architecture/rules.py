@@ -309,7 +309,7 @@ def patchable_calls(modules: Modules) -> Iterator[str]:
             if found.target.split(".")[0] == "time"
         ] + [
             node.lineno
-            for node in ast.walk(module.tree)
+            for node in module.nodes
             if isinstance(node, ast.Attribute) and ast.unparse(node) == "asyncio.sleep"
         ]
         for line in lines:
@@ -328,7 +328,7 @@ def unslotted_records(modules: Modules) -> Iterator[str]:
     for module in modules.values():
         if module.package not in COMPONENTS:
             continue
-        for node in ast.walk(module.tree):
+        for node in module.nodes:
             if isinstance(node, ast.ClassDef) and _is_unslotted(node):
                 yield (
                     f"{module.at(node.lineno)}: {node.name} is a NamedTuple or a "
@@ -339,7 +339,7 @@ def unslotted_records(modules: Modules) -> Iterator[str]:
 def long_functions(modules: Modules) -> Iterator[str]:
     """No function is above the limit, its docstring not counted."""
     for module in modules.values():
-        for node in ast.walk(module.tree):
+        for node in module.nodes:
             if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 continue
             count = _lines(node)
@@ -362,7 +362,7 @@ def waits_in_handlers(modules: Modules) -> Iterator[str]:
     for module in modules.values():
         if module.package not in COMPILED_PACKAGES and module.name not in compiled:
             continue
-        for node in ast.walk(module.tree):
+        for node in module.nodes:
             if isinstance(node, ast.AsyncWith):
                 lines = [node.lineno]
             elif isinstance(node, ast.Try):
@@ -397,7 +397,7 @@ def _reaches_out(package: str, target: str) -> bool:
 
 
 def _calls(module: Module, function: str) -> Iterator[ast.Call]:
-    for node in ast.walk(module.tree):
+    for node in module.nodes:
         if (
             isinstance(node, ast.Call)
             and isinstance(node.func, ast.Name)

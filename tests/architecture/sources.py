@@ -24,7 +24,7 @@ class Module:
 
     name: str  # dotted; that of the package for an `__init__.py`
     path: Path
-    tree: ast.Module
+    nodes: tuple[ast.AST, ...]  # all of its syntax tree
     imports: tuple[Import, ...]
 
     @property
@@ -65,7 +65,7 @@ def _read(name: str, path: Path, known: set[str]) -> Module:
     tree = ast.parse(text, str(path))
     base = name if path.name == "__init__.py" else name.rpartition(".")[0]
     imports = tuple(_imports(tree, base, known, False))
-    return Module(name, path, tree, imports)
+    return Module(name, path, tuple(ast.walk(tree)), imports)
 
 
 def _imports(
@@ -75,6 +75,8 @@ def _imports(
         if isinstance(child, ast.Import | ast.ImportFrom):
             for target in _targets(child, base, known):
                 yield Import(target, child.lineno, for_typing)
+            continue
+        if isinstance(child, ast.expr):  # it cannot contain an import
             continue
         typing = for_typing or (
             isinstance(child, ast.If) and "TYPE_CHECKING" in ast.unparse(child.test)

@@ -93,8 +93,8 @@ def shared_server():
 @pytest.fixture
 def etcd(shared_server):
     shared_server.reset()
-    with shared_server.trace_memory():
-        yield shared_server
+    shared_server.set_tracing(True)
+    return shared_server
 
 
 # The backend is a mapped file, so it has no allocating line.

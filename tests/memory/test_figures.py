@@ -5,6 +5,7 @@ import pytest
 from tests.memory.histories import compare
 
 pytestmark = pytest.mark.traced
+ON_NEWEST = [pytest.mark.extended, pytest.mark.newest]
 
 
 @pytest.mark.timeout(600)
@@ -12,8 +13,8 @@ pytestmark = pytest.mark.traced
     ("seed", "load_count", "is_exhausted"),
     [
         pytest.param(9, 2, False, marks=pytest.mark.extended),
-        (11, 3, True),
-        (20, 2, False),
+        pytest.param(11, 3, True, marks=ON_NEWEST),
+        pytest.param(20, 2, False, marks=ON_NEWEST),
         pytest.param(5, 8, False, marks=pytest.mark.extended),
         *(pytest.param(n, 8, n > 17, marks=pytest.mark.slow) for n in range(11, 21)),
     ],

@@ -1,0 +1,78 @@
+"""Which tests are too slow for `make test`, besides those that are marked in place.
+
+Each entry is the beginning of a pytest node ID.
+"""
+
+QUICK = "not (slow or extended or etcd)"
+"""The marker expression of `make test`."""
+
+LAWS = "tests/property/compaction/test_memory_laws.py"
+"""Its markers are set here, so that a copy of the file runs in any project."""
+BOUNDARIES = (
+    "tests/memory/test_boundaries.py"
+    "::test_growth_is_booked_to_the_component_that_keeps_it"
+)
+EXTENDED_SUITES = (
+    LAWS,
+    "tests/advice/",
+    "tests/browser/",
+    "tests/compatibility/test_data.py::test_data_directory_opens_",
+    "tests/conformance/client/test_collector.py",
+    "tests/conformance/cluster/",
+    "tests/conformance/commands/test_keys.py",
+    "tests/conformance/crash/",
+    "tests/conformance/hostile/",
+    "tests/embedded/test_cluster.py",
+    "tests/embedded/test_fork.py",
+    "tests/embedded/test_lab.py::TestRunningServer",
+    "tests/embedded/test_lab_",
+    "tests/embedded/test_selected_calls.py",
+    "tests/embedded/test_status_pages.py",
+    "tests/monitoring/",
+    "tests/property/compaction/test_abandoned.py",
+    "tests/property/test_member_power.py",
+    "tests/property/test_requests.py",
+    "tests/property/test_wal_power.py",
+    "tests/simulation/cluster/test_cluster.py::test_seeds_reach_",
+    "tests/simulation/test_names.py",
+    "tests/simulation/test_simulation.py::test_seeds_reach_",
+    "tests/soak/",
+    "tests/unit/backend/test_model.py",
+    "tests/unit/doctor/test_batches.py",
+    "tests/unit/explore/test_projection.py",
+    "tests/unit/testing/test_check_cache.py",
+    "tests/unit/trace/test_key_shapes.py::test_shapes_have_the_true_counts",
+    "tests/unit/trace/test_key_table.py::test_each_cell_is_true",
+    "tests/unit/view/test_membership.py",
+)
+"""Their tests have the marker `extended`."""
+NEWEST_PYTHON_SUITES = (
+    f"{BOUNDARIES}[leases]",
+    f"{BOUNDARIES}[new_keys]",
+    f"{LAWS}::test_raft_log_stays_within_its_settings",
+    "tests/embedded/test_closing.py",
+    "tests/memory/test_outputs.py",
+    "tests/unit/server/gateway/test_json.py::test_conversion_in_steps_gives_",
+)
+"""Also `extended`. They depend on Python's version, so they are marked `newest`."""
+QUICK_TESTS = (
+    f"{LAWS}::test_compaction_",
+    "tests/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
+    "tests/unit/testing/test_check_cache.py::test_history_without_writes",
+)
+"""The exceptions to both lists."""
+
+
+def markers_of(node_id):
+    markers = ["traced"] if node_id.startswith(LAWS) else []
+    if node_id.startswith(QUICK_TESTS):
+        return markers
+    if node_id.startswith(NEWEST_PYTHON_SUITES):
+        return [*markers, "extended", "newest"]
+    return [*markers, "extended"] if node_id.startswith(EXTENDED_SUITES) else markers
+
+
+def has_only_extended_tests(path):
+    """Take a file's path from the root of the repository."""
+    has_exception = any(test.startswith(path) for test in QUICK_TESTS)
+    return path.startswith(EXTENDED_SUITES) and not has_exception
