@@ -97,6 +97,11 @@ class SnapshotFiles:
             sync_directory(self._directory)
         return path
 
+    def remove_unfinished(self) -> None:
+        """Remove what a crash during `save` has left; hold the WAL's lock for this."""
+        for path in self._directory.glob("*.snap.tmp"):
+            path.unlink()
+
     def load_newest(self, valid: Collection[WalSnapshot]) -> Snapshot | None:
         """Load the newest readable snapshot that is recorded in the log.
 

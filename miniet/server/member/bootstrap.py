@@ -425,6 +425,7 @@ def _open_log(
                     path=os.fspath(database),
                     remedy="restore the database file or the whole data directory",
                 )
+            snapshots.remove_unfinished()
         except BaseException:
             wal.close()
             raise
