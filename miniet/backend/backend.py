@@ -474,11 +474,15 @@ class Backend:
         its disk space until the last of them is closed.
 
         Raises:
-            OSError: the file cannot be opened; nothing was changed.
+            OSError: the file cannot be opened or renamed; nothing was changed.
         """
         self._require_usable()
         fd = open_locked(path)
-        path.rename(self._path)
+        try:
+            path.rename(self._path)
+        except OSError:
+            close_locked(fd)  # a restart in this process must be able to lock it
+            raise
         self._switch_to(fd)
 
     def _switch_to(self, fd: int) -> None:
