@@ -66,7 +66,12 @@ class ReceivedDatabases:
 
 def _convert(path: Path, index: int, *, sync: bool) -> None:
     """Make a bbolt file the file of a backend that has applied `index`, or more."""
-    import_bolt_file(path, {}, sync=sync).unlink()
+    try:
+        import_bolt_file(path, {}, sync=sync)
+    finally:
+        # The import keeps the original under a second name, even if it fails later.
+        for original in path.parent.glob(f"{path.name}.bbolt*"):
+            original.unlink()
     with closing(open_tree_file(path)) as file:
         stored = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
     # etcd 3.4 does not count membership changes in its index, and a start refuses a
