@@ -35,6 +35,8 @@ from miniet.testing.model import Model
 from tests.property.engine_target import check_retained
 from tests.property.reports import TRACE
 from tests.support.invariants import check_invariants
+from tests.support.invariants.messages import check_count
+from tests.support.invariants.mvcc import check_key_logs
 from tests.support.memory_backend import MemoryBackend
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts
@@ -335,12 +337,12 @@ class StoreMachine(RuleBasedStateMachine):
             return
         counts = self.store.statistics()
         left = retained_counts(self.model, revision, self.store.keeps_deletes)
-        assert counts.index_cut_revision_count == self.cut_count
-        assert counts.index_compacted_revision_count == left.index_revision_count
+        cut = counts.index_cut_revision_count
+        kept = counts.index_compacted_revision_count
+        check_count("revisions that the compaction cut", cut, self.cut_count)
+        check_count("revisions after compaction", kept, left.index_revision_count)
         self.cut_count = 0
-        counter = self.store.index._counter
-        for log in (counter._creations, counter._deletions):
-            assert log.length_after(0) == log.length_after(revision)
+        check_key_logs(self.store.index, revision)
 
     def is_lone_tombstone(self, key):
         entry = self.store.index.entry(key)

@@ -7,6 +7,7 @@ from miniet.lease.lease import Lease
 from miniet.lease.lease_queue import LeaseExpiredNotifier, LeaseQueue
 from miniet.lease.lessor import Lessor
 from tests.support.invariants.dispatch import check_invariants
+from tests.support.invariants.messages import check_count, difference
 
 
 @check_invariants.register
@@ -14,14 +15,15 @@ def _check_lease_queue(queue: LeaseQueue) -> None:
     for position, element in enumerate(queue._heap):
         if element.position != position:
             raise InvariantError(
-                f"the lease heap element at position {position} records position "
-                f"{element.position}"
+                f"lease {element.lease_id:#x} is at position {position} of the heap, "
+                f"but records position {element.position}"
             )
         parent = queue._heap[(position - 1) >> 1] if position else element
         if parent.time_s > element.time_s:
             raise InvariantError(
-                "the lease heap is out of order: the element at position "
-                f"{position} expires before its parent"
+                f"the lease heap is out of order: lease {element.lease_id:#x} is due "
+                f"at {element.time_s} s, before its parent {parent.lease_id:#x} at "
+                f"{parent.time_s} s"
             )
 
 
@@ -31,7 +33,7 @@ def _check_lease_expired_notifier(notifier: LeaseExpiredNotifier) -> None:
     if len(notifier._elements) != len(notifier._queue):
         raise InvariantError(
             f"the lease map has {len(notifier._elements)} elements, but the expiry "
-            f"heap has {len(notifier)}"
+            f"heap has {len(notifier._queue)}"
         )
     for lease_id, element in notifier._elements.items():
         if element.lease_id != lease_id:
@@ -50,7 +52,7 @@ def _check_lessor(lessor: Lessor) -> None:
         if lease.id != lease_id or lease.ttl_s < lessor._min_ttl_s:
             raise InvariantError(
                 f"{lease!r} is stored under ID {lease_id:#x}, but has another ID "
-                "or a TTL below the minimum"
+                f"or a TTL below the minimum of {lessor._min_ttl_s} s"
             )
         if lease._keys == set():
             raise InvariantError(
@@ -58,32 +60,37 @@ def _check_lessor(lessor: Lessor) -> None:
             )
         for key in lease.sorted_keys():
             if held.setdefault(key, lease) is not lease:
-                raise InvariantError(f"key {key!r} is attached to two leases")
+                raise InvariantError(
+                    f"key {key!r} is attached to two leases: {held[key]!r} and "
+                    f"{lease!r}"
+                )
         _check_time(lessor, lease)
     if held != lessor._holder_of_key:
-        raise InvariantError("the key-to-lease map does not match the leases' key sets")
-    if lessor._keyed_lease_count != len({lease.id for lease in held.values()}):
+        mapped = [(key, lease.id) for key, lease in lessor._holder_of_key.items()]
+        attached = [(key, lease.id) for key, lease in held.items()]
         raise InvariantError(
-            f"the count of leases with keys is wrong: {lessor._keyed_lease_count}"
+            "compared with the leases' key sets, the map from key to lease "
+            + difference(mapped, attached)
         )
-    if lessor._attached_key_bytes != sum(map(len, held)):
-        raise InvariantError(
-            "the total size of keys attached to leases is wrong: "
-            f"{lessor._attached_key_bytes} bytes"
-        )
+    keyed_count = len({lease.id for lease in held.values()})
+    check_count("leases with keys", lessor._keyed_lease_count, keyed_count)
+    check_count("bytes of leased keys", lessor._attached_key_bytes, sum(map(len, held)))
     if lessor._lease_count_max < len(lessor._leases):
         raise InvariantError(
-            f"the peak lease count {lessor._lease_count_max} is below the current count"
+            f"the peak lease count, {lessor._lease_count_max}, is below the current "
+            f"count, {len(lessor._leases)}"
         )
     if lessor._attached_key_count_max < len(held):
         raise InvariantError(
             f"the peak count of leased keys, {lessor._attached_key_count_max}, is "
-            "below the current count"
+            f"below the current count, {len(held)}"
         )
     may_have_heaps = lessor._is_primary or lessor._is_changing_role
     if not may_have_heaps and (lessor._notifier or lessor._checkpoint_heap):
         raise InvariantError(
-            "the expiry or checkpoint heap is not empty on a non-primary lessor"
+            "a non-primary lessor must have no timers, but has "
+            f"{len(lessor._notifier)} for expiry and "
+            f"{len(lessor._checkpoint_heap)} for checkpoints"
         )
 
 
@@ -92,7 +99,8 @@ def _check_time(lessor, lease: Lease) -> None:
     if lessor._is_primary:
         if time_s is None or time_s < lease.expiry_s or lease.expiry_s == inf:
             raise InvariantError(
-                f"{lease!r} has an invalid time in the expiry heap: {time_s}"
+                f"{lease!r} expires at {lease.expiry_s} s, and its timer is at "
+                f"{time_s}; a primary needs a finite expiry, and a timer not before it"
             )
     elif lease.expiry_s != inf and time_s is None:
         raise InvariantError(f"{lease!r} has an expiry time, but no heap element")

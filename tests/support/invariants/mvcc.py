@@ -1,5 +1,6 @@
 """Invariants of the keyIndex and the store."""
 
+from miniet.errors import InvariantError
 from miniet.mvcc.key_index import KeyIndex
 from miniet.mvcc.kv import KeyValue, encode_tombstone
 from miniet.mvcc.packed import COPIED_BYTES_MAX
@@ -9,107 +10,183 @@ from miniet.mvcc.store import Store
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.schema import KEY_BUCKET
 from tests.support.invariants.dispatch import check_invariants
+from tests.support.invariants.messages import check_count, difference, some
 
 
 @check_invariants.register
 def _check_key_index(entry: KeyIndex) -> None:
-    """Verify the invariants."""
-    flat: list[tuple[int, int]] = []
+    _checked_revisions(entry, {})
+
+
+def _checked_revisions(entry, found) -> None:
+    """Verify an entry, and add (main, sub) -> (key, created, version) to `found`."""
+    key, previous = entry.key, (-1, 0)
     for generation in entry.generations():
         pairs = generation.pairs()
-        flat += pairs
-        assert generation.dropped_count >= 0
-        if pairs:
-            assert generation.created_main <= pairs[0][0]
-            assert generation.dropped_count or generation.created_main == (pairs[0][0])
-        else:
-            assert generation.created_main == generation.dropped_count == 0
-    assert flat == sorted(set(flat)), f"revisions out of order: {flat}"
-    assert entry.closed is None or entry.closed
-    assert all(each.pairs() for each in entry.closed or ())
-    if isinstance(entry.revisions, bytearray):
-        assert len(entry.revisions) > COPIED_BYTES_MAX
-    assert not entry.is_empty
+        created, dropped = generation.created_main, generation.dropped_count
+        first = pairs[0][0] if pairs else 0
+        is_whole = dropped == 0 and created == first
+        if not (is_whole or (dropped > 0 and pairs and created <= first)):
+            raise InvariantError(
+                f"a generation of key {key!r} was created at revision {created} and "
+                f"has {dropped} compacted revisions, which contradicts its remaining "
+                f"revisions [{some(pairs)}]"
+            )
+        for version, revision in enumerate(pairs, dropped + 1):
+            if revision <= previous:
+                raise InvariantError(
+                    f"the revisions of key {key!r} are out of order: {revision} "
+                    f"follows {previous}"
+                )
+            found[revision], previous = (key, created, version), revision
+    if entry.closed is not None:
+        if not entry.closed:
+            raise InvariantError(f"key {key!r} keeps an empty list of generations")
+        if not all(each.pairs() for each in entry.closed):
+            raise InvariantError(f"key {key!r} keeps an empty closed generation")
+    revisions = entry.revisions
+    if isinstance(revisions, bytearray) and len(revisions) <= COPIED_BYTES_MAX:
+        raise InvariantError(
+            f"key {key!r} keeps {len(revisions)} bytes of revisions in a bytearray; up "
+            f"to {COPIED_BYTES_MAX}, they must be bytes"
+        )
+    if entry.is_empty:
+        raise InvariantError(f"key {key!r} has no revisions, but is still in the index")
+
+
+@check_invariants.register
+def _check_tree_index(index: TreeIndex) -> None:
+    _checked_index(index)
+
+
+def _checked_index(index):
+    """Verify each entry and all counts; return what `_checked_revisions` finds."""
+    entries, found = index._entries, {}
+    keys = sorted(entries)
+    deleted = [key for key in keys if not entries[key].revisions]
+    for name, kept, expected in (
+        ("keys", index._keys, keys),
+        ("deleted keys", index._counter._deleted_keys, deleted),
+    ):
+        if list(kept) != expected:
+            raise InvariantError(
+                f"the index's sorted list of {name} {difference(kept, expected)}"
+            )
+    generation_count = revision_count = 0
+    for key, entry in entries.items():
+        if entry.key != key:
+            raise InvariantError(f"key {key!r} maps to the entry of key {entry.key!r}")
+        _checked_revisions(entry, found)
+        generation_count += entry.generation_count
+        revision_count += entry.revision_count
+    _check_newest(found, index.newest_main, "the index's newest revision")
+    check_count("live keys in the index", index.live_count, len(keys) - len(deleted))
+    check_count("generations in the index", index.generation_count, generation_count)
+    check_count("revisions in the index", index.revision_count, revision_count)
+    check_count("key bytes in the index", index.key_bytes, sum(map(len, keys)))
+    return found
+
+
+def _check_newest(indexed, limit, name) -> None:
+    if indexed and (newest := max(indexed))[0] > limit:
+        raise InvariantError(
+            f"key {indexed[newest][0]!r} has revision {newest[0]} in the index, but "
+            f"{name} is {limit}"
+        )
+
+
+def check_key_logs(index: TreeIndex, revision: int) -> None:
+    """Verify that the compaction at `revision` has trimmed both key logs."""
+    counter = index._counter
+    for name, log in (("created", counter._creations), ("deleted", counter._deletions)):
+        if count := log.length_after(0) - log.length_after(revision):
+            leaked = zip(log._keys[:count], log._revisions, strict=False)
+            raise InvariantError(
+                f"the key log of {name} keys leaks: after the compaction at revision "
+                f"{revision}, it still has (key, revision) {some(leaked)}"
+            )
 
 
 @check_invariants.register
 def _check_store(store: Store) -> None:
     """Verify that index, marks and backend agree; no write may be open."""
     store._refuse_inside_write()
-    check_invariants(store.index)
-    finished, scheduled = read_marks(store.batch_tx)
-    assert finished == store.finished_compact_revision
-    assert max(finished, scheduled) == store.compact_revision
-    assert store.compact_revision <= store.current_revision
-    if not any(job.is_inside_index for job in store._compactions):
-        # Only a compaction removes revisions from the index.
-        kept_count = store.index.compacted_revision_count
-        assert kept_count <= store.index.revision_count
-    waiting = [job.revision for job in store._compactions]
-    assert waiting == sorted(set(waiting))
-    assert store.compact_revision == (waiting[-1] if waiting else finished)
-    _check_records(store, exactly=not waiting)
-
-
-def _check_records(store, *, exactly: bool) -> None:
-    """Verify that the backend has each revision of the index.
-
-    Args:
-        exactly: verify that it has no other puts either; they remain during a
-            compaction.
-    """
-    expected = {}
-    for entry in store.index.entries():
-        for generation in entry.generations():
-            for position, (main, sub) in enumerate(generation.pairs()):
-                version = generation.dropped_count + position + 1
-                expected[main, sub] = (entry, generation.created_main, version)
-                assert main <= store.current_revision
-    for key, value in store.batch_tx.range(KEY_BUCKET, revision_key(0, 0)):
-        main, sub, is_tombstone = parse_revision_key(key)
-        pair = KeyValue.decode(value)
-        known = expected.pop((main, sub), None)
-        if known is None:
-            # Other releases leave a tombstone at the compaction revision.
-            assert main <= store.compact_revision, f"{main}.{sub} is not known"
-            assert is_tombstone or not exactly, f"{main}.{sub} was to be deleted"
-            continue
-        entry, created, version = known
-        if is_tombstone:
-            assert value == encode_tombstone(entry.key)
-            continue
-        assert bytes(value) == pair.encode()
-        assert (pair.key, pair.create_revision, pair.mod_revision, pair.version) == (
-            entry.key,
-            created,
-            main,
-            version,
+    index = store.index
+    indexed = _checked_index(index)
+    _check_newest(indexed, store.current_revision, "the store's revision")
+    _check_marks(store)
+    check_key_logs(index, store.finished_compact_revision)
+    is_compacting = any(job.is_inside_index for job in store._compactions)
+    if not is_compacting and index.compacted_revision_count > index.revision_count:
+        raise InvariantError(
+            f"the index has shrunk from {index.compacted_revision_count} to "
+            f"{index.revision_count} revisions without a compaction"
         )
-    assert not expected, f"in the index, not stored: {sorted(expected)}"
+    _check_records(store, indexed)
 
 
-@check_invariants.register
-def _check_tree_index(index: TreeIndex) -> None:
-    """Verify each entry and all counts."""
-    entries = list(index._entries.items())
-    assert list(index._keys) == sorted(index._entries)
-    deleted = [key for key, entry in entries if not entry.revisions]
-    assert list(index._counter._deleted_keys) == sorted(deleted)
-    for key, entry in entries:
-        assert entry.key == key
-        check_invariants(entry)
-        for generation in entry.generations():
-            assert all(main <= index.newest_main for main, _ in generation.pairs())
-    counted = (
-        sum(bool(entry.revisions) for _, entry in entries),
-        sum(entry.generation_count for _, entry in entries),
-        sum(entry.revision_count for _, entry in entries),
-        sum(len(key) for key, _ in entries),
-    )
-    kept = (
-        index.live_count,
-        index.generation_count,
-        index.revision_count,
-        index.key_bytes,
-    )
-    assert counted == kept, f"counted {counted}, kept {kept}"
+def _check_marks(store) -> None:
+    finished, scheduled = read_marks(store.batch_tx)
+    compacted = store.compact_revision
+    if finished != store.finished_compact_revision:
+        raise InvariantError(
+            f"the last finished compaction is at revision {finished} in the backend, "
+            f"but at {store.finished_compact_revision} in memory"
+        )
+    if max(finished, scheduled) != compacted:
+        raise InvariantError(
+            f"the compaction revision is {compacted} in memory, but the backend has "
+            f"{scheduled} as scheduled and {finished} as finished"
+        )
+    if compacted > store.current_revision:
+        raise InvariantError(
+            f"the compaction revision, {compacted}, is beyond the store's revision, "
+            f"{store.current_revision}"
+        )
+    waiting = [job.revision for job in store._compactions]
+    if waiting != sorted(set(waiting)):
+        raise InvariantError(f"the pending compactions do not ascend: {waiting}")
+    if compacted != (waiting[-1] if waiting else finished):
+        raise InvariantError(
+            f"the compaction at revision {compacted} is neither the last pending one "
+            f"({waiting}) nor the last finished one ({finished})"
+        )
+
+
+def _check_records(store, indexed) -> None:
+    """Verify that the backend has the revisions of the index; empty `indexed`."""
+    for name, value in store.batch_tx.range(KEY_BUCKET, revision_key(0, 0)):
+        main, sub, is_tombstone = parse_revision_key(name)
+        pair = KeyValue.decode(value)
+        if (known := indexed.pop((main, sub), None)) is not None:
+            problem = _mismatch(pair, value, main, is_tombstone, known)
+        elif main > store.compact_revision:
+            problem = "is missing from the index"
+        elif is_tombstone or store._compactions:
+            continue  # other releases leave a tombstone at the compaction revision
+        else:
+            problem = f"has survived the compaction at {store.compact_revision}"
+        if problem:
+            raise InvariantError(
+                f"the backend's {'tombstone' if is_tombstone else 'put'} of key "
+                f"{pair.key!r} at revision {main}.{sub} {problem}"
+            )
+    if indexed:
+        lost = [(known[0], revision) for revision, known in sorted(indexed.items())]
+        raise InvariantError(
+            f"the backend lacks records of the index: (key, revision) {some(lost)}"
+        )
+
+
+def _mismatch(pair, value, main, is_tombstone, known) -> str | None:
+    key, created, version = known
+    encoded = encode_tombstone(key) if is_tombstone else pair.encode()
+    if bytes(value) != encoded:
+        return f"is encoded as {bytes(value)!r:.80} instead of {encoded!r:.80}"
+    stored = pair.key, pair.create_revision, pair.mod_revision, pair.version
+    if not is_tombstone and stored != (key, created, main, version):
+        return (
+            f"has (key, create_revision, mod_revision, version) {stored}, but the "
+            f"index has {key, created, main, version}"
+        )
+    return None

@@ -22,12 +22,14 @@ def _check_raft_log(log: RaftLog) -> None:
     if log.unstable.snapshot is None:
         if log.applying + 1 < log.storage.first_index():
             raise RaftInvariantError(
-                f"raft entries were compacted before they were applied: {log!r}"
+                f"raft entries before {log.storage.first_index()} were compacted, but "
+                f"only those up to {log.applying} were applied: {log!r}"
             )
         if log.unstable.offset > log.storage.last_index() + 1:
             raise RaftInvariantError(
-                "the raft log has a gap between its stable and unstable entries: "
-                f"{log!r}"
+                "the raft log has a gap between its last stable entry, "
+                f"{log.storage.last_index()}, and its first unstable one, "
+                f"{log.unstable.offset}"
             )
 
 
@@ -36,12 +38,10 @@ def _check_memory_storage(storage: MemoryStorage) -> None:
     offset = storage._entries[0].index
     if storage._entries[0].data:
         raise RaftInvariantError(
-            "the dummy entry at the start of the raft log has data"
+            f"the dummy entry {offset} at the start of the raft log still holds "
+            f"{len(storage._entries[0].data)} bytes of data"
         )
-    if [entry.index for entry in storage._entries] != list(
-        range(offset, offset + len(storage._entries))
-    ):
-        raise RaftInvariantError("the indexes of the stored raft entries have a gap")
+    _check_consecutive("stored", storage._entries, offset)
     if payload_bytes(storage._entries) != storage._payload_bytes:
         raise RaftInvariantError(
             f"the stored raft entries have {payload_bytes(storage._entries)} bytes "
@@ -49,7 +49,8 @@ def _check_memory_storage(storage: MemoryStorage) -> None:
         )
     if storage._snapshot.index > storage.last_index():
         raise RaftInvariantError(
-            "the raft snapshot's index is greater than the last entry's index"
+            f"the raft snapshot's index, {storage._snapshot.index}, is greater than "
+            f"the last entry's, {storage.last_index()}"
         )
 
 
@@ -63,19 +64,21 @@ def _check_raft(raft: Raft) -> None:
         )
     if raft.state in (StateType.CANDIDATE, StateType.LEADER) and raft.vote != raft.id:
         raise RaftInvariantError(
-            f"a candidate or leader has not voted for itself: {raft!r}"
+            f"a candidate or leader voted for {raft.vote:x}, not for itself: {raft!r}"
         )
     last = raft.log.last_index()
     for node_id, each in raft.progress.items():
         if is_leader and not each.match < each.next <= last + 1:
             raise RaftInvariantError(
-                f"the replication progress of node {node_id:x} is out of range: {each}"
+                f"the replication progress of node {node_id:x} violates "
+                f"match < next <= {last + 1}: {each}"
             )
     unapplied = max(raft.log.applied + 1, raft.log.first_index())
     if raft.uncommitted_bytes > payload_bytes(raft.log.entries(unapplied)):
         raise RaftInvariantError(
             f"the uncommitted size, {raft.uncommitted_bytes} bytes, exceeds the "
-            "size of the unapplied raft entries"
+            f"{payload_bytes(raft.log.entries(unapplied))} bytes of the unapplied raft "
+            f"entries from index {unapplied}"
         )
 
 
@@ -94,18 +97,16 @@ def _check_raw_node(node: RawNode) -> None:
 @check_invariants.register
 def _check_unstable(unstable: Unstable) -> None:
     end = unstable.offset + len(unstable.entries)
-    if [entry.index for entry in unstable.entries] != list(range(unstable.offset, end)):
-        raise RaftInvariantError(
-            "the indexes of the unstable raft entries are not consecutive from "
-            "the offset"
-        )
+    _check_consecutive("unstable", unstable.entries, unstable.offset)
     if not unstable.offset <= unstable.offset_in_progress <= end:
         raise RaftInvariantError(
-            f"the in-progress offset is outside the unstable raft entries: {unstable!r}"
+            f"the in-progress offset {unstable.offset_in_progress} is outside the "
+            f"unstable raft entries, {unstable.offset} to {end}"
         )
     if unstable.snapshot is not None and unstable.snapshot.index >= unstable.offset:
         raise RaftInvariantError(
-            "the unstable raft snapshot overlaps the unstable entries"
+            f"the unstable raft snapshot at index {unstable.snapshot.index} overlaps "
+            f"the unstable entries from index {unstable.offset}"
         )
     if unstable.snapshot is None and unstable.snapshot_in_progress:
         raise RaftInvariantError(
@@ -113,6 +114,15 @@ def _check_unstable(unstable: Unstable) -> None:
         )
     if payload_bytes(unstable.entries) != unstable.payload_bytes:
         raise RaftInvariantError(
-            "the payload counter does not match the unstable raft entries: "
-            f"{unstable!r}"
+            f"the unstable raft entries have {payload_bytes(unstable.entries)} bytes "
+            f"of payload, but the counter is {unstable.payload_bytes}"
         )
+
+
+def _check_consecutive(kind, entries, first_index) -> None:
+    for index, entry in enumerate(entries, first_index):
+        if entry.index != index:
+            raise RaftInvariantError(
+                f"the {kind} raft entries are not consecutive: entry {entry.index} is "
+                f"in the place of entry {index}"
+            )

@@ -14,20 +14,21 @@ from miniet.watch.watchable_store import WatchableStore
 from miniet.watch.watcher import Watcher, WatcherState
 from miniet.watch.watcher_group import _FROM_KEY, WatcherGroup, watchers_in
 from tests.support.invariants.dispatch import check_invariants
+from tests.support.invariants.messages import check_count, difference
 
 
 @check_invariants.register
 def _check_event_batch(batch: EventBatch) -> None:
     revisions = [event.mod_revision for event in batch.events]
-    if (
-        revisions != sorted(revisions)
-        or batch.revision_count != len(set(revisions))
-        or batch.byte_count != sum(len(event.encoded) for event in batch.events)
-        or (batch.more_revision and batch.more_revision <= revisions[-1])
-    ):
+    if revisions != sorted(revisions):
+        raise InvariantError(f"{batch!r} has its revisions out of order: {revisions}")
+    check_count("revisions", batch.revision_count, len(set(revisions)), batch)
+    byte_count = sum(len(event.encoded) for event in batch.events)
+    check_count("event bytes", batch.byte_count, byte_count, batch)
+    if batch.more_revision and batch.more_revision <= revisions[-1]:
         raise InvariantError(
-            f"{batch!r} has wrong counters, or its revisions are out of order: "
-            f"{revisions}"
+            f"{batch!r} continues at revision {batch.more_revision}, but already has "
+            f"revision {revisions[-1]}"
         )
 
 
@@ -64,7 +65,7 @@ def _check_subtree(node):
     if node.end_max != known:
         raise InvariantError(
             f"interval tree node {node.begin!r} caches a wrong maximum range end: "
-            f"{known!r}"
+            f"{known!r} instead of {node.end_max!r}"
         )
 
 
@@ -74,10 +75,10 @@ def _check_outbox(outbox: Outbox) -> None:
         if isinstance(queued, tuple):
             check_invariants(queued[2])
     counted = outbox.response_count + len(outbox._controls)
-    if outbox.room_count < 0 or counted != len(outbox._queue):
+    check_count("queued responses", counted, len(outbox._queue), outbox)
+    if outbox.room_count < 0:
         raise InvariantError(
-            f"the watch send queue {outbox!r} is over its limit or miscounts its "
-            f"{len(outbox._queue)} entries"
+            f"{outbox!r} is {-outbox.room_count} responses over its limit"
         )
     if outbox._progress_requested and not outbox.behind_count:
         raise InvariantError(
@@ -88,10 +89,11 @@ def _check_outbox(outbox: Outbox) -> None:
 
 @check_invariants.register
 def _check_tick_schedule(ticks: TickSchedule) -> None:
-    if {due: stream for stream, due in ticks._due_of.items()} != ticks._streams:
+    expected = {due: stream for stream, due in ticks._due_of.items()}
+    if expected != ticks._streams:
         raise InvariantError(
-            f"{ticks!r} does not match its {len(ticks._streams)} scheduled progress "
-            "notifications"
+            "compared with the streams' due times, the progress schedule "
+            + difference(ticks._streams.items(), expected.items())
         )
 
 
@@ -130,14 +132,10 @@ def check_undelivered(
                 f"the watch counter {name} should be {value}, but is "
                 f"{getattr(undelivered, name)}"
             )
-    if any(batch.holder_count != count for batch, count in holders.items()):
-        raise InvariantError(
-            "an event batch's reference count does not match the responses that hold it"
-        )
-    if sum(event.holder_count for event in held) != len(events):
-        raise InvariantError(
-            "a watch event's reference count does not match the batches that hold it"
-        )
+    for batch, count in holders.items():
+        check_count("responses that hold the batch", batch.holder_count, count, batch)
+    references = sum(event.holder_count for event in held)
+    check_count("references from batches to watch events", references, len(events))
 
 
 @check_invariants.register
@@ -145,10 +143,7 @@ def _check_watch_stream(stream: WatchStream) -> None:
     check_invariants(stream._outbox)
     watchers = list(stream.watchers())
     behind_count = sum(watcher.is_behind for watcher in watchers)
-    if behind_count != stream._outbox.behind_count:
-        raise InvariantError(
-            f"{stream!r} has {behind_count} lagging watchers, but its counter differs"
-        )
+    check_count("lagging watchers", stream._outbox.behind_count, behind_count, stream)
     for watch_id, watcher in stream._watchers.items():
         if watcher.watch_id != watch_id or watcher.outbox is not stream._outbox:
             raise InvariantError(f"{watcher!r} does not belong to {stream!r}")
@@ -163,14 +158,11 @@ def _check_watchable_store(store: WatchableStore) -> None:
     check_invariants(store._ticks)
     _check_places(store._places, watchers)
     compacted = sum(w.state is WatcherState.COMPACTED for w in watchers)
-    if compacted != store._places.compacted_count:
-        raise InvariantError(
-            f"{compacted} watchers are in the compacted state, but the counter differs"
-        )
+    check_count("compacted watchers", store._places.compacted_count, compacted)
     if store._told_revision > store.current_revision:
         raise InvariantError(
             f"watchers were notified of revision {store._told_revision}, which is "
-            "beyond the current revision"
+            f"beyond the current revision, {store.current_revision}"
         )
     queued = [queued for stream in store._ticks for queued in stream.queued()]
     response_count = sum(stream.outbox.response_count for stream in store._ticks)
@@ -186,21 +178,21 @@ def _check_watchable_store(store: WatchableStore) -> None:
 @check_invariants.register
 def _check_watcher_group(group: WatcherGroup) -> None:
     check_invariants(group._by_range)
-    if group._size != sum(1 for _ in group):
-        raise InvariantError(
-            f"the size counter of {group!r} does not match its watchers"
-        )
+    check_count("watchers", group._size, sum(1 for _ in group), group)
     places = [(key, b"", place) for key, place in group._by_key.items()]
     places += [(key, end or _FROM_KEY, place) for key, end, place in group._by_range]
     for key, range_end, place in places:
         watchers = watchers_in(place)
         if not watchers:
-            raise InvariantError(f"{group!r} has a key or range without watchers")
-        if not all((w.key, w.range_end) == (key, range_end) for w in watchers):
             raise InvariantError(
-                f"a watcher is indexed under key {key!r}, but watches another key "
-                "or range"
+                f"{group!r} still has the range {key, range_end}, without watchers"
             )
+        for watcher in watchers:
+            if (watcher.key, watcher.range_end) != (key, range_end):
+                raise InvariantError(
+                    f"{watcher!r} is indexed under {key, range_end}, but watches "
+                    f"{watcher.key, watcher.range_end}"
+                )
 
 
 def _check_places(places, watchers: Iterable[Watcher]) -> None:
@@ -212,40 +204,37 @@ def _check_places(places, watchers: Iterable[Watcher]) -> None:
         WatcherState.UNSYNCED: list(places.all_unsynced()),
         WatcherState.VICTIM: [w for kept in places.victims.values() for w in kept],
     }
-    if sum(map(len, by_state.values())) != len(live):
-        raise InvariantError(
-            f"the groups of {places!r} do not add up to the {len(live)} live watchers"
-        )
     for state, found in by_state.items():
-        if set(found) != {w for w in live if w.state is state}:
+        expected = {w for w in live if w.state is state}
+        if set(found) != expected:
             raise InvariantError(
-                f"the {state.value} group ({len(found)} watchers) does not match "
-                "the watchers in that state"
+                f"compared with the watchers in that state, the {state.value} group "
+                + difference(found, expected)
             )
-    if places.range_watcher_count != sum(1 for w in live if w.range_end):
+    if (grouped := sum(map(len, by_state.values()))) != len(live):
         raise InvariantError(
-            f"the count of range watchers is wrong: {places.range_watcher_count}"
+            f"the groups of {places!r} have {grouped} watchers, but the streams have "
+            f"{len(live)}"
         )
-    if places.key_bytes != sum(len(w.key) + len(w.range_end) for w in live):
-        raise InvariantError(
-            f"the total size of watched keys is wrong: {places.key_bytes} bytes"
-        )
-    if places.unsynced_count != len(by_state[WatcherState.UNSYNCED]):
-        raise InvariantError(
-            f"the count of unsynced watchers is wrong: {places.unsynced_count}"
-        )
+    range_count = sum(1 for w in live if w.range_end)
+    check_count("range watchers", places.range_watcher_count, range_count)
+    key_bytes = sum(len(w.key) + len(w.range_end) for w in live)
+    check_count("bytes of watched keys", places.key_bytes, key_bytes)
+    unsynced_count = len(by_state[WatcherState.UNSYNCED])
+    check_count("unsynced watchers", places.unsynced_count, unsynced_count)
     for outbox in (*places.parked, *places.victims):
         is_due = outbox in places.resumable and outbox not in places.parked
         if not is_due and (outbox.room_count or outbox.on_room is None):
-            raise InvariantError(f"the watchers of {outbox!r} would wait forever")
+            raise InvariantError(
+                f"the watchers of {outbox!r} would wait forever: it has room for "
+                f"{outbox.room_count} responses, and its callback is {outbox.on_room}"
+            )
     _check_victims(places)
 
 
 def _check_victims(places) -> None:
-    if places.victim_count != sum(len(kept) for kept in places.victims.values()):
-        raise InvariantError(
-            f"the count of victim watchers is wrong: {places.victim_count}"
-        )
+    victim_count = sum(len(kept) for kept in places.victims.values())
+    check_count("victim watchers", places.victim_count, victim_count)
     for outbox, kept in places.victims.items():
         for watcher, batch in kept.items():
             check_invariants(batch)
@@ -256,5 +245,7 @@ def _check_victims(places) -> None:
                 )
             if watcher.min_revision <= batch.events[-1].mod_revision:
                 raise InvariantError(
-                    f"{watcher!r} would receive the events of {batch!r} twice"
+                    f"{watcher!r} would receive the events of {batch!r} twice: it "
+                    f"resumes at revision {watcher.min_revision}, and the batch ends "
+                    f"at {batch.events[-1].mod_revision}"
                 )
