@@ -57,6 +57,11 @@ def contents(backend):
 @example(counts=[2, _BULK_COUNT, 1], size=16, is_committing=True)
 @example(counts=[15, 1, 1], size=_KEPT_BYTES_MAX // 16, is_committing=True)
 def test_appends_match_a_list(counts, size, is_committing):
+    """Shortcuts:
+
+    backend/batch_tx (_BULK_COUNT): one call to LMDB.
+    backend/batch_tx (_KEPT_BYTES_MAX): appends are buffered, or wait for a commit.
+    """
     with open_backend() as backend:
         tx, expected = backend.batch_tx, numbered(0, 1, size)
         if is_committing:
@@ -110,6 +115,12 @@ def test_background_commits_do_not_change_the_store(history):
 @example(count=31, size=_EARLY_BYTES // 32, in_background=True)
 @example(count=32, size=_EARLY_BYTES // 32, in_background=True)
 def test_early_commit_stores_all_writes(count, size, in_background):
+    """Shortcuts:
+
+    backend/backend (the batch limit): early commit of many writes.
+    backend/committer (_LARGE_BYTES): early commit of large values.
+    backend/committer (_EARLY_BYTES): early commit of a large batch.
+    """
     is_large = size >= _LARGE_BYTES or count * size >= _EARLY_BYTES
     is_due = count >= 50 or (in_background and is_large)
     with open_backend(batch_limit=50) as backend:
@@ -127,6 +138,10 @@ def test_early_commit_stores_all_writes(count, size, in_background):
 @effort(3)
 @given(HISTORIES)
 def test_limited_reads_return_a_prefix_of_the_range(history):
+    """Shortcuts:
+
+    backend/read_tx (the caller's limits): batch and get_all stop early.
+    """
     with open_member(history) as member:
         member.apply_history()
         rng, tx = member.rng, member.backend.batch_tx
@@ -188,6 +203,14 @@ def check_snapshot(backend, expected):
 @given(HISTORIES)
 @example(History(step_items=8, large_bytes=70_000))  # sizes beyond 16 bits
 def test_copies_of_the_file_have_the_same_records(history):
+    """Shortcuts:
+
+    backend/defragment (a step): the copy takes several transactions.
+    backend/lmdb_pages (half a page; 64 KiB): overflow pages; sizes in two fields.
+    backend/extents (half a page; 64 KiB): the same, to locate a value.
+    backend/pages (half a page; a page): overflow and branch pages are checked.
+    backend/bolt (BLOB_SIZE_BYTES): pages are split across blobs.
+    """
     with open_member(history) as member:
         member.apply_history()
         backend = member.backend
@@ -207,6 +230,14 @@ def test_copies_of_the_file_have_the_same_records(history):
 @example(count=230, size=2100)  # two levels of branch pages
 @example(count=6, size=_BATCH_BYTES // 4)  # an import in two batches
 def test_records_at_page_boundaries_are_copied(count, size):
+    """Shortcuts:
+
+    backend/bolt (_LEAF_FILL_BYTES): another leaf.
+    backend/bolt (_BRANCH_FILL_BYTES): another branch page or level.
+    backend/bolt (PAGE_SIZE_BYTES): overflow pages are written unjoined.
+    backend/bolt_pages (a page): overflow pages are read.
+    backend/bolt_import (_BATCH_BYTES): the import takes several transactions.
+    """
     records = numbered(0, count, size)
     expected = {bucket: [] for bucket in BUCKETS} | {KEY_BUCKET: records}
     with open_backend() as backend:
@@ -220,6 +251,10 @@ def test_records_at_page_boundaries_are_copied(count, size):
 @given(st.lists(st.sampled_from([9, *around(KEY_BYTES_MAX), 5000]), max_size=12))
 @example([*around(KEY_BYTES_MAX), 5000] * 12)  # branch pages that overflow
 def test_long_names_are_exported_like_short_ones(lengths):
+    """Shortcuts:
+
+    backend/long_names (512 bytes): a name is stored under its hash.
+    """
     # The names differ only at their ends, which a shortened key leaves out.
     names = [(b"%d" % n).rjust(length, b"n") for n, length in enumerate(lengths)]
     expected = {bucket: [] for bucket in BUCKETS}

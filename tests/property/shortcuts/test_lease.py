@@ -93,6 +93,13 @@ def take_all(take, batch_size):
 @example(History(), REVOKE_RATE - 1)
 @example(History(step_items=64), REVOKE_RATE)
 def test_role_changes_match_the_model(history, count):
+    """Shortcuts:
+
+    lease/promotion (REVOKE_RATE): expiries are postponed.
+    lease/lessor (a step): leases are sorted by merging.
+    lease/lessor (a step): a demotion leaves timers for later.
+    lease/lessor (a step): leases are loaded in batches.
+    """
     with member_with_leases(history, count) as member:
         lessor = member.lessor
         promote(member)
@@ -118,6 +125,11 @@ def test_role_changes_match_the_model(history, count):
 @given(HISTORIES, COUNTS)
 @example(History(), CHECKPOINT_BATCH + 10)
 def test_batches_have_every_due_lease_once(history, count):
+    """Shortcuts:
+
+    lease/lessor (CHECKPOINT_BATCH): checkpoints in several batches.
+    lease/lessor (REVOKE_RATE / 2): expiries in several batches.
+    """
     with member_with_leases(history, count) as member:
         lessor, model = member.lessor, member.model
         promote(member)

@@ -57,6 +57,16 @@ def check_range(member, request):
 @given(HISTORIES)
 @example(History(key_count=150))  # deletes enough keys for a bulk append
 def test_writes_and_compactions_match_the_model(history):
+    """Shortcuts:
+
+    mvcc/txn (a step): range deletion in batches.
+    mvcc/store (a step): a lease's keys are deleted in batches.
+    lease/lease (a step): a lease's keys are sorted by merging.
+    lease/lease (1 key): the set of keys is allocated and freed.
+    mvcc/compaction (_KEYS_PER_ITEM steps): index compaction resumes.
+    mvcc/compaction (the batch limit): record deletion resumes.
+    mvcc/tree_index (2 revisions): keys without history skip compaction.
+    """
     with open_member(history) as member:
         for request in member.requests:
             if not isinstance(request, Compact):
@@ -83,6 +93,13 @@ def test_writes_and_compactions_match_the_model(history):
 @example(History(seed=1))
 @example(History(seed=2, release="3.4"))
 def test_restored_store_matches_the_model(history):
+    """Shortcuts:
+
+    mvcc/restore (_BULK_COUNT_MIN): puts are decoded and indexed in bulk.
+    mvcc/restore (a step): records are loaded in batches.
+    mvcc/tree_index (at startup): all keys are sorted at the end.
+    """
+
     def restart(bulk):
         member.restart(bulk=bulk)
         member.check()
@@ -105,6 +122,11 @@ def test_restored_store_matches_the_model(history):
 @example(count=LONG_HISTORY, kept=1)
 @example(count=130, kept=LONG_HISTORY + 1)  # also two-byte versions and revisions
 def test_key_with_many_revisions_matches_the_model(count, kept):
+    """Shortcuts:
+
+    mvcc/packed (COPIED_BYTES_MAX): revisions grow in place.
+    mvcc/packed (2 revisions): revisions are bisected.
+    """
     puts = [Put(b"k", b"%d" % n, (0, *LEASE_IDS)[n % 4]) for n in range(count)]
     with open_member(History()) as member:
         member.apply(*puts)
@@ -130,6 +152,16 @@ def test_key_with_many_revisions_matches_the_model(count, kept):
 @example(History(step_items=2, release="3.7"))  # serves keys_only from the index
 @example(History(step_items=8, large_bytes=20_000))  # steps end at their byte limit
 def test_ranges_match_the_model(history):
+    """Shortcuts:
+
+    mvcc/tree_index (the limit, or a step): a scan resumes, in either direction.
+    mvcc/range_query (the limit): the scan ends early; a separate count.
+    mvcc/range_query (a step): values are copied in batches.
+    mvcc/range_query (a step): keys_only results stay encoded.
+    mvcc/range_query (a step): sorted runs are truncated and merged.
+    mvcc/txn (a step): a comparison reads in batches.
+    mvcc/key_index (2 generations): generations are bisected.
+    """
     with open_member(history) as member:
         member.apply_history()
         rng, revisions = member.rng, member.readable_revisions()
@@ -168,6 +200,12 @@ def test_ranges_match_the_model(history):
 @example(History(seed=1, key_count=9, step_items=2))
 @example(History(key_count=40))  # they do not, and narrow ranges are scanned
 def test_counts_match_the_model(history):
+    """Shortcuts:
+
+    mvcc/counting (_LOGGED_PER_ITEM): bisection and logs, or a scan.
+    mvcc/key_log (a step or more): a full log drops its older half.
+    """
+
     def check_counts(revisions):
         for at in revisions:
             bounds = history.some_range(member.rng)
@@ -212,6 +250,12 @@ def plain_hash(member, revision, *, compacting=False):
 @example(History(key_count=_IN_PLACE_RECORDS_MAX + 1))
 @example(History(step_items=1, large_bytes=9000))  # a compaction's byte limit
 def test_hashes_match_the_model(history):
+    """Shortcuts:
+
+    mvcc/hash (_IN_PLACE_RECORDS_MAX): records are hashed as one copy.
+    mvcc/records (a step): a scan of records resumes.
+    mvcc/compaction (_HASH_SPEEDUP steps): a batch of large values is split.
+    """
     with open_member(history) as member:
         hash_at = member.store.hash_by_revision
         for request in member.requests:
@@ -237,6 +281,10 @@ def test_batch_of_records_continues_the_hash(count):
 @effort(3)
 @given(st.sampled_from(around(_HASHES_KEPT)))
 def test_hashes_of_the_last_compactions_are_kept(count):
+    """Shortcuts:
+
+    mvcc/store (_HASHES_KEPT): the oldest hash is dropped.
+    """
     with open_member(History()) as member:
         member.apply(*[Put(b"k", b"v", LEASE_IDS[0]), DeleteRange(b"k")] * count)
         expected = []

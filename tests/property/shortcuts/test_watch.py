@@ -137,7 +137,16 @@ def put_keys(member, keys):
 @given(HISTORIES, LIMITS)
 @example(History(seed=1, step_items=1), SMALL_LIMITS)
 def test_live_watchers_match_the_model(history, limits):
-    """Stream 0 keeps up, and stream 1 is slow. Watchers come and go."""
+    """Stream 0 keeps up, and stream 1 is slow. Watchers come and go.
+
+    Shortcuts:
+        watch/matching (2 events): a shared batch, or matching in steps.
+        watch/watcher_group (2 watchers of a key): one watcher, or a set.
+        watch/outbox (128 responses): victims.
+        watch/step_costs (16 steps): many small batches are counted late.
+        watch/watch_stream (a step): events are encoded in batches.
+        watch/event_batch (128 bytes): the key follows varints of several bytes.
+    """
     with open_member(history) as member:
         rng, watchers = member.rng, Watchers(member, **limits)
         for watch in similar_watches(Watch(history.keys[1], b"\x00", 2)):
@@ -167,7 +176,12 @@ def test_live_watchers_match_the_model(history, limits):
 @example(History(step_items=1), {"watch_batch_revisions_max": 20})
 @example(History(step_items=8), {})
 def test_watchers_that_catch_up_together_match_the_model(history, limits):
-    """Writes between the steps of a pass extend batches that are already shared."""
+    """Writes between the steps of a pass extend batches that are already shared.
+
+    Shortcuts:
+        watch/catch_up (2 equal watchers): a shared batch, copied on write.
+        watch/passes (16,384 watchers): watchers wait for a later pass.
+    """
     with open_member(history) as member:
         member.apply_history()
         rng, watchers = member.rng, Watchers(member, **limits)
@@ -193,6 +207,12 @@ def test_watchers_that_catch_up_together_match_the_model(history, limits):
 def test_pass_ends_with_the_revision_that_reaches_a_limit(
     history, revisions_max, events_max, bytes_max
 ):
+    """Shortcuts:
+
+    watch/passes (PASS_EVENTS_MAX): a pass ends early.
+    watch/passes (PASS_BYTES_MAX): a pass ends early.
+    watch/event_batch (1,000 revisions): a batch is full.
+    """
     with open_member(history) as member:
         member.apply_history()
         watchers = Watchers(
@@ -229,6 +249,10 @@ LATE_COUNT_MAX = _LATE_WORK_MAX // 250 - WATCHERS_PER_ITEM
 @example(event_count=250, late_count=LATE_COUNT_MAX)
 @example(event_count=250, late_count=LATE_COUNT_MAX + 1)
 def test_watchers_created_during_a_transaction_get_all_of_it(event_count, late_count):
+    """Shortcuts:
+
+    watch/matching (_LATE_WORK_MAX): latecomers read again, or become unsynced.
+    """
     history = History(key_count=event_count)
     first, *others = history.keys
     with open_member(history) as member:
@@ -255,6 +279,10 @@ def test_watchers_created_during_a_transaction_get_all_of_it(event_count, late_c
 @effort(3)
 @given(st.sampled_from(around(_CONTROLS_MAX)))
 def test_control_responses_beyond_the_limit_are_not_lost(count):
+    """Shortcuts:
+
+    watch/registry (_CONTROLS_MAX): the stream accepts no requests.
+    """
     with open_member(History()) as member:
         watchers = Watchers(member, buffer_responses_max=1)
         stream = watchers.streams[0]
@@ -270,6 +298,10 @@ def test_control_responses_beyond_the_limit_are_not_lost(count):
 @given(room=st.integers(1, 3), count=st.integers(1, 6))
 @example(room=2, count=5)
 def test_compaction_notices_wait_for_room(room, count):
+    """Shortcuts:
+
+    watch/watcher_places (128 responses): compacted watchers are parked.
+    """
     with open_member(History(step_items=2)) as member:
         member.apply(Put(b"k", b"v", LEASE_IDS[0]), DeleteRange(b"k"), Compact(3))
         watchers = Watchers(member, buffer_responses_max=room)
@@ -291,7 +323,13 @@ def test_compaction_notices_wait_for_room(room, count):
 @example(step_items=3, excess=0)
 @example(step_items=3, excess=1)
 def test_very_large_batches_match_the_model(step_items, excess):
-    """Such a batch is counted late, and emptied once it is sent."""
+    """Such a batch is counted late, and emptied once it is sent.
+
+    Shortcuts:
+        watch/undelivered (_EVENTS_PER_ITEM steps): a batch is counted and freed in
+            steps.
+        watch/catch_up (16 steps): equal watchers get copies.
+    """
     count = step_items * _EVENTS_PER_ITEM + excess
     history = History(key_count=count, step_items=step_items)
     with open_member(history) as member:
@@ -319,7 +357,12 @@ def test_very_large_batches_match_the_model(step_items, excess):
 @example(sizes=[BYTES_MAX // 2, 1, BYTES_MAX // 2, 2], back=3)  # the cache starts over
 @example(sizes=[1, BYTES_MAX, 2], back=1)  # a value does not fit
 def test_cached_previous_values_match_the_model(sizes, back):
-    """Stream 0 fills the cache; stream 1 reads the same events after a compaction."""
+    """Stream 0 fills the cache; stream 1 reads the same events after a compaction.
+
+    Shortcuts:
+        watch/registry (2 watchers): prev_kv is cached.
+        watch/previous_pairs (BYTES_MAX): the cache starts over, or skips a value.
+    """
     with open_member(History()) as member:
         model, watchers = member.model, Watchers(member)
         watch = Watch(*ALL_KEYS, 2, prev_kv=True)

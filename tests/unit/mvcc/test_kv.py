@@ -65,6 +65,10 @@ def test_deleted_pair_is_key_and_revision() -> None:
 @example(KeyValue(bytes(127), 127, 128, 129, bytes(128), -(2**63)))
 @example(KeyValue(bytes(2**14), 2**14 - 1, 2**14, 2**21, bytes(2**14 - 1), 2**63 - 1))
 def test_decoded_is_what_was_encoded(pair: KeyValue) -> None:
+    """Shortcuts:
+
+    mvcc/kv (128): varints of several bytes.
+    """
     assert pair.encode() == kv_pb2.KeyValue(**asdict(pair)).SerializeToString()
     assert KeyValue.decode(memoryview(pair.encode())) == pair
 
