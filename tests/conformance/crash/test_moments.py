@@ -47,17 +47,18 @@ def test_defragmentation_that_is_killed_leaves_all_data(
         before = state_of(calls)
         directory = server.data_dir / "member" / "snap"
         old_file = (directory / "db").stat().st_ino
+        usual = set(directory.iterdir())
         defragment = threading.Thread(target=ended_by_the_kill, args=(calls,))
         defragment.start()
         if moment == "while it copies":
-            wait_until(lambda: any(directory.glob("db.tmp.*")), "a copy")
+            wait_until(lambda: set(directory.iterdir()) - usual, "a copy")
         else:
             wait_until(lambda: (directory / "db").stat().st_ino != old_file, "renamed")
         server.kill()
         defragment.join()
     with server, ApiClient(server.endpoint) as calls:
         assert state_of(calls) == before
-        assert not list(directory.glob("db.tmp.*"))
+        assert set(directory.iterdir()) == usual
 
 
 def ended_by_the_kill(calls: ApiClient) -> None:

@@ -4,17 +4,18 @@ Each activity takes a `Rig`, and a `count` that scales it. It uses new keys, lea
 names each time, and ends all that it begins.
 """
 
+import asyncio
 import base64
 import errno
 import socket
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from ipaddress import IPv4Address
 from pathlib import Path
 from unittest.mock import patch
 
 import grpc
 
-from miniet.backend import defragment
+from miniet.backend import Backend, BoltSnapshot, defragment
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.client.slow import SlowClient
 from miniet.pb import rpc_pb2, v3election_pb2
@@ -24,6 +25,7 @@ from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers import snapshots
 from tests.property import server_views as views
 from tests.support.api_client import ApiClient
+from tests.support.kill_points import KillPoints
 from tests.support.served import wait_until
 from tests.support.small_steps import small_steps
 
@@ -258,13 +260,31 @@ def logins(rig, count):
 
 
 def restart(rig, count):
-    """The server stops during a compaction, and finds the files that a crash leaves."""
+    """The server stops during a compaction, and finds the files that a crash leaves.
+
+    They are those of a received snapshot and of a killed defragmentation.
+    """
     rig.client.compact(rig.client.put(rig.write(count)[0]), physical=False)
     rig.etcd.stop()
-    for name in ("db.tmp.1234", f"{rig.new_number():016x}.snap.db"):
-        next(rig.directory.rglob("db")).with_name(name).write_bytes(LARGE)
+    database = next(rig.directory.rglob("db"))
+    with closing(Backend(database, quota_bytes=0, durable=False)) as backend:
+        backend.open()
+        asyncio.run(_receive_unused_snapshot(backend, rig.new_number()))
+        with KillPoints(database.parent).recording() as points:
+            backend.defragment()
+    points.fullest().restore(database.parent)
     rig.etcd.start()
     rig.connect()
+
+
+async def _receive_unused_snapshot(backend, index):
+    async def body():
+        with backend.read_tx() as read_tx:
+            for chunk in BoltSnapshot(read_tx):
+                yield chunk
+
+    path = await snapshots.save_database(backend.path.parent, b"", body())
+    await received.ReceivedDatabases(backend, is_durable=False).add(index, path)
 
 
 # ---- on a cluster, whose clients use a follower

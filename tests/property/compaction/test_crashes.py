@@ -1,4 +1,4 @@
-"""A crash during a compaction; `test_basics.py` checks that it resumes."""
+"""A crash during a compaction or a defragmentation; see also `test_basics.py`."""
 
 from dataclasses import replace
 
@@ -13,9 +13,23 @@ from miniet.testing.shrinking import without
 from tests.property.compaction.cases import CASES, ENDS_IN_A_DELETION, LONG_HISTORY
 from tests.property.compaction.rigs import model_after, on_engine
 from tests.property.engine_target import SETUPS
+from tests.property.interrupted.interruptions import disk_errors, kills, stops
+from tests.property.interrupted.law import require_repeatable
+from tests.property.interrupted.works import COMPACTION, DEFRAGMENTATION
 from tests.property.machines import effort
 from tests.property.reports import require
 from tests.support.stores import ETCD_3_4, stored_revisions
+
+
+@pytest.mark.parametrize("interruptions", [kills, disk_errors, stops])
+def test_interrupted_defragmentation_can_be_repeated(interruptions):
+    """Stop it at any step, restart, write and compact, defragment and restart again."""
+    require_repeatable(DEFRAGMENTATION, interruptions)
+
+
+@pytest.mark.parametrize("interruptions", [kills, stops])
+def test_interrupted_compaction_can_be_repeated(interruptions):
+    require_repeatable(COMPACTION, interruptions)
 
 
 @pytest.mark.parametrize(("options", "left"), [({}, 32), ({"commit": False}, 33)])

@@ -117,7 +117,10 @@ def test_failed_copy_leaves_the_old_store_serving(backend: Backend, path: Path) 
     backend.defragment()
 
 
-def test_leftover_copies_are_removed_at_open(open_backend: Opener, path: Path) -> None:
+def test_leftovers_of_etcd_and_earlier_releases_are_removed_at_open(
+    open_backend: Opener, path: Path
+) -> None:
+    """For this release's own, see `property/compaction/test_crashes.py`."""
     for name in ("db.tmp.123", "db.tmp", "db-lock"):
         (path.parent / name).write_bytes(b"garbage" * 100)
     (path.parent / "0001.snap").write_bytes(b"not ours")

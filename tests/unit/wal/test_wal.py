@@ -25,6 +25,7 @@ from miniet.wal import (
     read_log,
     valid_snapshots,
 )
+from tests.support.kill_points import KillPoints
 from tests.unit.wal.logs import (
     METADATA,
     NODE,
@@ -92,8 +93,23 @@ def test_values_of_all_sizes_are_read_back_from_one_write(directory: Path) -> No
     wal.close()
 
 
-def test_new_log_replaces_what_a_crash_left_of_one(directory: Path) -> None:
-    leftover = directory.with_name("wal.tmp")
+def test_killed_creation_can_be_repeated(directory: Path) -> None:
+    root = directory.parent
+    root.mkdir(exist_ok=True)
+    with KillPoints(root).recording() as points:
+        Wal.create(directory, b"first attempt", segment_bytes=500).close()
+    *unfinished, _ = points
+    assert unfinished
+    for point in unfinished:
+        point.files.restore(root)
+        wal, contents = reopen(create(directory))
+        wal.close()
+        assert contents.metadata == METADATA, f"killed after it {point.change}"
+        assert os.listdir(root) == [directory.name], f"killed after it {point.change}"
+
+
+def test_new_log_replaces_one_that_etcd_left_unfinished(directory: Path) -> None:
+    leftover = directory.with_name("wal.tmp")  # also the name in earlier releases
     leftover.mkdir(parents=True)
     (leftover / "0000000000000000-0000000000000000.wal").write_bytes(b"half")
     wal, contents = reopen(create(directory))
@@ -299,7 +315,23 @@ def test_absent_log_is_refused(directory: Path) -> None:
         Wal.open(directory, START)
 
 
-def test_opening_removes_segments_never_finished(directory: Path) -> None:
+def test_opening_removes_the_segment_of_a_killed_cut(directory: Path) -> None:
+    wal, written = create(directory, segment_bytes=500), entries(1, 40)
+    wal.append(state(0), written)
+    with KillPoints(directory).recording() as points:
+        wal.flush(sync=True)
+    assert wal.statistics().cut_count == 1
+    wal.close()
+    for point in points:
+        point.files.restore(directory)
+        wal, contents = Wal.open(directory, START)
+        wal.close()
+        assert contents.entries == written, f"killed after it {point.change}"
+        left = [name for name in os.listdir(directory) if not name.endswith(".wal")]
+        assert not left, f"killed after it {point.change}"
+
+
+def test_opening_removes_the_spare_segments_of_etcd(directory: Path) -> None:
     wal = create(directory)
     for name in ("0.tmp", "1.tmp"):
         (directory / name).write_bytes(b"unfinished")

@@ -1,0 +1,12 @@
+"""Work that is interrupted and then repeated leaves a store that equals the model.
+
+    works.py          the kinds of work; add new ones here
+    interruptions.py  kills, disk errors, graceful stops and broken connections
+    law.py            what follows an interruption, and the failure report
+    rig.py            a member with its model, and the actions that the report lists
+    member.py         the real driver, services and files, in virtual time
+    differences.py    how a store differs from the model, in words
+
+The server itself writes all leftover files, and no test here knows their names.
+`compaction/test_crashes.py` applies the law to compaction and defragmentation.
+"""
