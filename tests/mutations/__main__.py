@@ -21,6 +21,7 @@ from tests.mutations import compaction
 from tests.mutations.generic import draw
 from tests.mutations.mutation import Mutation
 from tests.mutations.runner import Job, Outcome, Runner, Verdict, jobs_of
+from tests.mutations.stale import report, stale_entries
 from tests.mutations.table import MUTATIONS
 
 AT_ONCE = 2
@@ -39,6 +40,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for mutation in chosen:
             console.print(f"{mutation.name:34}{mutation.breaks}", markup=False)
         return 0
+    entries = [] if options.random else stale_entries(chosen)
+    if options.compaction and not options.only:
+        entries += compaction.stale_names(compaction.mutations())
+    if entries:
+        console.print(report(entries), markup=False, soft_wrap=True)
+        return 2
     with tempfile.TemporaryDirectory(prefix="miniet-mutations-") as directory:
         outcomes = _run(console, Path(directory), chosen, options.jobs)
     if options.compaction:

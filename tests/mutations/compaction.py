@@ -6,10 +6,12 @@ generic mutation of the functions that a compaction runs.
 
 import ast
 from dataclasses import replace
+from difflib import get_close_matches
 from functools import partial
 
 from tests.mutations.generic import find_all, mutation_at
 from tests.mutations.mutation import ROOT, Mutation
+from tests.mutations.stale import place_of
 
 _FOLDER = "tests/property/compaction"
 _FIRST = ("basics", "retained", "engine", "retention", "histories", "interleaving")
@@ -58,6 +60,14 @@ ETCD_BUGS = (
         "        if keeps_deletes and at in ends and self.get(at):\n"
         "            keep = set()\n"
         "        tombstone = self._tombstone_at(at) if",
+    ),
+    _bug(
+        name="backend/defragment-reuses-its-copy",
+        breaks="after a killed defragmentation, the next one brings deleted keys back",
+        file="miniet/backend/files.py",
+        old='f"{path.name}.tmp.{os.urandom(4).hex()}"',
+        new='f"{path.name}.defrag"',
+        tests=(f"{_FOLDER}/test_crashes.py",),
     ),
     _bug(
         name="engine/physical-responds-early",
@@ -315,7 +325,7 @@ def mutations() -> list[Mutation]:
         name_at = {
             line: name
             for name in names.split()
-            for lines in functions[name]
+            for lines in functions.get(name, ())
             for line in lines
         }
         source = path.read_text().splitlines()
@@ -330,3 +340,20 @@ def mutations() -> list[Mutation]:
                 breaks = f"{name_at[place.node.lineno]}: {line}"
                 found.append(replace(mutation, breaks=breaks, tests=_TESTS))
     return found
+
+
+def stale_names(found: list[Mutation]) -> list[str]:
+    """List what `FUNCTIONS` and `HARMLESS` name in vain, given all `mutations`."""
+    entries = [
+        f"{place_of(file)}: FUNCTIONS: miniet/{file} has no function {name}"
+        for file, names in FUNCTIONS.items()
+        for name in names.split()
+        if f"def {name}(" not in (ROOT / "miniet" / file).read_text()
+    ]
+    known = {each.breaks for each in found}
+    return entries + [
+        f"{place_of(text)}: HARMLESS: no such mutation\n  listed:  {text!r}\n"
+        f"  closest: {get_close_matches(text, known, 1, 0)[0]!r}"
+        for text in HARMLESS
+        if text not in known
+    ]

@@ -12,19 +12,29 @@ from tests.mutations import compaction, runner
 from tests.mutations.generic import draw, find_all
 from tests.mutations.mutation import ROOT, Mutation
 from tests.mutations.runner import Job, Outcome, Runner, Verdict, jobs_of, read_verdict
+from tests.mutations.stale import report, stale_entries
 from tests.mutations.table import MUTATIONS
 
-_TEXTS = {file: (ROOT / file).read_text() for file in {each.file for each in MUTATIONS}}
+
+def test_every_mutation_applies_to_the_source() -> None:
+    if entries := stale_entries([*MUTATIONS, *compaction.ETCD_BUGS]):
+        pytest.fail(report(entries), pytrace=False)
 
 
-def test_old_texts_stand_in_their_files_once() -> None:
-    for mutation in MUTATIONS:
-        text = _TEXTS[mutation.file]
-        mutated = mutation.mutated(text)  # or ValueError, with the name
-        ast.parse(mutated, mutation.name)
-        assert mutated != text, mutation.name
-        missing = [test for test in mutation.tests if not (ROOT / test).exists()]
-        assert not missing, mutation.name
+def test_all_stale_entries_are_listed_with_their_lines(tmp_path: Path) -> None:
+    olds = {"valid": "a = 1", "renamed": "total = a", "twice": " = ", "syntax": "= 1"}
+    (tmp_path / "tests/mutations").mkdir(parents=True)
+    (tmp_path / "tests/mutations/t.py").write_text("\n".join(map(repr, olds)))
+    (tmp_path / "a.py").write_text("a = 1\ntotals = a\n")
+    mutations = [
+        Mutation(name=name, breaks="", file="a.py", old=old, new="pass", tests=())
+        for name, old in olds.items()
+    ]
+    renamed, twice, syntax = stale_entries(mutations, tmp_path)
+    assert renamed.startswith("tests/mutations/t.py:2: renamed: `old` is not in a.py")
+    assert renamed.endswith("closest: 'totals = a' (a.py:2)")
+    assert twice.startswith("tests/mutations/t.py:3: twice: `old` occurs 2 times")
+    assert syntax.startswith("tests/mutations/t.py:4: syntax: `new` causes a syntax")
 
 
 def test_names_are_unique_and_begin_with_their_package() -> None:
@@ -51,11 +61,10 @@ def test_equal_seeds_draw_equal_mutations() -> None:
 
 @pytest.mark.extended
 def test_compaction_mutants_still_apply_to_the_source() -> None:
-    mutations = compaction.mutations()  # KeyError if a listed function is gone
-    for mutation in compaction.ETCD_BUGS:
-        ast.parse(mutation.mutated((ROOT / mutation.file).read_text()))
+    mutations = compaction.mutations()
+    if entries := compaction.stale_names(mutations):
+        pytest.fail(report(entries), pytrace=False)
     assert len(mutations) > 100
-    assert set(compaction.HARMLESS) <= {each.breaks for each in mutations}
 
 
 def test_generic_mutations_are_of_all_kinds() -> None:

@@ -1,9 +1,10 @@
-"""The deliberate mutations, a module per package that they break."""
+"""The deliberate mutations, by the package or the kind of work that they break."""
 
 from tests.mutations.table import (
     auth,
     backend,
     engine,
+    interrupted,
     lab,
     lease,
     mvcc,
@@ -24,6 +25,7 @@ MUTATIONS = (
     *engine.MUTATIONS,
     *auth.MUTATIONS,
     *server.MUTATIONS,
+    *interrupted.MUTATIONS,
     *trace.MUTATIONS,
     *lab.MUTATIONS,
 )
