@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from textwrap import shorten
 
 from miniet.errors import MinietError
 from tests.simulation.loop import OWNER
@@ -31,12 +32,14 @@ class Interruption:
 def kills(stage):
     """Kill the process after each change to a file."""
     allowed = {}  # by step; the last look is the strictest
+    requests = {}
 
     async def record(rig):
         class Points(KillPoints):
             def look(self, *_):
                 super().look()
                 allowed[len(self)] = rig.models
+                requests.setdefault(len(self), _in_flight(rig))
 
         await stage.begin(rig)
         with Points(rig.root).recording() as points:
@@ -62,7 +65,7 @@ def kills(stage):
         before = [each.change for each in points[: number - 1]][-3:]
         text = (
             f"The process is killed after it {point.change}.\n"
-            f"at: {point.place or 'between two steps'}\n"
+            f"at: {point.place or 'between two steps'}{requests[number]}\n"
             f"previous steps: {'; '.join(before) or 'none'}\n"
             f"files left: {', '.join(left) or 'none'}"
         )
@@ -140,11 +143,21 @@ def _on_step(rig, callback):
         yield
 
 
+def _in_flight(rig):
+    if rig.in_flight is None:
+        return ""
+    text = shorten(repr(rig.in_flight), 80, placeholder=" ...")
+    return f"\nrequest without a response, which may or may not take effect: {text}"
+
+
 def _steps(stage):
+    def where(rig):
+        return place() + _in_flight(rig)
+
     async def record(rig):
         steps = []
         await stage.begin(rig)
-        with _on_step(rig, lambda call: steps.append((call, place()))):
+        with _on_step(rig, lambda call: steps.append((call, where(rig)))):
             await stage.work.run(rig)
         return steps
 

@@ -33,14 +33,16 @@ _THREAD_DELAYS_S = (0.001, 0.001)
 class Failure(Exception):
     """The actions of a run, and the problem that ended it."""
 
-    def __init__(self, story, error):
+    def __init__(self, rig, error):
         problem = str(error)
         if not isinstance(error, Violation):
             frames = list(walk_tb(error.__traceback__))[::-1]
             problem = f"The last action failed: {type(error).__name__}: {error}"
             if where := place(frames):
                 problem += f"\n  at: {where}"
-        actions = [f"  {number}. {line}" for number, line in enumerate(story, 1)]
+        for name, action in rig.leftovers.items():
+            problem += f"\nLeftover file {name} still existed after action {action}."
+        actions = [f"  {number}. {line}" for number, line in enumerate(rig.story, 1)]
         super().__init__("\n".join([*actions, "", problem]))
         self.is_leftover = isinstance(error, Leftover)
 
@@ -88,7 +90,7 @@ class Stage:
                 return await scenario(rig)
         except Exception as error:
             cause = Violation("The last action hangs.") if limit.expired() else error
-            raise Failure(rig.story, rig.member.error or cause) from error
+            raise Failure(rig, rig.member.error or cause) from error
         finally:
             for member in (rig.member, rig.leader):
                 with suppress(Exception):  # it must not replace the violation
@@ -120,17 +122,13 @@ def _search(stage, interruptions):
     async def uninterrupted(rig):
         await stage.begin(rig)
         await stage.work.run(rig)
-        return {_kind(name) for name in await _repeat(rig, stage.work)}
+        return await _repeat(rig, stage.work)
 
     async def interrupted(step, rig):
         await step.happen(rig)
-        left = [
-            f"{name} (last seen after action {action})"
-            for name, action in (await _repeat(rig, stage.work)).items()
-            if _kind(name) not in usual
-        ]
-        if left:
-            raise Leftover(f"Leftover files were not removed: {', '.join(left)}")
+        await _repeat(rig, stage.work, usual)
+        if rig.leftovers:
+            raise Leftover("The data is correct, but a file was not cleaned up.")
 
     usual, failures = stage.run(uninterrupted), {}
     steps = list(interruptions(stage))
@@ -152,14 +150,16 @@ def _search(stage, interruptions):
     )
 
 
-async def _repeat(rig, work):
-    """Return each file that a check saw, with the number of the last such action."""
-    seen = {}
+async def _repeat(rig, work, usual=None):
+    """Return the kinds of files that the member had; only `usual` ones are expected."""
+    seen = set()
 
     async def check():
         await rig.check()
-        names = Files(rig.member.directory / "member").contents
-        seen.update(dict.fromkeys(names, len(rig.story)))
+        for name in Files(rig.member.directory / "member").contents:
+            seen.add(_kind(name))
+            if usual and _kind(name) not in usual:
+                rig.leftovers[name] = len(rig.story)
 
     await check()
     await rig.write()

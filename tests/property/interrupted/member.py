@@ -25,6 +25,7 @@ SETTINGS = {
     "max_wals": 1,
     "max_snapshots": 1,
     "compaction_batch_limit": 5,
+    "compaction_sleep_interval_s": 0.1,  # a periodic commit follows each batch
     "backend_batch_limit": 10,
     "max_learners": 4,
     "strict_reconfig_check": False,

@@ -32,10 +32,13 @@ class Rig:
 
     models: the states that the member may have, oldest first. There are several while
         a request has no response, or while the learner is behind.
+    leftovers: unexpected files, each with the last action after which it existed.
     """
 
     def __init__(self, root, models, *, has_leader):
         self.root, self.models, self.story = root, models, []
+        self.in_flight = None
+        self.leftovers = {}
         loop = asyncio.get_running_loop()
         self.wires = Wires(loop, Random(0)) if has_leader else None
         self.member = Member(root / "data", self.wires)
@@ -100,7 +103,9 @@ class Rig:
         model = self.model.copy()
         model.apply(request)
         self.models = [*self.models, model]
+        self.in_flight = request
         await self.leader.call(_METHODS[type(request)], wire.message(request))
+        self.in_flight = None
         if not self.wires:
             self.models = [model]
 
@@ -142,11 +147,11 @@ class Rig:
             lambda: has_applied() and not engine.store.compaction_pending,
             "The pending compaction did not finish",
         )
-        revision = engine.store.current_revision
-        likely = [each for each in self.models if each.revision == revision]
+        found = engine.store.current_revision, engine.store.compact_revision
+        likely = [m for m in self.models if (m.revision, m.compact_revision) == found]
         lines, model = min(
             ((differences(engine, each), each) for each in likely or [self.model]),
-            key=lambda found: len(found[0]),
+            key=lambda each: len(each[0]),
         )
         if lines:
             raise Violation("\n  ".join(["The store differs from the model:", *lines]))
