@@ -280,6 +280,10 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.holds.hold(stage)
 
+    def _deferring_expiry(self, leases: set[int]) -> AbstractAsyncContextManager[None]:
+        self._check_running()
+        return time_travel.deferring_expiry(self._driver, leases)
+
     def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
         self._check_running()
         return self._faults.holding_catch_up()

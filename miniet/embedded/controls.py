@@ -274,6 +274,10 @@ class Controls(ABC):
             finally:
                 held.has_ended = True
 
+    def _deferring_expiry(self, leases: set[int]) -> AbstractContextManager[None]:
+        """Let these leases expire only when the block ends."""
+        return self._link().within("_deferring_expiry", leases)
+
     def _holding_catch_up(self) -> AbstractContextManager[None]:
         """Create watchers of past revisions, but send them no events."""
         return self._link().within("_holding_catch_up")

@@ -1,6 +1,8 @@
 """Moves a server's clock, and runs the periodic work that becomes due."""
 
 from asyncio.tasks import sleep
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from miniet.clock import monotonic, time
 from miniet.engine.requests import RequestKind
@@ -72,6 +74,20 @@ async def advance(
     engine.watch.step_progress()
     driver.kick_watchers()
     driver.wake()
+
+
+@asynccontextmanager
+async def deferring_expiry(driver: Driver, leases: set[int]) -> AsyncIterator[None]:
+    """Let these leases expire only when the block ends, even if granted within it."""
+    expiry = driver.engine._lease_expiry
+    expiry.deferred |= leases
+    try:
+        await _wait_revocations(driver)  # of those that have already expired
+        yield
+    finally:
+        expiry.end_deferral()
+        driver.wake()
+    await _wait_revocations(driver)
 
 
 async def _wait_revocations(driver: Driver) -> None:

@@ -18,6 +18,8 @@ class LeaseExpiry:
 
     If a lease is not revoked within the lessor's retry interval, the lessor returns it
     again. So it does no harm to forget a lease here.
+
+    deferred: leases that the test kit keeps past their expiry, until `end_deferral`.
     """
 
     def __init__(self, lessor: Lessor, proposals: Proposals) -> None:
@@ -25,6 +27,7 @@ class LeaseExpiry:
         self._proposals = proposals
         self._waiting: deque[int] = deque()
         self._in_flight = 0
+        self.deferred: set[int] = set()
 
     @property
     def is_due(self) -> bool:
@@ -39,7 +42,15 @@ class LeaseExpiry:
     def collect_steps(self) -> Steps[None]:
         """Note which leases have expired; run this every 500 ms."""
         expired = yield from self._lessor.take_expired_steps()
-        self._waiting.extend(expired)
+        self._waiting.extend(each for each in expired if each not in self.deferred)
+
+    def end_deferral(self) -> None:
+        """Note the deferred leases that have expired, ahead of the lessor's retry."""
+        for lease_id in sorted(self.deferred):
+            left_s = self._lessor.expires_in_s(lease_id)
+            if left_s is not None and left_s <= 0 and self._lessor.lookup(lease_id):
+                self._waiting.append(lease_id)
+        self.deferred.clear()
 
     def reset(self) -> None:
         """Forget the leases that wait for a proposal."""

@@ -19,6 +19,7 @@ from miniet.testing.api import (
     Put,
     Range,
     RangeAnswer,
+    Reason,
     Request,
     Revoke,
     Txn,
@@ -36,6 +37,7 @@ from miniet.testing.outages import (
     wait_for_watcher,
 )
 from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote
+from miniet.testing.responses import describe
 
 if TYPE_CHECKING:
     from miniet.embedded.second_endpoint import SecondEndpoint
@@ -70,7 +72,7 @@ def check_cache(
     and `v1`. A key is deleted only if the history deletes it, and ends with the value
     and the lease that the history leaves it. For every outage to have a change to lose,
     a history needs two keys and a second value or a delete, or else four keys, each in
-    its own request.
+    its own request. The leases of its keys expire only after the last outage.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -85,7 +87,7 @@ def check_cache(
         timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists what led to that.
-        ValueError: an outage reached no client.
+        ValueError: an outage reached no client, or the server refused an added write.
         InvalidRequestError: the server rejects a write as invalid or too large.
         RuntimeError: the call has blocked the cache's event loop.
     """
@@ -132,6 +134,7 @@ class _Check:
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
         self._fillers = _fillers(history)
+        self._keys = {put.key for put in _puts(history)}
         # The states that the history has given each key, in order.
         self._changes_by_key: dict[bytes, list[_Change]] = defaultdict(list)
         stored = self._data()
@@ -144,6 +147,20 @@ class _Check:
         self.has_reconnected = False
 
     def run(self) -> None:
+        # An expiry would delete the stale key that shows a bug, and fail later puts.
+        with self._server._deferring_expiry(self._leases()):
+            self._run_outages()
+        with self._compared():
+            self._steps.append("overdue leases expire")
+
+    def _leases(self) -> set[int]:
+        """Return the leases that the history's keys have now, or may get."""
+        puts = _puts(self._writes)
+        if self._server.statistics().lease.attached_key_count:
+            puts += self._stored_puts().values()
+        return {put.lease for put in puts if put.lease and put.key in self._keys}
+
+    def _run_outages(self) -> None:
         outages = [self._cannot_resume, self._compacted_before_watch, self._reconnect]
         self._random.shuffle(outages)
         with self._explained():
@@ -406,15 +423,27 @@ class _Check:
     def _send(self, write: Request) -> None:
         """Send one of the history's writes, and record its changes."""
         before = self._data()
-        self._add(write, note="")
+        self._remote.send(write)  # a history may have writes that fail
+        self._note(write)
         after = self._data()
-        for key in sorted(before.keys() - after.keys() - {UNUSED_KEY}):
+        for key in sorted(self._keys & (before.keys() - after.keys() - {UNUSED_KEY})):
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
-            self._changes_by_key[key].append(Put(key, value))
+            if key in self._keys:  # else another client has put it
+                self._changes_by_key[key].append(Put(key, value))
 
-    def _add(self, write: Request, note: str = "; added to the history") -> None:
-        self._remote.send(write)
+    def _add(self, write: _Change) -> None:
+        """Send a write of the check's own, which must succeed."""
+        outcome = self._remote.send(write)
+        if isinstance(outcome, Reason | str):
+            raise ValueError(
+                f"the server refused {write!r:.200}, which the check added "
+                f"({describe(outcome)[0]}); during check_cache, nothing else may "
+                "revoke the history's leases, delete its keys or make writes fail"
+            )
+        self._note(write, "; added to the history")
+
+    def _note(self, write: Request, note: str = "") -> None:
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
 
     # ---- comparison
@@ -511,10 +540,13 @@ def _fillers(history: History) -> list[Put]:
     return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
 
 
-def _plain_puts(history: History) -> list[Put]:
+def _puts(history: Iterable[Request]) -> list[Put]:
     operations = (each for request in history for each in operations_of(request))
-    puts = [each for each in operations if isinstance(each, Put)]
-    return [Put(each.key, each.value) for each in puts if not each.ignore_value]
+    return [each for each in operations if isinstance(each, Put)]
+
+
+def _plain_puts(history: History) -> list[Put]:
+    return [Put(put.key, put.value) for put in _puts(history) if not put.ignore_value]
 
 
 def _encoded(cache: Mapping[Any, Any]) -> dict[bytes, bytes]:

@@ -280,6 +280,10 @@ def test_table_of_passing_caches(etcd, second, history, kind):
 
 @pytest.mark.parametrize(("history", "kind"), [*cells(passing=False)])
 def test_table_of_failing_caches(etcd, second, history, kind, monkeypatch):
+    assert_fails(etcd, second, history, kind, monkeypatch)
+
+
+def assert_fails(etcd, second, history, kind, monkeypatch):
     crashes = []
     monkeypatch.setattr(threading, "excepthook", crashes.append)
     # These caches need milliseconds. Only the outages keep the longer timeout.
@@ -350,6 +354,67 @@ def test_key_whose_lease_expires_during_the_check_stays_deleted(
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
     assert etcd.dump("/app/") == {"/app/b": "2"}
+
+
+SHORT_LEASE = [Grant(1, 2), *leased("a=on b=on a=off", 1), Revoke(1)]
+
+
+@pytest.fixture
+def _hurried(etcd, monkeypatch):
+    """Let a short lease's TTL pass after every write."""
+    send = caches.Remote.send
+
+    def send_and_advance(remote, request):
+        outcome = send(remote, request)
+        if not isinstance(request, Txn):  # the check's own read
+            etcd.advance(10)
+        return outcome
+
+    monkeypatch.setattr(caches.Remote, "send", send_and_advance)
+
+
+def slow_except(quick, kinds):
+    return [pytest.param(k, marks=[pytest.mark.slow] * (k is not quick)) for k in kinds]
+
+
+@pytest.mark.usefixtures("_hurried")
+@pytest.mark.parametrize("kind", slow_except(KeepsOldValues, FAULTY))
+def test_short_lease_hides_no_bug(etcd, second, kind, monkeypatch):
+    history = SHORT_LEASE if kind in NO_DELETE else SHORT_LEASE[:-1]
+    assert_fails(etcd, second, history, kind, monkeypatch)
+
+
+@pytest.mark.usefixtures("_hurried")
+@pytest.mark.parametrize("kind", slow_except(Resuming, CORRECT))
+def test_only_leases_of_the_historys_keys_expire_late(etcd, second, kind):
+    def read():
+        seen.append(etcd.dump())
+        return cache.data
+
+    for key in ("/app/old", "/app/other"):
+        etcd.load({key: "on"}, lease=etcd.client().grant(9))
+    seen, history = [], [*SHORT_LEASE[:-1], Put("/app/old", "off", ignore_lease=True)]
+    with running(kind, second.endpoint) as cache:
+        check_cache(history, etcd, second, read)
+        assert cache.data == etcd.dump() == {}
+    assert {"/app/a": "off", "/app/b": "on", "/app/old": "off"} in seen
+
+
+def test_leases_expire_after_a_failed_check(etcd, second):
+    lease = etcd.client().grant(600)
+    with pytest.raises(ValueError, match="nothing watched"):
+        check_cache(leased("a=1", lease), etcd, second, dict, timeout_s=0)
+    assert etcd.statistics().lease.lease_count == 1
+    etcd.advance(600)
+    assert etcd.statistics().lease.lease_count == 0
+
+
+def test_refused_write_of_the_check_is_reported(etcd, second):
+    check = caches._Check([], etcd, second, dict, timeout_s=1)
+    with pytest.raises(ValueError, match=r"refused Put.*no such lease"):
+        check._add(Put("/app/a", "on", 7))
+    with etcd.failing("Put", "INTERNAL"), pytest.raises(ValueError, match="refused"):
+        check._add(Put("/app/a", "on"))
 
 
 @pytest.mark.parametrize("outage", ["_reconnect", "_compacted_before_watch"])
