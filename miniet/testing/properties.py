@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Protocol, get_args
@@ -78,6 +77,7 @@ OF_WATCHES = (
     Property.DELIVERY,
     Property.PROGRESS,
 )
+_CLOSES = "the server keeps running when the client then closes its watch stream"
 
 
 class CrashError(MinietError):
@@ -156,7 +156,7 @@ def play(
     model, checks = Model(release=release), Counter() if checks is None else checks
     exercised = set() if exercised is None else exercised
     watchers = Watchers(model, lambda: target.open_stream(), may_get_snapshots)
-    with closing(watchers):
+    try:
         for position, request in enumerate(history):
             expected = model.apply(request)
             try:
@@ -185,6 +185,13 @@ def play(
                 if checked not in (*OF_WATCHES, Property.HASHES, Property.SPACE):
                     return
             after(position)
+        try:
+            watchers.close()
+        except CrashError as crash:
+            lines = describe(str(crash))
+            yield Violation(Property.AVAILABILITY, history, [_CLOSES], lines)
+    finally:
+        watchers.abandon()
 
 
 def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:

@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Protocol
@@ -208,11 +209,17 @@ class Watchers:
 
     def close(self) -> list[_Watcher]:
         """End the stream, and return the watchers that were still open."""
-        if self._stream is not None:
-            self._stream.close()
-        watchers, self._watchers, self._stream = self._watchers.values(), {}, None
+        stream, self._stream = self._stream, None
+        watchers, self._watchers = self._watchers.values(), {}
         self._asked.clear()
+        if stream is not None:
+            stream.close()
         return [replace(each, progress=[]) for each in watchers if each.is_open]
+
+    def abandon(self) -> None:
+        """End the stream after a failure, which no further error may replace."""
+        with suppress(Exception):
+            self.close()
 
     def _receive(self, *, is_creating: bool = False) -> rpc_pb2.WatchResponse | None:
         if self._stream is None:
@@ -221,7 +228,7 @@ class Watchers:
         if not isinstance(response, rpc_pb2.WatchResponse):
             if response is not None:
                 self._error = response
-                self.close()
+                self.abandon()
             return None
         if response.created:
             pass
@@ -251,7 +258,7 @@ class Watchers:
             expected, actual = self._compare(each, due[each.watch])
             if self._error or expected != actual:
                 actual, self._error = self._error or actual, ""
-                self.close()  # or it would fail again at each read
+                self.abandon()  # or it would fail again at each read
                 return expected, actual
         early = [*filter(None, map(self._early_progress, watchers))]
         return (replace(early[0], is_early=False), early[0]) if early else (None, None)

@@ -13,7 +13,7 @@ from miniet.testing.api import (
     ReadEvents,
     RequestProgress,
 )
-from miniet.testing.properties import Property, play
+from miniet.testing.properties import CrashError, Property, play
 from tests.unit.testing.model_stream import ScriptedStream, event
 from tests.unit.testing.test_histories import Correct
 
@@ -100,3 +100,32 @@ def test_canceled_watcher_gets_the_first_of_its_events(responses, expected):
 def test_idle_watcher_is_canceled_only_while_it_catches_up(start, expected):
     history = [OpenWatcher(1, b"idle", b"", start), OpenWatcher(2, b"z"), *WRITES]
     assert violated(history, [notice(4)]) is expected
+
+
+def play_with_failing_close(history, error, **options):
+    class FailsToClose(ScriptedStream):
+        def close(self):
+            raise error
+
+    server = Correct()
+    server.open_stream, server.send = FailsToClose, options.pop("send", server.send)
+    return play([OpenWatcher(0, b"a"), *history], server, **options)
+
+
+@pytest.mark.parametrize("error", [CrashError("gone"), OSError()], ids=repr)
+def test_error_in_cleanup_replaces_no_failure(error):
+    [lost] = play_with_failing_close([Put(b"a"), ReadEvents()], error)
+    assert lost.property is DELIVERY
+    [wrong] = play_with_failing_close([Put(b"a")], error, send=repr)
+    assert wrong.property is Property.WRITES
+    unfinished = play_with_failing_close([Put(b"a")], error, send=repr)
+    assert next(unfinished) == wrong
+    unfinished.close()
+    with pytest.raises(KeyError):
+        next(play_with_failing_close([], error, after={}.pop))
+
+
+def test_crash_in_cleanup_is_a_violation_with_its_history():
+    [found] = play_with_failing_close([Put(b"a")], CrashError("gone"))
+    assert (found.property, found.actual) == (Property.AVAILABILITY, ["gone"])
+    assert found.history == [OpenWatcher(0, b"a"), Put(b"a")]
