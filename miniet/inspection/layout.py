@@ -240,6 +240,9 @@ def watchers_section(watchers: model.Watchers | None) -> Section:
     if watchers.event_count:
         events = counted(watchers.event_count, "event")
         facts.append(f"waiting: {events}, {size(watchers.event_bytes)}")
+    if watchers.compacted_count:
+        compacted = counted(watchers.compacted_count, "watcher")
+        facts.append(f"compacted: {compacted}, kept until canceled or disconnected")
     return Section(
         Structure.WATCHERS.label,
         f"{number(watchers.synced_count)} synced, "

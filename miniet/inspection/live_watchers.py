@@ -96,6 +96,7 @@ class WatcherScan:
             synced_count=counts.synced_count,
             unsynced_count=counts.unsynced_count,
             victim_count=counts.victim_count,
+            compacted_count=counts.compacted_count,
             event_count=counts.held_event_count,
             event_bytes=counts.held_event_bytes,
             watchers=watchers,

@@ -330,6 +330,8 @@ class Watchers:
     synced_count: int
     unsynced_count: int
     victim_count: int
+    compacted_count: int = 0
+    """Ended by a compaction, but not yet canceled by their clients; not listed."""
     event_count: int
     """Distinct waiting events; watchers share them."""
     event_bytes: int

@@ -105,8 +105,8 @@ class Counts:
     """Client connections, as the operating system counts them."""
     stream_count: int = _count("watch.stream_count")
     """Open watch streams."""
-    watcher_count: int = _count("watch.watcher_count")
-    """Watchers."""
+    watcher_count: int = _count("watch.open_count")
+    """Watchers, including compacted ones that their clients have not canceled."""
     range_watcher_count: int = _count("watch.range_watcher_count")
     """Watchers of a range, not of a single key."""
     watched_key_count: int = _count("watch.watched_key_count")

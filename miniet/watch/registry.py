@@ -194,7 +194,8 @@ class WatchRegistry(ABC):
         slow = unsynced + places.victim_count
         return WatchStatistics(
             stream_count=len(self._ticks),
-            watcher_count=places.watcher_count,
+            open_count=places.watcher_count,
+            watcher_count=synced + slow,
             range_watcher_count=places.range_watcher_count,
             watched_key_count=places.synced.key_count,
             watcher_key_bytes=places.key_bytes,

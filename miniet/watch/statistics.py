@@ -26,6 +26,7 @@ class WatchStatistics:
     held_event_count: distinct events that wait in streams or with victims.
     held_event_bytes: encoded size of these events: the memory that slow clients cost.
     events_total: events that were taken from streams to be sent, since the start.
+    open_count: `watcher_count` plus `compacted_count` (etcd's metric of watchers).
     """
 
     stream_count: int
@@ -47,3 +48,4 @@ class WatchStatistics:
     held_event_count: int
     held_event_bytes: int
     events_total: int
+    open_count: int = 0

@@ -50,7 +50,7 @@ class WatcherPlaces:
         self.resumable: dict[Outbox, None] = {}
         self.unsynced_count = 0  # includes the parked watchers
         self.victim_count = 0
-        self.watcher_count = 0  # synced, unsynced and victims
+        self.watcher_count = 0  # includes the compacted watchers
         self.closed_total = 0
         # Watchers whose history is compacted, and whose clients have not canceled them.
         self.compacted_count = 0
@@ -107,6 +107,7 @@ class WatcherPlaces:
     def _leave(self, watcher: Watcher) -> None:
         state = watcher.state
         if state is WatcherState.NEW:
+            self.watcher_count += 1
             return
         if state is WatcherState.COMPACTED:
             self.compacted_count -= 1
@@ -124,6 +125,7 @@ class WatcherPlaces:
     def _enter(self, watcher: Watcher, batch: EventBatch | None) -> None:
         state = watcher.state
         if state is WatcherState.CANCELED:
+            self.watcher_count -= 1
             self.closed_total += 1
             return
         if state is WatcherState.COMPACTED:
@@ -167,7 +169,6 @@ class WatcherPlaces:
             self.resumable.pop(watcher.outbox, None)
 
     def _count(self, watcher: Watcher, step: int) -> None:
-        self.watcher_count += step
         self.key_bytes += step * (len(watcher.key) + len(watcher.range_end))
         if watcher.range_end:
             self.range_watcher_count += step

@@ -408,3 +408,19 @@ def test_async_server_holds_and_inspects():
             return await etcd.inspect("foo")
 
     assert where(asyncio.run(main())) == (["unstable"], [])
+
+
+@pytest.mark.traced
+def test_compacted_watchers_are_counted_until_their_stream_closes(frozen):
+    frozen.load(dict.fromkeys("abc", ""))
+    frozen.compact()
+    retries = [watcher_of(b"a", start_revision=2)] * 100
+    with ExitStack() as streams:
+        with frozen.trace_memory() as trace:
+            streams.enter_context(frozen.client().watch(retries))
+            wait_until(lambda: frozen.statistics().watch.compacted_count == 100, "all")
+        assert "+100 watchers" in repr(trace)
+        assert "compacted: 100 watchers" in repr(frozen.inspect().watchers)
+        assert frozen.statistics().watch.watcher_count == 0
+    wait_until(lambda: frozen.statistics().watch.open_count == 0, "they are freed")
+    assert "compacted" not in repr(frozen.inspect().watchers)

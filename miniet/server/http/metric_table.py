@@ -249,7 +249,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "watch.stream_count",
         "Open watch streams.",
     ),
-    ("debugging_mvcc_watcher_total", GAUGE, "watch.watcher_count", "Watchers."),
+    ("debugging_mvcc_watcher_total", GAUGE, "watch.open_count", "Watchers."),
     (
         "debugging_mvcc_slow_watcher_total",
         GAUGE,

@@ -169,3 +169,28 @@ def test_stalled_watcher_has_the_pending_events_of_etcd(release, tmp_path):
             pending.append(value(server, f"{MVCC}pending_events_total"))
     # etcd also counts the response that it is sending.
     assert pending[0] == pytest.approx(pending[1], abs=1)
+
+
+@pytest.mark.parametrize("kind", [MINIET_ON_DISK, ETCD])
+@pytest.mark.parametrize("release", RELEASES)
+def test_compacted_watcher_counts_until_it_is_canceled(release, kind, tmp_path):
+    def wait_for(count):
+        names = f"{MVCC}watcher_total", f"{MVCC}slow_watcher_total"
+        wait_until(
+            lambda: [value(server, name) for name in names] == [count, 0],
+            f"{count} watchers, none of them slow",
+        )
+
+    with running(kind, tmp_path, release=release) as server:
+        server.put_all(*[(b"a", b"")] * 3)
+        server.compact(4)
+        watch = server.watch()
+        for _ in range(3):
+            watch.created(key=b"a", start_revision=2)
+            assert watch.receive().compact_revision == 4
+        wait_for(3)
+        for watch_id in (0, 0, 1):
+            watch.cancel_watcher(watch_id)
+        wait_for(1)
+        watch.cancel()
+        wait_for(0)

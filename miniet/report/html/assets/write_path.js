@@ -448,13 +448,14 @@ const drawWritePath = (() => {
   function watchers(view) {
     const all = view.now.watchers;
     if (!all) return unavailable("watchers");
-    const count = all.synced_count + all.unsynced_count + all.victim_count;
+    const compactedCount = all.compacted_count ?? 0;
+    const count = all.synced_count + all.unsynced_count + all.victim_count + compactedCount;
     return structureBox(view, "watchers", {
       summary: `${counted(count, "watcher")} · ${counted(all.event_count, "event")} waiting`,
       children: [
         ...all.watchers.map((item) => watcher(view, item)),
         omitted(all.omitted_count, "more"),
-        empty(all.watchers, "No watchers"),
+        compactedCount ? omitted(compactedCount, "compacted, not yet canceled") : empty(all.watchers, "No watchers"),
       ],
     });
   }
