@@ -32,6 +32,8 @@ from miniet.compiled import skip_import_hooks
 # ignore pip's bytecode, and compile the whole server again in each new environment.
 skip_import_hooks()
 
+from miniet.embedded.preload import preload_factories, restore_libraries  # noqa: E402
+
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
 _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object
 _MEASURE: pytest.StashKey[Callable[[miniet.Server], None]] = _new_key()
@@ -148,8 +150,7 @@ def etcd_factory(
 
     For example: `etcd_factory(tls=True, users={"app": "secret"}, emulate="3.5")`.
     """
-    _check_pytest()
-    created = request.node.stash.setdefault(_CREATED, [])
+    created = _prepare_factory(request)
     with ExitStack() as servers:
         servers.callback(created.clear)  # pytest keeps the stash for the whole session
 
@@ -186,8 +187,7 @@ def etcd_cluster_factory(
 
     For example: `etcd_cluster_factory(5, tls=True, users={"app": "secret"})`.
     """
-    _check_pytest()
-    created = request.node.stash.setdefault(_CREATED, [])
+    created = _prepare_factory(request)
     with ExitStack() as clusters:
         clusters.callback(created.clear)
 
@@ -199,7 +199,18 @@ def etcd_cluster_factory(
         yield start
 
 
+def _prepare_factory(
+    request: pytest.FixtureRequest,
+) -> list[miniet.Server | miniet.Cluster]:
+    """Return the list of what a test's factories have started."""
+    _check_pytest()
+    preload_factories()  # the test may call its factory under a mock
+    stash: pytest.Stash = request.node.stash
+    return stash.setdefault(_CREATED, [])
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    restore_libraries()
     if not item.get_closest_marker("etcd_memory"):
         return
     _check_pytest()

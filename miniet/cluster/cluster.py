@@ -25,6 +25,7 @@ from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.process import ProcessGroup, pause
 from miniet.embedded.options import is_frozen_clock
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.preload import preload_controls
 from miniet.embedded.security import Certificates, Users
 from miniet.errors import MinietError
 from miniet.server.errors import (
@@ -168,6 +169,7 @@ class Cluster:
         """
         if self._gates or any(member.is_running for member in self.members):
             raise StartError("the cluster is already running")
+        preload_controls()
         try:
             self._prepare()
             self._start_members()

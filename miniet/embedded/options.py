@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
-from miniet.embedded.preload import is_test_run
+from miniet.embedded.preload import is_test_run, preload_controls
 from miniet.embedded.security import Certificates, Users
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.config import Config
@@ -64,6 +64,7 @@ class Options:
                 "snapshot and data_dir cannot be combined; to restore onto disk, run "
                 "`etcdutl snapshot restore` and pass its directory as data_dir"
             )
+        preload_controls()
         return cls(
             config=config,
             data_dir=data_dir,
