@@ -194,8 +194,7 @@ class WatchRegistry(ABC):
         slow = unsynced + places.victim_count
         return WatchStatistics(
             stream_count=len(self._ticks),
-            open_count=places.watcher_count,
-            watcher_count=synced + slow,
+            watcher_count=places.watcher_count - places.compacted_count,
             range_watcher_count=places.range_watcher_count,
             watched_key_count=places.synced.key_count,
             watcher_key_bytes=places.key_bytes,

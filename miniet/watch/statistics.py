@@ -26,7 +26,6 @@ class WatchStatistics:
     held_event_count: distinct events that wait in streams or with victims.
     held_event_bytes: encoded size of these events: the memory that slow clients cost.
     events_total: events that were taken from streams to be sent, since the start.
-    open_count: `watcher_count` plus `compacted_count` (etcd's metric of watchers).
     """
 
     stream_count: int
@@ -48,4 +47,8 @@ class WatchStatistics:
     held_event_count: int
     held_event_bytes: int
     events_total: int
-    open_count: int = 0
+
+    @property
+    def open_count(self) -> int:
+        """Watchers that are not canceled, even if compacted (etcd's metric)."""
+        return self.watcher_count + self.compacted_count

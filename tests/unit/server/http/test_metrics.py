@@ -101,7 +101,8 @@ def test_rows_name_fields_that_exist(component: str) -> None:
     module, record = RECORDS[component]
     if find_spec(module) is None or not hasattr(import_module(module), record):
         pytest.skip(f"{module} is not there yet")
-    names = {field.name for field in fields(getattr(import_module(module), record))}
+    kind = getattr(import_module(module), record)
+    names = {*dir(kind), *(field.name for field in fields(kind))}
     paths = [path.split(".") for _, _, path, _ in ROWS]
     used = {field for owner, field in paths if owner == component}
     assert used - names == set()
