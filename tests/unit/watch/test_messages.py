@@ -37,6 +37,7 @@ def test_last_piece_alone_is_not_marked() -> None:
 def test_pieces_stay_below_the_limit_and_join_to_the_whole(
     sizes: list[int], limit: int
 ) -> None:
+    """Covers the fragments of a response above 2 MiB, at a smaller limit."""
     parts = pieces(sizes, limit)
     assert [len(event) for part in parts for event in part.events] == sizes
     assert [part.fragment for part in parts] == [True] * (len(parts) - 1) + [False]
