@@ -218,18 +218,24 @@ class EngineTarget:
 
     def _hash(self, revision):
         store, known = self.rig.engine.store, self._remembered_hashes()
-        assert store.hashed_revisions == known
+        assert store.hashed_revisions == known, (
+            f"HashKV has cached hashes for the compactions at {store.hashed_revisions}"
+            f", not {known}: only one that ran without a restart has hashed all records"
+        )
         try:
             found = store.hash_by_revision(revision)
         except RequestError:
             is_answered = revision == self.model.compact_revision or revision in known
-            assert not (is_answered and self.release.keeps_compaction_hashes)
+            assert not (is_answered and self.release.keeps_compaction_hashes), (
+                f"HashKV refuses revision {revision}, that of a recent compaction"
+            )
             raise
         assert self.release.keeps_compaction_hashes or (
             revision != self.model.compact_revision
-        )
-        assert found.revision == (revision or self.model.revision)
-        assert found.current_revision == self.model.revision
+        ), f"HashKV accepts the compaction revision {revision}, unlike this release"
+        current = self.model.revision
+        _require_equal("the hashed revision", found.revision, revision or current)
+        _require_equal("HashKV's current revision", found.current_revision, current)
         return api.HashAnswer(found.hash, found.compact_revision)
 
     def _watch(self, request):
@@ -246,11 +252,17 @@ class EngineTarget:
         for _ in range(count if store.compaction_pending else 0):
             before = store.compaction_deleted_total
             is_more = self.rig.engine.step_compaction()
-            assert store.compaction_deleted_total - before <= self.setup.batch_limit
+            deleted = store.compaction_deleted_total - before
+            assert deleted <= self.setup.batch_limit, (
+                f"one compaction step deleted {deleted} records, "
+                f"but the batch limit is {self.setup.batch_limit}"
+            )
             if not is_more:
                 self.check_retained()
                 return
-        assert count < ALL or not store.compaction_pending, "it does not end"
+        assert count < ALL or not store.compaction_pending, (
+            f"the compaction did not finish within {ALL} steps"
+        )
 
     def check_retained(self):
         self.rig.check()
@@ -258,7 +270,8 @@ class EngineTarget:
         leases = {
             each.id: each.sorted_keys() for each in self.rig.engine.lessor.leases()
         }
-        assert leases == {each: self.model.keys_of(each) for each in self.model.leases}
+        expected = {each: self.model.keys_of(each) for each in self.model.leases}
+        _require_equal("the map from leases to their keys", leases, expected)
 
 
 class Guarded:
@@ -274,10 +287,19 @@ class Guarded:
 def check_retained(store, model):
     """Check that a store without a running compaction holds no more than it must."""
     rule = model, model.compact_revision, store.keeps_deletes
-    assert stored_revisions(store) == retained_names(*rule)
+    stored, retained = stored_revisions(store), retained_names(*rule)
+    assert stored == retained, (
+        f"after the compaction at {model.compact_revision}, the database "
+        f"lacks the records {[each for each in retained if each not in stored]} "
+        f"and should not have {[each for each in stored if each not in retained]}"
+    )
     statistics = store.statistics()
     for name, count in vars(retained_counts(*rule)).items():
-        assert getattr(statistics, name) == count, name
+        _require_equal(f"{name} after the compaction", getattr(statistics, name), count)
+
+
+def _require_equal(subject, found, expected):
+    assert found == expected, f"{subject} is {found}, but should be {expected}"
 
 
 def _outcome(result):

@@ -152,7 +152,9 @@ def test_a_member_that_stops_does_not_keep_a_database_on_its_way(
                 one.network.send_snapshot(database(), source)
                 assert one.network.statistics().snapshots_sending_count == 1
                 await wait_until(lambda: source.closed_count)
-                assert one.reports == [(2, False)]
+                assert one.reports == [(2, False)], (
+                    "the failed transfer to a silent member must be reported to raft"
+                )
                 assert source.closed_count == 1
 
     asyncio.run(main())
