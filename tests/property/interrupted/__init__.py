@@ -1,7 +1,7 @@
 """Work that is interrupted and then repeated leaves a store that equals the model.
 
     works.py          the kinds of work; add new ones here
-    interruptions.py  kills, disk errors, graceful stops and broken connections
+    interruptions.py  kills, disk errors, stops, canceled calls and broken connections
     law.py            what follows an interruption, and the failure report
     rig.py            a member with its model, and the actions that the report lists
     member.py         the real driver, services and files, in virtual time
@@ -9,4 +9,6 @@
 
 The server itself writes all leftover files, and no test here knows their names.
 `compaction/test_crashes.py` applies the law to compaction and defragmentation.
+`test_leader.py` has the law for work that goes through raft, and `test_sender.py` for
+sending a snapshot over a socket.
 """

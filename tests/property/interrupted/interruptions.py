@@ -12,12 +12,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from textwrap import shorten
+from unittest.mock import patch
 
 from miniet.errors import MinietError
 from tests.simulation.loop import OWNER
 from tests.support.kill_points import KillPoints, file_calls, place, work_steps
 
-_STOPS_MAX = 8
+_SAMPLES_MAX = 8
 _NEED_NO_SPACE = ("os.unlink", "os.remove", "os.rmdir", "os.open")
 
 
@@ -107,9 +108,33 @@ def stops(stage):
         await rig.stop()
         await rig.start()
 
-    steps = _steps(stage)
-    for number in range(0, len(steps), len(steps) // _STOPS_MAX + 1):
-        text = f"A graceful stop is requested.\nat: {steps[number][1]}"
+    for number, where in _sample(stage):
+        text = f"A graceful stop is requested.\nat: {where}"
+        yield Interruption(text, partial(happen, number))
+
+
+def cancels(stage):
+    """Cancel the client's call, and let the member finish what it has begun."""
+
+    async def happen(number, rig):
+        await _run_until(stage, rig, number, lambda rig, task: task.cancel())
+        rig.story.append("The member keeps running.")
+        await asyncio.sleep(2)
+
+    for number, where in _sample(stage):
+        text = f"The client cancels its call.\nat: {where}"
+        yield Interruption(text, partial(happen, number))
+
+
+def retries(stage):
+    """Cancel the client's call, and repeat it while the first may still run."""
+
+    async def happen(number, rig):
+        await _run_until(stage, rig, number, lambda rig, task: task.cancel())
+        await stage.work.run(rig)
+
+    for number, where in _sample(stage):
+        text = f"The client cancels its call, and retries immediately.\nat: {where}"
         yield Interruption(text, partial(happen, number))
 
 
@@ -133,13 +158,16 @@ def disconnects(stage):
 
 @contextmanager
 def _on_step(rig, callback):
-    """Report the member's file operations by name, and its yields as ""."""
+    """Report the member's file operations by name, and its yields and threads as ""."""
 
     def step(call=""):
         if OWNER.get() is rig.member:
             callback(call)
 
-    with file_calls(step), work_steps(step):
+    loop = asyncio.get_running_loop()
+    delay = loop.delay
+    threads = patch.object(loop, "delay", lambda owner: step() or delay(owner))
+    with file_calls(step), work_steps(step), threads:
         yield
 
 
@@ -162,6 +190,12 @@ def _steps(stage):
         return steps
 
     return stage.run(record)
+
+
+def _sample(stage):
+    """Return the numbers and places of a few steps that are spread over the work."""
+    places = [where or "between two steps" for _, where in _steps(stage)]
+    return list(enumerate(places))[:: len(places) // _SAMPLES_MAX + 1]
 
 
 async def _run_until(stage, rig, number, interrupt):

@@ -1,7 +1,8 @@
 """The law: interrupt work at any step, write and compact, repeat it, and restart.
 
 After each of these, the store equals the model, and the member has no kind of file that
-it lacks without the interruption.
+it lacks without the interruption. HashKV is the same as without it, and no read
+transaction stays open. Each `Work` checks that it has achieved its own effect.
 """
 
 import asyncio
@@ -56,6 +57,7 @@ class Stage:
 
     def __init__(self, root, work):
         self.root, self.work = root, work
+        self.hashes = {}  # of the run without interruption
         self._models = [Model(release=Config().release)]
         if not work.is_first:
             self._models = self.run(self._fill)
@@ -66,7 +68,7 @@ class Stage:
         await rig.write()
         await rig.compact()
         await rig.write()
-        if self.work.has_leader:
+        if self.work.has_leader and not self.work.is_joining:
             await rig.catch_up()
             await rig.write()
         await self.work.prepare(rig)
@@ -84,7 +86,7 @@ class Stage:
             return runner.run(self._run(scenario))
 
     async def _run(self, scenario):
-        rig = Rig(self.root, self._models, has_leader=self.work.has_leader)
+        rig = Rig(self.root, self._models, self.hashes, has_leader=self.work.has_leader)
         try:
             async with asyncio.timeout(5 * PATIENCE_S) as limit:
                 return await scenario(rig)
@@ -122,6 +124,7 @@ def _search(stage, interruptions):
     async def uninterrupted(rig):
         await stage.begin(rig)
         await stage.work.run(rig)
+        stage.hashes = rig.hashes
         return await _repeat(rig, stage.work)
 
     async def interrupted(step, rig):

@@ -1,10 +1,12 @@
 """A server without sockets or threads, on real files and a `VirtualLoop`."""
 
 import asyncio
+from contextlib import aclosing
 from contextvars import copy_context
 from random import Random
 
-from miniet.embedded.data import RootClient
+from miniet.embedded.data import RootClient, _RootCall
+from miniet.pb import rpc_pb2
 from miniet.server.member.bootstrap import build_member
 from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.member.driver import Driver
@@ -102,6 +104,18 @@ class Member:
 
     async def call(self, method, request):
         return await self.spawn(self._client.call(method, request))
+
+    async def download_backup(self):
+        return await self.spawn(self._download_backup())
+
+    async def _download_backup(self):
+        path, content = "/etcdserverpb.Maintenance/Snapshot", b""
+        parts = self._client._local.stream(_RootCall(), path, rpc_pb2.SnapshotRequest())
+        async with aclosing(parts):
+            async for part in parts:
+                content += part.blob
+                await asyncio.to_thread(int)  # a step at which the client can cancel
+        return content
 
     async def stop(self):
         built, peer, self.built, self.peer = self.built, self.peer, None, None

@@ -33,12 +33,14 @@ class Rig:
     models: the states that the member may have, oldest first. There are several while
         a request has no response, or while the learner is behind.
     leftovers: unexpected files, each with the last action after which it existed.
+    hashes: the results of HashKV, by history, revision and compaction revision.
     """
 
-    def __init__(self, root, models, *, has_leader):
+    def __init__(self, root, models, hashes, *, has_leader):
         self.root, self.models, self.story = root, models, []
         self.in_flight = None
-        self.leftovers = {}
+        self.has_compacted = False
+        self.leftovers, self.hashes = {}, dict(hashes)
         loop = asyncio.get_running_loop()
         self.wires = Wires(loop, Random(0)) if has_leader else None
         self.member = Member(root / "data", self.wires)
@@ -131,6 +133,7 @@ class Rig:
     async def compact(self):
         self.story.append(f"Compact at revision {self.model.revision}.")
         await self.send(api.Compact(self.model.revision, physical=True))
+        self.has_compacted = True
 
     # ---- checks
 
@@ -160,3 +163,27 @@ class Rig:
         if not self.wires:
             self.models = [model]
         self.story[-1] += " The store equals the model."
+        self._check_hashes(model)
+        await self.wait(
+            lambda: (
+                not any(
+                    each.backend.statistics().open_read_tx_count
+                    for each in (self.member, self.leader)
+                )
+            ),
+            "A read transaction, which blocks defragmentation, was not closed",
+        )
+
+    def _check_hashes(self, model):
+        history = tuple((each.revision, each.key) for each in model.changes())
+        store = self.member.engine.store
+        for revision in (0, *store.hashed_revisions):
+            found = store.hash_by_revision(revision)
+            key = history, found.revision, found.compact_revision
+            if found.hash != self.hashes.setdefault(key, found.hash):
+                raise Violation(
+                    f"HashKV at revision {found.revision} returns {found.hash}, but "
+                    f"{self.hashes[key]} without the interruption. Both report the "
+                    f"compaction revision {found.compact_revision}, so a corruption "
+                    "check would raise a false alarm."
+                )

@@ -1,12 +1,14 @@
-"""The law of `law.py`, for the log, a leader's snapshot and each kind of startup."""
+"""The law of `law.py`, for requests, the log, snapshots and each kind of startup."""
 
 import pytest
 
 from tests.property.interrupted import works
 from tests.property.interrupted.interruptions import (
+    cancels,
     disconnects,
     disk_errors,
     kills,
+    retries,
     stops,
 )
 from tests.property.interrupted.law import require_repeatable
@@ -27,6 +29,19 @@ def test_interrupted_log_rotation_can_be_repeated(interruptions):
 @pytest.mark.parametrize("interruptions", [kills, disk_errors, stops, disconnects])
 def test_interrupted_snapshot_transfer_can_be_repeated(interruptions):
     require_repeatable(works.SNAPSHOT_TRANSFER, interruptions)
+
+
+def test_killed_first_snapshot_transfer_can_be_repeated():
+    require_repeatable(works.FIRST_TRANSFER, kills)
+
+
+@pytest.mark.parametrize("name", ["DEFRAGMENTATION", "COMPACTION", "BACKUP", "HASHING"])
+def test_canceled_call_can_be_repeated_later(name):
+    require_repeatable(getattr(works, name), cancels)
+
+
+def test_canceled_defragmentation_can_be_repeated_immediately():
+    require_repeatable(works.DEFRAGMENTATION, retries)
 
 
 @pytest.mark.parametrize("name", works.STARTUPS)

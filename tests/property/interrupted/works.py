@@ -1,12 +1,15 @@
-"""The kinds of work that change a member's files."""
+"""The kinds of work that read or change a member's files."""
 
 import asyncio
+import hashlib
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from miniet.backend import BoltSnapshot
+from miniet.backend.hash import hash_buckets_steps
 from miniet.pb import rpc_pb2
 from miniet.releases import SNAPSHOT_HOLD_S
+from miniet.steps import finish
 from miniet.testing import api
 from tests.property.interrupted.member import SNAPSHOT_COUNT
 from tests.property.interrupted.rig import Rig, Violation
@@ -24,6 +27,7 @@ class Work:
 
     is_startup: `prepare` stops the member, and `run` starts it.
     is_first: the interrupted run begins with an empty directory.
+    is_joining: before the interrupted run, the leader has sent the member nothing.
     """
 
     name: str
@@ -32,6 +36,7 @@ class Work:
     has_leader: bool = False
     is_startup: bool = False
     is_first: bool = False
+    is_joining: bool = False
 
 
 # ---- on a running member
@@ -39,7 +44,49 @@ class Work:
 
 async def _defragment(rig):
     rig.story.append("Defragment.")
+    backend = rig.member.backend
+    count, before = backend.defragment_count, backend.size_bytes
     await rig.member.call("Maintenance/Defragment", rpc_pb2.DefragmentRequest())
+    if rig.has_compacted and backend.size_bytes >= before:
+        raise Violation(
+            "Defragment reported success, but did not release the compacted space: "
+            f"the database had {before} bytes before, and has {backend.size_bytes} now."
+        )
+    if backend.defragment_count == count:
+        raise Violation("Defragment reported success without rewriting the database.")
+
+
+def _read_database(rig, read):
+    rig.member.backend.commit()
+    with rig.member.backend.read_tx() as read_tx:
+        return read(read_tx)
+
+
+def _as_bbolt(read_tx):
+    return b"".join(BoltSnapshot(read_tx))
+
+
+async def _back_up(rig):
+    rig.story.append("Download a backup with Maintenance/Snapshot.")
+    backup = await rig.member.download_backup()
+    content = _read_database(rig, _as_bbolt)
+    if backup != content + hashlib.sha256(content).digest():
+        raise Violation("The backup is not the current database with its SHA-256.")
+
+
+async def _hash(rig):
+    expected = {
+        "HashKV": rig.member.engine.store.hash_by_revision(0).hash,
+        "Hash": _read_database(rig, lambda tx: finish(hash_buckets_steps(tx))),
+    }
+    for name, value in expected.items():
+        rig.story.append(f"Call {name}.")
+        request = getattr(rpc_pb2, f"{name}Request")()
+        found = await rig.member.call(f"Maintenance/{name}", request)
+        if found.hash != value:
+            raise Violation(
+                f"{name} returns {found.hash}, but the current data hashes to {value}."
+            )
 
 
 async def _rotate_log(rig):
@@ -65,10 +112,15 @@ async def _fall_behind(rig):
 
 DEFRAGMENTATION = Work("a defragmentation", _defragment)
 COMPACTION = Work("a compaction", Rig.compact, Rig.write)
+BACKUP = Work("a backup", _back_up)
+HASHING = Work("a hash request", _hash)
 WRITES = Work("a series of writes", Rig.write)
 LOG_ROTATION = Work("a WAL cut, raft snapshot and purge", _rotate_log)
 SNAPSHOT_TRANSFER = Work(
     "a snapshot transfer", Rig.catch_up, _fall_behind, has_leader=True
+)
+FIRST_TRANSFER = replace(
+    SNAPSHOT_TRANSFER, name="a new member's first snapshot transfer", is_joining=True
 )
 
 
@@ -96,12 +148,9 @@ async def _lose_power(rig):
 
 async def _convert_to_bbolt(rig):
     rig.story.append("Stop the member, and convert its database to etcd's format.")
-    backend = rig.member.backend
-    backend.commit()
-    with backend.read_tx() as read_tx:
-        content = b"".join(BoltSnapshot(read_tx))
+    content = _read_database(rig, _as_bbolt)
     await rig.member.stop()
-    backend.path.write_bytes(content)
+    rig.member.backend.path.write_bytes(content)
 
 
 async def _kill_before_install(rig):
