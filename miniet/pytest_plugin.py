@@ -32,8 +32,6 @@ from miniet.compiled import skip_import_hooks
 # ignore pip's bytecode, and compile the whole server again in each new environment.
 skip_import_hooks()
 
-from miniet.embedded.preload import preload_factories, restore_libraries  # noqa: E402
-
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
 _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object
 _MEASURE: pytest.StashKey[Callable[[miniet.Server], None]] = _new_key()
@@ -203,6 +201,8 @@ def _prepare_factory(
     request: pytest.FixtureRequest,
 ) -> list[miniet.Server | miniet.Cluster]:
     """Return the list of what a test's factories have started."""
+    from miniet.embedded.preload import preload_factories
+
     _check_pytest()
     preload_factories()  # the test may call its factory under a mock
     stash: pytest.Stash = request.node.stash
@@ -210,7 +210,6 @@ def _prepare_factory(
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    restore_libraries()
     if not item.get_closest_marker("etcd_memory"):
         return
     _check_pytest()

@@ -9,6 +9,8 @@ active. A second import duplicates classes, and crashes protobuf's native module
 import sys
 from contextlib import suppress
 from importlib import import_module
+from importlib.abc import Loader
+from importlib.machinery import ModuleSpec
 from types import ModuleType
 
 _HTTP_MODULES = (
@@ -16,10 +18,9 @@ _HTTP_MODULES = (
     "miniet.server.transport.websocket",
     "miniet.server.web",
 )
-CLIENT_MODULES = ("miniet.client.etcd", "grpc._channel")
-"""The built-in client; grpcio imports the second module for its first channel."""
 _CONTROL_MODULES = (
-    *CLIENT_MODULES,
+    "grpc._channel",  # grpcio imports it for its first channel
+    "miniet.client.etcd",
     "miniet.inspection.layout",
     "miniet.server.rpc.statistics",
     "miniet.trace.memory_trace",
@@ -59,18 +60,35 @@ def preload_factories() -> None:
     _import_available(_FACTORY_MODULES + _CONTROL_MODULES)
 
 
-def restore_libraries() -> None:
-    """Put the libraries back if the preload itself ran under a mock that has ended."""
-    if "google.protobuf" not in sys.modules:
-        for name, module in [*_libraries.items()]:
-            sys.modules.setdefault(name, module)
+class _LibraryImporter(Loader):
+    """Puts the libraries back if the preload itself ran under a mock that has ended."""
+
+    def find_spec(
+        self, name: str, path: object = None, target: object = None
+    ) -> ModuleSpec | None:
+        is_lost = name in _libraries and name not in sys.modules
+        return ModuleSpec(name, self) if is_lost else None
+
+    def exec_module(self, module: ModuleType) -> None:
+        sys.modules[module.__name__] = _libraries[module.__name__]
+
+
+_IMPORTER = _LibraryImporter()
+
+
+def _is_stubbed(name: str) -> bool:
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    return name in sys.modules and not isinstance(spec, ModuleSpec)
 
 
 def _import_available(names: tuple[str, ...]) -> None:
-    restore_libraries()
+    if any(map(_is_stubbed, ("grpc", "google", "google.protobuf"))):
+        return  # the client would keep the stub after the test
+    if _IMPORTER not in sys.meta_path:
+        sys.meta_path.insert(0, _IMPORTER)
     before = set(sys.modules)
     for name in names:
-        # A test may have hidden or stubbed a library. Only using it may fail then.
+        # A test may have hidden a library. Only using it may fail then.
         with suppress(Exception):
             import_module(name)
     _libraries.update(

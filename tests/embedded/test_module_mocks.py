@@ -102,6 +102,29 @@ def test_own_import():
     run_pytest(tmp_path, source, is_child=True)
 
 
+@pytest.mark.extended
+def test_server_that_is_created_under_a_mock_breaks_no_later_import():
+    script = """
+import sys
+from unittest import mock
+
+from miniet import Server
+
+sys.modules["grpc"] = mock.MagicMock()
+Server(process=True)
+del sys.modules["grpc"]
+with mock.patch.dict(sys.modules):
+    Server(process=True)
+
+import yaml
+assert yaml.load("a: 1", getattr(yaml, "CSafeLoader", yaml.SafeLoader)) == {"a": 1}
+with Server() as etcd:
+    etcd.client().put("a", "1")
+    assert etcd.client().get("a") == b"1"
+"""
+    subprocess.run([sys.executable, "-c", script], check=True, timeout=100)
+
+
 def test_preload_skips_a_missing_library(monkeypatch):
     monkeypatch.setitem(sys.modules, "trustme", None)
     preload.preload_factories()
