@@ -447,6 +447,7 @@ class Cluster:
             lambda member: member in self._majority(),
             clients=clients,
             faults=faults,
+            members=lambda: self.members,
             is_tls=self.certificates is not None,
             is_frozen=self._is_frozen,
         )

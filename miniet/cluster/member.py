@@ -68,6 +68,7 @@ class Member(Controls):
         is_tls: bool = False,
         is_frozen: bool = False,
         faults: GateFaults | None = None,
+        members: Callable[[], Sequence["Member"]] = tuple,
     ) -> None:
         """Prepare a member.
 
@@ -79,6 +80,7 @@ class Member(Controls):
                 reaches only the caller, which then stops all members.
             can_serve: returns whether this member is part of a quorum.
             faults: those of the gate on `endpoint`, if a real etcd listens behind one.
+            members: returns the members of its cluster.
         """
         self.name = name
         self.endpoint = endpoint
@@ -91,6 +93,7 @@ class Member(Controls):
         self._environment = environment
         self._process_group = process_group
         self._can_serve = can_serve
+        self._members = members
         self._url = f"http{'s' if is_tls else ''}://{endpoint}"
         self._faults = faults
         self._own_url = self._url  # where the process listens
@@ -295,6 +298,15 @@ class Member(Controls):
         # etcd writes its whole usage below "flag provided but not defined".
         complaints = (line for line in said if _COMPLAINT.search(line))
         return next(complaints, said[-1])[:_REASON_CHARACTERS_MAX]
+
+    @contextmanager
+    def _deferring_expiry(self, leases: set[int], keys: set[bytes]) -> Iterator[None]:
+        """Defer it on each member, because leases expire on whichever one leads."""
+        with ExitStack() as blocks:
+            for each in self._members() or [self]:
+                if each.is_running and not each.is_paused:
+                    blocks.enter_context(Controls._deferring_expiry(each, leases, keys))
+            yield
 
     def _link(self) -> Link:
         if (run := self._run) is None:  # read once: another thread may stop the member

@@ -280,9 +280,12 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.holds.hold(stage)
 
-    def _deferring_expiry(self, leases: set[int]) -> AbstractAsyncContextManager[None]:
+    def _deferring_expiry(
+        self, leases: set[int], keys: set[bytes]
+    ) -> AbstractAsyncContextManager[None]:
         self._check_running()
-        return time_travel.deferring_expiry(self._driver, leases)
+        attached = {self._driver.engine.lessor.lease_of(key) for key in keys}
+        return time_travel.deferring_expiry(self._driver, leases | attached)
 
     def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
         self._check_running()

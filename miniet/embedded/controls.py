@@ -274,9 +274,11 @@ class Controls(ABC):
             finally:
                 held.has_ended = True
 
-    def _deferring_expiry(self, leases: set[int]) -> AbstractContextManager[None]:
-        """Let these leases expire only when the block ends."""
-        return self._link().within("_deferring_expiry", leases)
+    def _deferring_expiry(
+        self, leases: set[int], keys: set[bytes]
+    ) -> AbstractContextManager[None]:
+        """Let these leases, and those of these keys, expire only after the block."""
+        return self._link().within("_deferring_expiry", leases, keys)
 
     def _holding_catch_up(self) -> AbstractContextManager[None]:
         """Create watchers of past revisions, but send them no events."""

@@ -26,6 +26,7 @@ from miniet.testing.api import (
     TxnAnswer,
 )
 from miniet.testing.generator import has_default_data, operations_of
+from miniet.testing.model import in_range
 from miniet.testing.outages import (
     BACKOFF_ADVICE,
     cannot_resume,
@@ -72,7 +73,7 @@ def check_cache(
     and `v1`. A key is deleted only if the history deletes it, and ends with the value
     and the lease that the history leaves it. For every outage to have a change to lose,
     a history needs two keys and a second value or a delete, or else four keys, each in
-    its own request. The leases of its keys expire only after the last outage.
+    its own request. The leases of its keys do not expire before the last outage.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -148,17 +149,31 @@ class _Check:
 
     def run(self) -> None:
         # An expiry would delete the stale key that shows a bug, and fail later puts.
-        with self._server._deferring_expiry(self._leases()):
-            self._run_outages()
-        with self._compared():
-            self._steps.append("overdue leases expire")
+        defer = partial(self._server._deferring_expiry, *self._leases_and_keys())
+        with ExitStack() as deferral:
 
-    def _leases(self) -> set[int]:
-        """Return the leases that the history's keys have now, or may get."""
-        puts = _puts(self._writes)
-        if self._server.statistics().lease.attached_key_count:
-            puts += self._stored_puts().values()
-        return {put.lease for put in puts if put.lease and put.key in self._keys}
+            def expire() -> None:
+                self._steps.append("overdue leases expire")
+                deferral.close()
+                deferral.enter_context(defer())
+
+            deferral.enter_context(defer())
+            self._run_outages()
+            if self._keys and self._server.statistics().lease.attached_key_count:
+                self._compact_away(expire)
+
+    def _leases_and_keys(self) -> tuple[set[int], set[bytes]]:
+        """Return the leases of the history's puts, and the keys that it may change."""
+        stored = self._data()
+        deleted = {
+            key
+            for request in self._writes
+            for each in operations_of(request)
+            if isinstance(each, DeleteRange)
+            for key in stored
+            if in_range(key, each.key, each.range_end)
+        }
+        return {put.lease for put in _puts(self._writes)}, self._keys | deleted
 
     def _run_outages(self) -> None:
         outages = [self._cannot_resume, self._compacted_before_watch, self._reconnect]

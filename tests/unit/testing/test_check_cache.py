@@ -400,6 +400,36 @@ def test_only_leases_of_the_historys_keys_expire_late(etcd, second, kind):
     assert {"/app/a": "off", "/app/b": "on", "/app/old": "off"} in seen
 
 
+@pytest.mark.usefixtures("_hurried")
+def test_cache_that_misses_an_expiry_fails(etcd, second, monkeypatch):
+    history = [*SHORT_LEASE[:-1], *puts("c=on")]
+    assert_fails(etcd, second, history, KeepsDeletedKeys, monkeypatch)
+
+
+@pytest.mark.usefixtures("_hurried")
+def test_short_lease_of_a_deleted_key_hides_no_bug(etcd, second, monkeypatch):
+    keys = [f"/app/{name}" for name in "abcd"]
+    etcd.load(dict.fromkeys(keys, "on"), lease=etcd.client().grant(9))
+    history = [*map(DeleteRange, keys)]
+    assert_fails(etcd, second, history, SkipsCompactedEvents, monkeypatch)
+
+
+def test_short_lease_on_a_follower(etcd_cluster):
+    def read():
+        etcd_cluster.advance(3)
+        return cache.data
+
+    leader = etcd_cluster.leader
+    follower = next(each for each in etcd_cluster.members if each is not leader)
+    with (
+        follower.second_endpoint() as second,
+        running(Resuming, second.endpoint) as cache,
+    ):
+        history = [Grant(1, 30), *SHORT_LEASE[1:-1]]
+        check_cache(history, follower, second, read)
+        assert cache.data == leader.dump() == {}
+
+
 def test_leases_expire_after_a_failed_check(etcd, second):
     lease = etcd.client().grant(600)
     with pytest.raises(ValueError, match="nothing watched"):
