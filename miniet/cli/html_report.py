@@ -41,7 +41,7 @@ html_option = click.option(
 
 def save_report(page: "Page", path: Path) -> None:
     """Write the page and print its path; on an error, exit with status 2."""
-    # Pages import the doctor, which a command without --html need not wait for.
+    # Imported here: the HTML writer loads the doctor, which would slow every startup.
     from miniet.report.html.writer import chart_warning, write_page
 
     try:

@@ -199,5 +199,5 @@ def table(results: list[Result]) -> str:
 
 if __name__ == "__main__":
     restart_interpreted()  # tracemalloc cannot see into a compiled installation
-    # To print a whole `Result.trace`, call `measure()` without this argument.
+    # Without `trace_only_marks`, each trace also has peaks and keys, but takes longer.
     print(table(measure(trace_only_marks)))  # noqa: T201

@@ -448,7 +448,7 @@ class _Check:
                 self._changes_by_key[key].append(Put(key, value))
 
     def _add(self, write: _Change) -> None:
-        """Send a write of the check's own, which must succeed."""
+        """Send a write that is not in the history; raise ValueError if it fails."""
         outcome = self._remote.send(write)
         if isinstance(outcome, Reason | str):
             raise ValueError(

@@ -160,7 +160,7 @@ class HostedServer(AsyncServer):
         tracing.use_one_frame()
 
     def trace_only_marks(self) -> None:
-        """Make later traces cheaper for a caller that reads nothing but their marks."""
+        """Make later traces measure only at their ends and at each `trace.mark()`."""
         self._traces_only_marks = True
 
     def trace_memory(self) -> Any:
