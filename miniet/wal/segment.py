@@ -182,17 +182,22 @@ def preallocate(fd: int, size_bytes: int) -> None:
 def first_data_after(fd: int, offset: int) -> int | None:
     """Return the position of the first non-zero byte from `offset` on, or None.
 
-    Cost: preallocated space that was never written is skipped, not read.
+    Cost: preallocated space that was never written is skipped, unless the kernel has
+    read ahead into it.
     """
+    size_bytes = _SCAN_BYTES
     while True:
         try:
             if hasattr(os, "SEEK_DATA"):
                 offset = os.lseek(fd, offset, os.SEEK_DATA)
+                # Stop at the hole: on ext4, reading it would make it count as data.
+                end = os.lseek(fd, offset, os.SEEK_HOLE)
+                size_bytes = min(end - offset or 1, _SCAN_BYTES)
         except OSError as error:
             if error.errno == errno.ENXIO:  # nothing but a hole up to the end
                 return None
             raise
-        chunk = os.pread(fd, _SCAN_BYTES, offset)
+        chunk = os.pread(fd, size_bytes, offset)
         if not chunk:
             return None
         if chunk != bytes(len(chunk)):

@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -114,6 +115,18 @@ def test_preallocated_space_is_zero_and_without_data(tmp_path: Path) -> None:
         assert first_data_after(fd, 5_000_000) is None
     finally:
         os.close(fd)
+
+
+def test_search_for_data_skips_a_hole_and_continues_after_it(tmp_path):
+    with open(tmp_path / "file", "w+b") as file:
+        fd = file.fileno()
+        os.pwrite(fd, bytes(5_000), 0)
+        os.pwrite(fd, b"x", 9_000_001)
+        hole = os.lseek(fd, 0, os.SEEK_HOLE)
+        with patch.object(os, "pread", wraps=os.pread) as pread:
+            assert first_data_after(fd, 512) == 9_000_001
+    _, size_bytes, offset = pread.call_args_list[0].args
+    assert offset + size_bytes <= hole
 
 
 @pytest.mark.parametrize("bytes_max", [1, 7, 1 << 20])
