@@ -9,20 +9,21 @@ Source: Linux v6.1 Documentation/filesystems/proc.rst, net/ipv4/tcp_ipv4.c.
 import os
 import re
 import subprocess
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.system import peak_resident_bytes
 
 _PROC = Path("/proc")
-_ESTABLISHED = "01"  # TCP_ESTABLISHED of Linux's include/net/tcp_states.h, in hex
 # Regular expressions make strings only of what is needed: `smaps` has 10,000 lines, and
 # while memory is traced each string takes long.
 _FIGURE = re.compile(
     r"^(VmHWM|VmRSS|RssAnon|Rss|Pss|Anonymous|LazyFree):\s+(\d+) kB$",
     re.MULTILINE,
 )
+# The local address, local port and remote end of a socket in state 01, TCP_ESTABLISHED.
+_ESTABLISHED = re.compile(r": (\w+):(\w+) (\S+) 01 ")
 _RESET_PEAK = "5"  # CLEAR_REFS_MM_HIWATER_RSS of Linux's fs/proc/task_mmu.c
 
 
@@ -127,17 +128,12 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
         # `tcp6` also lists IPv4 clients of a socket that listens on both families. A
         # system without IPv6 has no such file.
         files = [folder / "tcp", *folder.glob("tcp6")]
-        sockets = [line for file in files for line in file.read_text().splitlines()[1:]]
+        text = "".join(file.read_text() for file in files)
     except OSError:
         return None
-    return sum(port in ports for port in _established_ports(sockets))
-
-
-def _established_ports(sockets: list[str]) -> Iterator[int]:
     # The kernel may list a socket twice if others come and go during the read.
-    for local, _, state in {tuple(each.split(maxsplit=4)[1:4]) for each in sockets}:
-        if state == _ESTABLISHED:
-            yield int(local.rpartition(":")[2], 16)
+    sockets = set(_ESTABLISHED.findall(text))
+    return sum(int(port, 16) in ports for _, port, _ in sockets)
 
 
 def _read_maps(
