@@ -152,7 +152,7 @@ def connect(
 
 
 def _any_certificate() -> ssl.SSLContext:
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # without loading any CA
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     return context
