@@ -13,7 +13,7 @@ FOUND_BY = {
     "vote goes to a member with an old log": 28,
     "votes of learners count": 31,
     "follower answers before its sync": 7,
-    "leader reads without asking a quorum": 8,
+    "leader reads without asking a quorum": 59,
     "follower reads before it has applied": 19,
     "new leader ends leases early": 18,
     "leader renews without asking a quorum": 60,
