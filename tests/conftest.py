@@ -78,11 +78,15 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
-    """Pause the garbage collector: imports create many objects, and little garbage."""
+    """Keep the garbage collector from scanning the modules and test items."""
+    # At its first use, Hypothesis asks the collector who holds its random generator. It
+    # warns if the holder is frozen, so that use must come first.
+    given(st.none())(lambda _: None)()
     gc.disable()
     try:
         return (yield)
     finally:
+        gc.freeze()
         gc.enable()
 
 
@@ -119,17 +123,9 @@ def pytest_collection_modifyitems(
         items[:] = [item for item in items if item not in left_out]
 
 
-def pytest_collection_finish() -> None:
-    """Hide the modules and test items from `gc.collect`, which memory tests call."""
-    # At its first use, Hypothesis asks the collector who holds its random generator. It
-    # warns if the holder is frozen, so that use must come first.
-    given(st.none())(lambda _: None)()
-    gc.freeze()
-
-
 @pytest.fixture(scope="module", autouse=True)
 def _short_collections() -> None:
-    """Hide what earlier modules have cached, too.
+    """Hide what earlier modules have cached from the garbage collector.
 
     Otherwise, a collection can stop the embedded servers and their clients for seconds.
     """

@@ -17,9 +17,18 @@ def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
     return grace_s
 
 
-@pytest.fixture(scope="module", params=["thread", "process"])
+@pytest.fixture(
+    scope="module",
+    params=[
+        "thread",
+        pytest.param("process", marks=[pytest.mark.extended, pytest.mark.newest]),
+    ],
+)
 def process(request):
-    """The argument `process` of `Server`: a test that uses it runs in both modes."""
+    """The argument `process` of `Server`: a test that uses it runs in both modes.
+
+    In `make test`, `test_process.py` and `test_modes.py` cover the child process.
+    """
     return request.param == "process"
 
 

@@ -1,6 +1,5 @@
 """Time limits of the property tests, and short reports for those of compaction."""
 
-from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -24,7 +23,7 @@ _LAW_SHRINKING_S = 40  # a traced server takes half a second per attempt
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        if Path(__file__).parent in item.path.parents:
+        if item.nodeid.startswith("tests/property/"):
             item.add_marker(pytest.mark.timeout(_LIMIT_S))
 
 
