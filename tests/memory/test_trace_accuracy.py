@@ -42,9 +42,13 @@ def large_values(client, measure):
     # Largest first: how many copies of a request exist at once depends on how its
     # bytes arrive, and must not decide the peak.
     sizes = sorted(random.Random(1).choices(range(100 * KIB, MIB), k=30), reverse=True)
+    client.put("small")
     with measure():
         for n, size in enumerate(sizes):
             client.put(f"/large/{n % 3}", bytes(size))
+            # The backend buffers puts while a commit runs, so a slow commit would raise
+            # the peak of one run only. A read waits for the commit.
+            client.get("small")
     return Component.RAFT
 
 
