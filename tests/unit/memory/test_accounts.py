@@ -8,6 +8,7 @@ from miniet.memory import tracing
 from miniet.memory.capture import Capture
 from miniet.memory.process import ProcessMemory, read_process
 from miniet.retired import Account, accounts
+from miniet.server.member.allocator import trim
 from tests.support.proc import needs_proc
 from tests.unit.memory.captures import capture, go_memory, traced
 
@@ -96,6 +97,7 @@ def test_a_process_on_another_machine_has_no_accounts() -> None:
 def test_of_this_process_what_was_allocated_is_found() -> None:
     tracing.start()
     try:
+        trim()  # otherwise, `kept` can reuse resident memory that earlier tests freed
         baseline = read_process()
         kept = bytearray(b"x") * (32 << 20)
         made = replace(
