@@ -199,5 +199,5 @@ def table(results: list[Result]) -> str:
 
 if __name__ == "__main__":
     restart_interpreted()  # tracemalloc cannot see into a compiled installation
-    # Without `trace_only_marks`, each trace also has peaks and keys, but takes longer.
+    # Omit `trace_only_marks` to also record peak sizes and usage by key, more slowly.
     print(table(measure(trace_only_marks)))  # noqa: T201

@@ -22,7 +22,8 @@ _FIGURE = re.compile(
     r"^(VmHWM|VmRSS|RssAnon|Rss|Pss|Anonymous|LazyFree):\s+(\d+) kB$",
     re.MULTILINE,
 )
-# The local address, local port and remote end of a socket in state 01, TCP_ESTABLISHED.
+# Matches an established socket (state 01) in /proc/net/tcp. The groups are its local
+# address, its local port, and its remote address with the port.
 _ESTABLISHED = re.compile(r": (\w+):(\w+) (\S+) 01 ")
 _RESET_PEAK = "5"  # CLEAR_REFS_MM_HIWATER_RSS of Linux's fs/proc/task_mmu.c
 

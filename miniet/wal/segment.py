@@ -190,7 +190,8 @@ def first_data_after(fd: int, offset: int) -> int | None:
         try:
             if hasattr(os, "SEEK_DATA"):
                 offset = os.lseek(fd, offset, os.SEEK_DATA)
-                # Stop at the hole: on ext4, reading it would make it count as data.
+                # Do not read unwritten space: once it is in the page cache, ext4's
+                # SEEK_DATA no longer skips it.
                 end = os.lseek(fd, offset, os.SEEK_HOLE)
                 size_bytes = min(end - offset or 1, _SCAN_BYTES)
         except OSError as error:
