@@ -250,11 +250,11 @@ class Backend:
 
     @property
     def batch_tx(self) -> BatchTx:
-        """The one open write transaction; the same object across commits."""
+        """The write transaction, the same across commits; its reads return views."""
         return self._batch_tx
 
     def read_tx(self) -> ReadTx:
-        """Open a transaction that reads the last committed state.
+        """Open a transaction that returns views of the last committed state.
 
         Raises:
             BackendBusyError: too many read transactions are open.

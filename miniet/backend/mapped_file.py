@@ -127,7 +127,7 @@ class Buckets:
     def get_each(
         self, bucket: bytes, keys: Iterable[bytes | bytearray]
     ) -> Iterator[memoryview | None]:
-        """Run `get` for each key."""
+        """Yield the view that `get` returns for each key."""
         return map(self._readers[bucket].get, keys)
 
     def delete(self, bucket: bytes, key: bytes) -> None:
@@ -135,5 +135,5 @@ class Buckets:
         self._txn.delete(key, db=self._databases[bucket])
 
     def cursor(self, bucket: bytes) -> "lmdb.Cursor[memoryview]":
-        """Return a new cursor, which walks through a bucket in key order."""
+        """Return a new cursor, which yields views of a bucket's pairs in key order."""
         return self._txn.cursor(self._databases[bucket])

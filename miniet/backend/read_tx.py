@@ -50,7 +50,7 @@ class Reader:
         self._buckets, self._on_missing = None, fail
 
     def get(self, bucket: bytes, key: bytes) -> memoryview | None:
-        """Return the value of `key`; None if it is missing or longer than allowed."""
+        """Return a view of the value of `key`; None if it is missing or too long."""
         buckets = self._buckets or self._wait()
         try:
             value = buckets.get(bucket, key)
@@ -65,7 +65,7 @@ class Reader:
     def get_all(
         self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
-        """Return the value of each key; fastest if the keys are sorted.
+        """Return a view of each key's value; fastest if the keys are sorted.
 
         Args:
             keys: keys of 1 byte or more.
@@ -93,7 +93,7 @@ class Reader:
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[tuple[memoryview, memoryview]]:
-        """Yield the pairs of [start, end) in key order.
+        """Yield views of the pairs of [start, end) in key order.
 
         Args:
             bucket: one of `schema.BUCKETS`.
@@ -101,7 +101,7 @@ class Reader:
             end: key after the last key; None = end of the bucket.
             limit: highest number of pairs; 0 = all.
         Yields:
-            (key, value), as views. Write nothing before the iteration has ended.
+            (key, value). Write nothing before the iteration has ended.
         """
         try:
             cursor = self._cursor_at(bucket, start)
@@ -119,7 +119,7 @@ class Reader:
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first pairs of `range`, and the total size of their values.
+        """Return the first views of `range`, and the total size of their values.
 
         It stops after `limit` pairs, or after the value that reaches `bytes_max`. It is
         faster than `range`, because it compares only the last keys with `end`.
@@ -145,7 +145,7 @@ class Reader:
     def keys(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[memoryview]:
-        """Yield the keys that `range` would yield, without reading the values.
+        """Yield views of the keys that `range` would yield, without reading values.
 
         The pages of large values then stay on the disk.
         """
@@ -170,7 +170,7 @@ class Reader:
             raise self._on_error(error) from error
 
     def peek(self, bucket: bytes, key: bytes) -> memoryview | None:
-        """Like `get`, but not counted in `read_bytes`: no client asked for it."""
+        """Return a view as `get` does, but do not count it in `read_bytes`."""
         read_bytes = self.read_bytes
         value = self.get(bucket, key)
         self.read_bytes = read_bytes

@@ -47,7 +47,7 @@ class State:
             persist_checkpoints=config.lease_checkpoints_persist,
             expired_retry_interval_s=config.request_timeout_s,
         )
-        self.store = Store(backend, self.lessor, config.release)
+        self.store = Store(backend, self.lessor, config.release, returns_views=True)
         self.lessor.range_deleter = self.store
         self.watch = WatchableStore(
             self.store,

@@ -179,8 +179,11 @@ class KeyIndex:
         return None
 
     def generations(self) -> "list[Generation]":
-        """Return all generations, oldest first; their revisions are not copied."""
-        return [*(self.closed or ()), self._newest()]
+        """Return copies of all generations, oldest first."""
+        return [
+            Generation(each.created_main, each.version, bytes(each.revisions))
+            for each in (*(self.closed or ()), self._newest())
+        ]
 
     def _newest(self) -> "Generation":
         return Generation(self.created_main, self.version, self.revisions)

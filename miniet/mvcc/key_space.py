@@ -31,14 +31,20 @@ class KeySpace:
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the pairs.
+    returns_views: see `Store`.
     """
 
     def __init__(
-        self, backend: Backend, lessor: LeaseAttacher, release: Release
+        self,
+        backend: Backend,
+        lessor: LeaseAttacher,
+        release: Release,
+        returns_views: bool = False,
     ) -> None:
         # Rules of the release, read once.
         self.keeps_deletes = release.keeps_deletes_at_compaction
         self.keys_are_in_index = not release.reads_values_for_keys
+        self.returns_views = returns_views
         self.backend = backend
         self.batch_tx = backend.batch_tx
         self.lessor = lessor

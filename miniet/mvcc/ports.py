@@ -10,7 +10,7 @@ class ReadTx(Protocol):
     """Reads one consistent state of the backend, in key order."""
 
     def get(self, bucket: bytes, key: bytes) -> memoryview | None:
-        """Return the value of `key`, or None.
+        """Return a view of the value of `key`, or None.
 
         The view is valid until the next write or until the transaction ends. Copy the
         bytes if you need them longer.
@@ -20,7 +20,7 @@ class ReadTx(Protocol):
     def get_all(
         self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
-        """Return the value of each key; the views are valid as long as those of `get`.
+        """Return a view of each key's value, valid as long as those of `get`.
 
         Args:
             bytes_max: stop after the value that reaches this total size; 0 = no limit.
@@ -32,7 +32,7 @@ class ReadTx(Protocol):
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[tuple[memoryview, memoryview]]:
-        """Yield the pairs with keys in [start, end), in key order.
+        """Yield views of the pairs with keys in [start, end), in key order.
 
         The views are valid as long as those of `get`. Do not write while iterating.
 
@@ -45,7 +45,7 @@ class ReadTx(Protocol):
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first pairs of `range`, and the total size of their values.
+        """Return the first views of `range`, and the total size of their values.
 
         It stops after `limit` pairs, or after the value that reaches `bytes_max`.
         """
@@ -54,7 +54,7 @@ class ReadTx(Protocol):
     def keys(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[memoryview]:
-        """Yield only the keys that `range` would yield; the values are not read."""
+        """Yield views of the keys that `range` would yield, without reading values."""
         ...
 
 

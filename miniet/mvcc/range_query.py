@@ -106,7 +106,8 @@ class RangeQuery:
 class RangeResult:
     """The answer to a `RangeQuery`.
 
-    kvs: the pairs in wire format; views are valid until the next write, see `own`.
+    kvs: the pairs in wire format, for `KeyValue.decode`. If the store `returns_views`,
+        they may be views that are valid only until the next write; see `own`.
     count: number of keys in the range at that revision, without limit and filters.
     more: there are more pairs than the limit allows.
     revision: the current main revision, not the requested one.
@@ -153,9 +154,18 @@ class RangeReader:
         keys_are_in_index: serve a keys-only query from the index. Its pairs then have
             no lease, unless they are sorted by value.
         count_copied: gets the size of each batch that is copied to the heap.
+        returns_views: do not copy the pairs if one step reads them all.
     """
 
-    __slots__ = ("_at", "_count_copied", "_index", "_is_in_index", "_query", "_tx")
+    __slots__ = (
+        "_at",
+        "_count_copied",
+        "_index",
+        "_is_in_index",
+        "_query",
+        "_returns_views",
+        "_tx",
+    )
 
     def __init__(
         self,
@@ -165,8 +175,10 @@ class RangeReader:
         at: int,
         keys_are_in_index: bool,
         count_copied: Callable[[int], None],
+        returns_views: bool = False,
     ) -> None:
         self._count_copied = count_copied
+        self._returns_views = returns_views
         self._query = query
         self._index = index
         self._tx = tx
@@ -291,14 +303,14 @@ class RangeReader:
     def _read_steps(
         self, keys: list[BackendKey]
     ) -> Steps[Sequence[bytes | memoryview]]:
-        """Return the pairs under these backend keys; views, if one step reads all."""
+        """Return the pairs under these backend keys, as copies or as views."""
         if self._query.keys_only:
             bare = BarePairs()
             yield from self._take_steps(keys, bare.add)
             return bare if len(bare) > step_items() else bare[:]
         views = read_pairs(self._tx, keys[: step_items()], step_bytes())
         if len(views) == len(keys):
-            return views
+            return views if self._returns_views else self._copies(views)
         pairs = self._copies(views)
         del keys[: len(pairs)]
         yield step_items()  # this step is full

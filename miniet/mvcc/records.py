@@ -16,7 +16,7 @@ Record = tuple[memoryview, memoryview]
 def scan_records(
     tx: ReadTx, start: bytes, end: bytes
 ) -> Iterator[tuple[list[Record], int]]:
-    """Yield the records of [start, end) in batches, each with its cost in items.
+    """Yield views of the records of [start, end) in batches, each with its cost.
 
     No cursor stays open between batches, so writes, commits and defragmentation may
     happen there.
@@ -33,7 +33,7 @@ def scan_records(
 def read_pairs(
     tx: ReadTx, keys: Sequence[BackendKey], bytes_max: int = 0
 ) -> list[memoryview]:
-    """Read the key-value pairs stored under these keys; see `ReadTx.get_all`."""
+    """Return views of the key-value pairs under these keys; see `ReadTx.get_all`."""
     try:
         return tx.get_all(KEY_BUCKET, keys, bytes_max)
     except KeyError as error:

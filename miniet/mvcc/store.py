@@ -84,6 +84,11 @@ class Store(KeySpace):
     store, call `restore` to load the backend's data, even if the backend is empty. Call
     `step_compaction` regularly to compact in the background.
 
+    Args:
+        returns_views: let reads return views of the backend's pages, which saves a
+            copy. Using a view after the next write, commit or defragmentation reads
+            other data, or crashes Python.
+
     finished_compact_revision: revision of the last finished compaction, -1 for none.
     kept_tombstone_count: tombstones that this compaction kept; 0 after a restore.
 
@@ -91,9 +96,14 @@ class Store(KeySpace):
     """
 
     def __init__(
-        self, backend: Backend, lessor: LeaseAttacher, release: Release = BASE_RELEASE
+        self,
+        backend: Backend,
+        lessor: LeaseAttacher,
+        release: Release = BASE_RELEASE,
+        *,
+        returns_views: bool = False,
     ) -> None:
-        super().__init__(backend, lessor, release)
+        super().__init__(backend, lessor, release, returns_views)
         self._keeps_hashes = release.keeps_compaction_hashes
         self.compactions_total = 0
         self.compaction_deleted_total = 0

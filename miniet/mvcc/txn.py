@@ -51,7 +51,7 @@ class ReadTxn:
         return f"<{type(self).__name__} revision={self.revision}>"
 
     def range(self, query: RangeQuery) -> RangeResult:
-        """Run `query`.
+        """Run `query`; the result has its own bytes, unless the store `returns_views`.
 
         Raises:
             FutureRevisionError, CompactedError: the query's revision cannot be read.
@@ -64,7 +64,8 @@ class ReadTxn:
             return RangeResult([], 0, False, current)
         main, sub, _, _ = found
         kvs = read_pairs(store.batch_tx, [revision_key(main, sub)])
-        return RangeResult(kvs, 1, False, current)
+        result = RangeResult(kvs, 1, False, current)
+        return result if store.returns_views else result.own()
 
     def range_steps(self, query: RangeQuery, counts: bool = True) -> Steps[RangeResult]:
         """Run `range` in steps; use a `PinnedTxn` if a compaction may run meanwhile.
@@ -81,6 +82,7 @@ class ReadTxn:
             at,
             store.keys_are_in_index,
             store.count_copied,
+            store.returns_views,
         ).steps(current, counts)
 
     def _begin_range(self, revision: int, current: int) -> int:
@@ -100,7 +102,7 @@ class ReadTxn:
         """Read the first pairs of a range in key order, ignoring limit and filters.
 
         Returns:
-            (at most `count_max` pairs, first key of the next page or None)
+            (at most `count_max` pairs as in `range`, the next page's first key or None)
         """
         plain = RangeQuery(query.key, query.range_end, count_max + 1, query.revision)
         plain.keys_only = query.keys_only

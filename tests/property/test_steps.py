@@ -56,7 +56,7 @@ class Schedule:
     def open(self):
         self.backend.open()
         self.lessor = Lessor(ManualClock(), BackendLeaseStore(self.backend))
-        self.store = Store(self.backend, self.lessor, self.release)
+        self.store = Store(self.backend, self.lessor, self.release, returns_views=True)
         self.store.restore()
 
     def close(self):

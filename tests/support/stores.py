@@ -28,8 +28,10 @@ def new_store(
     lessor: LeaseStub | None = None,
     release: Release = ETCD_3_4,
 ) -> Store:
-    """Return a restored store; without arguments an empty one."""
-    store = Store(backend or MemoryBackend(), lessor or LeaseStub(), release)
+    """Return a restored store that returns views, as a server's does."""
+    backend = MemoryBackend() if backend is None else backend
+    lessor = LeaseStub() if lessor is None else lessor
+    store = Store(backend, lessor, release, returns_views=True)
     store.restore()
     return store
 

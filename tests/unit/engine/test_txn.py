@@ -45,7 +45,7 @@ class Bench:
     def __init__(self) -> None:
         backend = MemoryBackend()
         self.lessor = Lessor(ManualClock(), BackendLeaseStore(backend))
-        self.store = Store(backend, self.lessor, ETCD_3_4)
+        self.store = Store(backend, self.lessor, ETCD_3_4, returns_views=True)
         self.store.restore()
         self.lessor.grant(LEASE_ID, 60)
         for request in (
