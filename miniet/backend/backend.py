@@ -4,7 +4,7 @@
 """
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,11 +38,13 @@ from miniet.backend.hash import hash_buckets
 from miniet.backend.mapped_file import map_file
 from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
+from miniet.backend.records import find_record_key, revisions
 from miniet.backend.statistics import BackendStatistics
 from miniet.deprecated import warn
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
-from miniet.schema import BUCKETS
+from miniet.mvcc.kv import KeyValue
+from miniet.schema import BUCKETS, KEY_BUCKET
 from miniet.steps import Steps, checkpoint, finish
 from miniet.units import size
 
@@ -53,6 +55,10 @@ class Backend:
     Call every method from the thread that called `open`; only a `ReadTx` may be used
     on another thread. The driver calls `step_commit`, which may commit on a thread, see
     `commit_in_background`: the next call that needs the transaction waits for it.
+
+    It reads like a sorted dict of the bucket `key`, from (main, sub) to a copy of the
+    `KeyValue`; a tombstone has only the key. `backend[main]` is the first record of
+    that main revision.
     """
 
     def __init__(
@@ -126,6 +132,21 @@ class Backend:
             f"{size(self._size_in_use_bytes)} in use, "
             f"{self._batch_tx.operation_count} operations uncommitted>"
         )
+
+    def __len__(self) -> int:
+        return self.record_count(KEY_BUCKET)
+
+    def __iter__(self) -> Iterator[tuple[int, int]]:
+        return iter(revisions(self._batch_tx))
+
+    def __contains__(self, revision: int | tuple[int, int]) -> bool:
+        return find_record_key(self._batch_tx, revision) is not None
+
+    def __getitem__(self, revision: int | tuple[int, int]) -> KeyValue:
+        key = find_record_key(self._batch_tx, revision)
+        if key is None:
+            raise KeyError(revision)
+        return KeyValue.decode(self._batch_tx.get_all(KEY_BUCKET, [key])[0])
 
     # Opening and closing
 

@@ -5,6 +5,7 @@ standard library's `heapq` cannot move elements: it would need a new element for
 keep-alive, and the heap would grow.
 """
 
+from collections.abc import Iterator
 from heapq import heappop, heappush
 
 from miniet.units import listed
@@ -120,8 +121,7 @@ class LeaseQueue:
         element.position = position
 
     def __repr__(self) -> str:
-        shown = [f"{e.lease_id:#x} at {e.time_s:.1f} s" for e in self.earliest(3)]
-        return f"<LeaseQueue {listed(shown, len(self)) or 'empty'}>"
+        return f"<LeaseQueue {_brief(self)}>"
 
 
 class LeaseExpiredNotifier:
@@ -129,6 +129,8 @@ class LeaseExpiredNotifier:
 
     As in etcd, the element of a revoked lease stays. It is dropped at the top,
     or reused for a new lease with the same id.
+
+    It reads like a dict from lease id to `QueueElement`, the earliest first.
 
     Source: etcd v3.4.9 lease/lease_queue.go, LeaseExpiredNotifier.
     """
@@ -141,6 +143,17 @@ class LeaseExpiredNotifier:
 
     def __len__(self) -> int:
         return len(self._queue)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(self.earliest(len(self)))
+
+    def __contains__(self, lease_id: int) -> bool:
+        return lease_id in self._elements
+
+    def __getitem__(self, lease_id: int) -> QueueElement:
+        if lease_id not in self._elements:
+            raise KeyError(f"no lease ID {lease_id!r} in the heap; peek() has the top")
+        return self._elements[lease_id]
 
     def register_or_update(self, lease_id: int, time_s: float) -> None:
         """Set the time at which to check the lease; it replaces any earlier time.
@@ -183,4 +196,9 @@ class LeaseExpiredNotifier:
         return None if element is None else element.time_s
 
     def __repr__(self) -> str:
-        return f"<LeaseExpiredNotifier elements={len(self)}>"
+        return f"<LeaseExpiredNotifier {_brief(self._queue)}>"
+
+
+def _brief(queue: LeaseQueue) -> str:
+    shown = [f"{e.lease_id:#x} at {e.time_s:.1f} s" for e in queue.earliest(3)]
+    return listed(shown, len(queue)) or "empty"

@@ -48,6 +48,8 @@ class Lessor:
     log, because they must change the leases on every member. Leases can expire only on
     the primary: `promote` makes this lessor primary, `demote` ends that.
 
+    It reads like a dict from lease id to `Lease`, in the order of the grants.
+
     Args:
         clock: only its monotonic time is used.
         store: keeps granted leases across restarts; read only by `restore`. None:
@@ -253,6 +255,23 @@ class Lessor:
             self._keyed_lease_count -= 1
 
     # ---- queries
+
+    def __len__(self) -> int:
+        return len(self._leases)
+
+    def __iter__(self) -> Iterator[int]:
+        return iter(list(self._leases))  # a copy, so that the loop may revoke them
+
+    def __contains__(self, lease_id: int) -> bool:
+        return lease_id in self._leases
+
+    def __getitem__(self, lease_id: int) -> Lease:
+        return self._leases[lease_id]
+
+    @property
+    def heap(self) -> LeaseExpiredNotifier:
+        """The expiry heap, which may still have revoked leases; do not change it."""
+        return self._notifier
 
     def lease_of(self, key: bytes) -> int:
         """Return the lease that holds `key`, 0 for none."""

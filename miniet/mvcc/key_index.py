@@ -26,6 +26,7 @@ Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never
 """
 
 from bisect import bisect_right
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -46,6 +47,8 @@ VERSION: Final = 3
 
 class KeyIndex:
     """All revisions of one key that are not compacted.
+
+    It reads like a list of (main, sub), oldest first; `in` also takes a main revision.
 
     key: the index's own copy of the key; events share it.
     closed: the generations that end in a tombstone, oldest first; None if there is
@@ -211,6 +214,18 @@ class KeyIndex:
             count += packed.count(generation.revisions)
         return count
 
+    def __len__(self) -> int:
+        return self.revision_count
+
+    def __iter__(self) -> Iterator[tuple[int, int]]:
+        return iter([pair for each in self.generations() for pair in each])
+
+    def __contains__(self, revision: int | tuple[int, int]) -> bool:
+        return any(revision in each for each in self.generations())
+
+    def __getitem__(self, position: int) -> tuple[int, int]:
+        return list(self)[position]
+
     def __repr__(self) -> str:
         closed = self.closed or []
         shown = [_brief(each.revisions, "(tombstone)") for each in closed[-2:]]
@@ -223,6 +238,8 @@ class KeyIndex:
 @dataclass(slots=True)
 class Generation:
     """One life of a key, from its first put to its tombstone, if it has one.
+
+    It reads like a list of revisions, as a `KeyIndex` does.
 
     created_main: main revision of the first put, even if compaction has dropped it.
     version: number of changes, including the tombstone and those dropped.
@@ -262,6 +279,18 @@ class Generation:
     def pairs(self) -> list[tuple[int, int]]:
         """Return the revisions as (main, sub), ascending."""
         return packed.unpack(self.revisions)
+
+    def __len__(self) -> int:
+        return packed.count(self.revisions)
+
+    def __iter__(self) -> Iterator[tuple[int, int]]:
+        return iter(self.pairs())
+
+    def __contains__(self, revision: int | tuple[int, int]) -> bool:
+        return any(revision in (pair, pair[0]) for pair in self.pairs())
+
+    def __getitem__(self, position: int) -> tuple[int, int]:
+        return self.pairs()[position]
 
     def __repr__(self) -> str:
         return (

@@ -12,7 +12,7 @@ from itertools import islice, repeat
 from sortedcontainers import SortedList
 
 from miniet.errors import InvariantError
-from miniet.keys import key_text
+from miniet.keys import key_text, to_bytes
 from miniet.mvcc.bulk import Columns
 from miniet.mvcc.counting import RangeCounter, count_between
 from miniet.mvcc.key_index import Found, KeyIndex
@@ -24,6 +24,8 @@ from miniet.units import listed
 
 class TreeIndex:
     """All keys that exist, and deleted keys that are not yet compacted.
+
+    It reads like a sorted dict: `index["key"]` is the key's `KeyIndex`, not a copy.
 
     Memory: for each key its bytes, a `KeyIndex`, its packed revisions, and a slot in
     dict and list; 17 bytes for each further change, and a `Generation` per deletion.
@@ -79,6 +81,15 @@ class TreeIndex:
     def __len__(self) -> int:
         return len(self._entries)
 
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(list(self._keys))  # a copy, so that the loop may change the index
+
+    def __contains__(self, key: str | bytes) -> bool:
+        return to_bytes(key) in self._entries
+
+    def __getitem__(self, key: str | bytes) -> KeyIndex:
+        return self._entries[to_bytes(key)]
+
     def __repr__(self) -> str:
         keys = [key_text(key, 24) for key in self._keys[:3]]
         return (
@@ -88,13 +99,13 @@ class TreeIndex:
 
     # One key
 
-    def entry(self, key: bytes) -> KeyIndex | None:
+    def entry(self, key: str | bytes) -> KeyIndex | None:
         """Return the history of `key`, or None if the key is not in the index."""
-        return self._entries.get(key)
+        return self._entries.get(key if type(key) is bytes else to_bytes(key))
 
-    def get(self, key: bytes, at: int) -> Found | None:
+    def get(self, key: str | bytes, at: int) -> Found | None:
         """Find `key` at main revision `at`; None if it did not exist then."""
-        entry = self._entries.get(key)
+        entry = self._entries.get(key if type(key) is bytes else to_bytes(key))
         return None if entry is None else entry.get(at)
 
     def put(self, key: bytes, main: int, sub: int) -> KeyIndex:

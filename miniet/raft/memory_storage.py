@@ -1,6 +1,7 @@
 """`MemoryStorage`: the stable entries, kept in memory until they are compacted."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import overload
 
 from miniet.raft.errors import (
     CompactedError,
@@ -21,6 +22,9 @@ class MemoryStorage:
     without data comes before the first entry: it keeps the index and term of the last
     compacted entry.
 
+    It reads like a list of the other entries: `log[0]` is the oldest, whatever its
+    `index`, and `log[-1]` the newest.
+
     Memory: per entry a list slot, an `Entry` and its data, until `compact` or
     `apply_snapshot` drops them. One caller at a time; no lock.
     Source: etcd-io/raft v3.6.0 storage.go, MemoryStorage.
@@ -37,14 +41,35 @@ class MemoryStorage:
         self._payload_bytes = 0
 
     def __repr__(self) -> str:
-        count = len(self._entries) - 1
         shown = [
             f"{each.index} ({size(len(each.data))})" for each in self._entries[1:4]
         ]
         return (
             f"<MemoryStorage {size(self._payload_bytes)}"
-            f" snapshot={self._snapshot.index}: {listed(shown, count) or 'empty'}>"
+            f" snapshot={self._snapshot.index}: {listed(shown, len(self)) or 'empty'}>"
         )
+
+    def __len__(self) -> int:
+        return len(self._entries) - 1
+
+    def __iter__(self) -> Iterator[Entry]:
+        return iter(self._entries[1:])
+
+    def __contains__(self, entry: Entry) -> bool:
+        if not isinstance(entry, Entry):
+            raise TypeError("the raft log holds entries; search each one's `data`")
+        return entry in self._entries[1:]
+
+    @overload
+    def __getitem__(self, position: int) -> Entry: ...
+    @overload
+    def __getitem__(self, position: slice) -> list[Entry]: ...
+    def __getitem__(self, position: int | slice) -> Entry | list[Entry]:
+        if not isinstance(position, int):
+            return self._entries[1:][position]
+        if not -len(self) <= position < len(self):
+            raise IndexError(f"no position {position} among {len(self)} entries")
+        return self._entries[1 + position % len(self)]
 
     def initial_state(self) -> tuple[HardState, ConfState]:
         """Return the hard state and the snapshot's membership."""
@@ -227,7 +252,7 @@ class MemoryStorage:
     def statistics(self) -> StorageStatistics:
         """Return the counts and sizes of what the storage keeps. Cost: O(1)."""
         return StorageStatistics(
-            entry_count=len(self._entries) - 1,
+            entry_count=len(self),
             entry_payload_bytes=self._payload_bytes,
             first_index=self.first_index(),
             last_index=self.last_index(),

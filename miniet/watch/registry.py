@@ -1,12 +1,13 @@
 """`WatchRegistry`: the base of `WatchableStore`, with the streams and the counts."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from typing import Final
 
 from miniet.clock import Clock
 from miniet.deprecated import warn
+from miniet.keys import to_bytes
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeQuery, Store
 from miniet.releases import Release
 from miniet.watch.event_batch import WatchEvent
@@ -25,7 +26,11 @@ _CONTROLS_MAX: Final = 16
 
 
 class WatchRegistry(ABC):
-    """Opens streams, and reports what they hold; it delivers no events."""
+    """Opens streams, and reports what they hold; it delivers no events.
+
+    It reads like a list of each stream's `Watcher`s, including the compacted ones.
+    `in` and `[]` also take a key or prefix, and find the first watcher created for it.
+    """
 
     def __init__(
         self,
@@ -55,6 +60,29 @@ class WatchRegistry(ABC):
             f" synced, {self._places.unsynced_count} unsynced,"
             f" {self._places.victim_count} victims)"
         )
+
+    def __len__(self) -> int:
+        return self._places.watcher_count
+
+    def __iter__(self) -> Iterator[Watcher]:
+        return iter([each for stream in self._ticks for each in stream.watchers()])
+
+    def __contains__(self, wanted: Watcher | str | bytes) -> bool:
+        if isinstance(wanted, Watcher):
+            return wanted in list(self)
+        return self._watcher_of(wanted) is not None
+
+    def __getitem__(self, wanted: int | str | bytes) -> Watcher:
+        found = (
+            list(self)[wanted] if isinstance(wanted, int) else self._watcher_of(wanted)
+        )
+        if found is None:
+            raise KeyError(wanted)
+        return found
+
+    def _watcher_of(self, key: str | bytes) -> Watcher | None:
+        start = to_bytes(key) or b"\x00"  # the empty prefix, as a `Watcher` has it
+        return next((each for each in self if each.key == start), None)
 
     @property
     def current_revision(self) -> int:

@@ -37,7 +37,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "watch": LEAVES | {"mvcc"},
     "peer": LEAVES | {"raft"},
     "wal": LEAVES | {"directories", "raft.messages", "raft.codec"},
-    "backend": LEAVES | {"directories"},
+    "backend": LEAVES | {"directories", "mvcc.kv", "mvcc.revision"},
     "engine": LEAVES | CORE - {"peer"},
     "memory": LEAVES,
     "predict": LEAVES

@@ -1,0 +1,28 @@
+"""Lists and finds the records of the bucket `key` by revision, without their values."""
+
+from miniet.backend.read_tx import Reader
+from miniet.mvcc.revision import parse_revision_key, revision_key
+from miniet.schema import KEY_BUCKET
+
+
+def revisions(reader: Reader) -> list[tuple[int, int]]:
+    """Return (main, sub) of each record, oldest first."""
+    return [parse_revision_key(key)[:2] for key in reader.keys(KEY_BUCKET, b"")]
+
+
+def find_record_key(reader: Reader, revision: object) -> bytes | None:
+    """Return the key of the record at (main, sub), or of the first one at `main`."""
+    match revision:
+        case int(main):
+            start, end = (main, 0), (main + 1, 0)
+        case (int(main), int(sub)):
+            start, end = (main, sub), (main, sub + 1)
+        case _:
+            raise TypeError(
+                f"the backend is keyed by revision, not by {revision!r:.80}; the "
+                "keyIndex has the revisions of each key"
+            )
+    if not all(0 <= number < 2**63 for number in start + end):
+        return None
+    keys = reader.keys(KEY_BUCKET, revision_key(*start), revision_key(*end), 1)
+    return next(map(bytes, keys), None)

@@ -1,0 +1,135 @@
+"""`len`, iteration, `in` and `[]` on the five structures."""
+
+from random import Random
+
+import pytest
+
+from miniet.backend import Backend, BackendClosedError
+from miniet.clock import ManualClock
+from miniet.lease import Lessor
+from miniet.mvcc import KeyValue, Store
+from miniet.raft import Entry, MemoryStorage
+from miniet.watch import WatchableStore, WatchCreate
+from tests.support.stores import ETCD_3_6, compact, delete, put
+
+
+@pytest.fixture
+def store(tmp_path):
+    """The history: a@2 a@3 a-del@4, one txn b@5.0 a@5.1, then b@6."""
+    backend = Backend(tmp_path / "db", quota_bytes=0, durable=False)
+    backend.open()
+    store = Store(backend, Lessor(ManualClock()), ETCD_3_6)
+    put(store, b"a", b"first")
+    put(store, b"a")
+    delete(store, b"a")
+    with store.write() as txn:
+        txn.put(b"b", b"v")
+        txn.put(b"a", b"again")
+    put(store, b"b")
+    yield store
+    backend.close()
+
+
+def test_raft_log_reads_like_a_list_of_its_entries():
+    log = MemoryStorage()
+    assert (len(log), list(log), log[:]) == (0, [], [])
+    entries = [Entry(term=1, index=n, data=b"%d" % n) for n in range(1, 6)]
+    log.append(entries)
+    log.compact(2)
+    kept = entries[2:]
+    assert (len(log), list(log), list(reversed(log))) == (3, kept, kept[::-1])
+    assert [log[n] for n in range(-3, 3)] == kept + kept
+    assert log[-2:] == kept[-2:]
+    assert [entry in log for entry in entries] == [False, False, True, True, True]
+    for position in (3, -4):
+        with pytest.raises(IndexError, match="among 3 entries"):
+            log[position]
+    with pytest.raises(TypeError, match="`data`"):
+        assert b"3" in log
+
+
+def test_index_reads_like_a_sorted_dict(store):
+    index = store.index
+    put(store, "é".encode())
+    assert list(index) == [b"a", b"b", "é".encode()]
+    assert [key in index for key in ("a", b"a", "é", "c")] == [True, True, True, False]
+    assert index["a"] is index[b"a"] is index.entry("a")
+    assert index.get("a", 3) == index.get(b"a", 3) == (3, 0, 2, 2)
+    with pytest.raises(KeyError):
+        index["c"]
+    with pytest.raises(TypeError, match="str or bytes"):
+        index[0]
+
+
+def test_loop_over_the_index_may_empty_it(store):
+    visited = []
+    for key in store.index:
+        visited.append(key)
+        delete(store, key)
+        compact(store, put(store, b"last"))
+    assert (visited, list(store.index)) == ([b"a", b"b"], [b"last"])
+
+
+def test_key_index_and_generations_read_like_lists_of_revisions(store):
+    history = store.index["a"]
+    assert list(history) == [(2, 0), (3, 0), (4, 0), (5, 1)]
+    assert (len(history), history[0], history[-1]) == (4, (2, 0), (5, 1))
+    assert [n for n in range(8) if n in history] == [2, 3, 4, 5]
+    assert ((5, 1) in history, (5, 0) in history) == (True, False)
+    closed, newest = history.generations()
+    assert (len(closed), closed[-1], list(newest)) == (3, (4, 0), [(5, 1)])
+    assert (4 in closed, 4 in newest) == (True, False)
+
+
+def test_backend_reads_like_a_dict_by_revision(store):
+    backend = store.backend
+    assert list(backend) == [(2, 0), (3, 0), (4, 0), (5, 0), (5, 1), (6, 0)]
+    first = backend[2]
+    assert backend[4] == KeyValue(b"a")
+    assert backend[5] == backend[5, 0] != backend[5, 1]
+    compact(store, 6)
+    backend.defragment()
+    assert first == KeyValue(b"a", 2, 2, 1, b"first")
+    assert (len(backend), backend[5].value) == (2, b"again")
+    assert [n for n in (-1, 0, 4, 5, 6, 7, 2**70) if n in backend] == [5, 6]
+    with pytest.raises(KeyError):
+        backend[5, 0]
+    with pytest.raises(TypeError, match="keyed by revision"):
+        backend["a"]
+    backend.close()
+    for read in (len, list, lambda closed: closed[5]):
+        with pytest.raises(BackendClosedError):
+            read(backend)
+
+
+def test_lessor_has_the_leases_and_its_heap_the_revoked_ones_too():
+    lessor = Lessor(ManualClock())
+    lessor.promote(extend_s=0)
+    for lease_id, ttl_s in {7: 30, 8: 10, 9: 20}.items():
+        lessor.grant(lease_id, ttl_s)
+    lessor.revoke(9)
+    assert (len(lessor), list(lessor), lessor[7].ttl_s) == (2, [7, 8], 30)
+    heap = lessor.heap
+    assert (len(heap), list(heap), heap[9].time_s) == (3, [8, 9, 7], 20)
+    assert (9 in lessor, 9 in heap, 1 in heap) == (False, True, False)
+    with pytest.raises(KeyError, match="peek"):
+        heap[0]
+
+
+def test_watchers_read_like_a_list_that_also_takes_keys(store):
+    watchers = WatchableStore(store, ManualClock(), Random(0))
+    first, second = (watchers.new_stream(lambda: None) for _ in range(2))
+    first.create(WatchCreate(b"a"))
+    first.create(WatchCreate(b"b", start_revision=2))
+    second.create(WatchCreate(b"\0", b"\0"))
+    compact(store, 5)
+    watchers.step_unsynced()
+    states = [each.state.value for each in watchers]
+    assert (len(watchers), states) == (3, ["synced", "compacted", "synced"])
+    assert watchers["b"] is watchers[1] is first.watcher(1)
+    everything = watchers[""]
+    assert everything in watchers
+    second.close()
+    assert [each in watchers for each in ("a", "c", everything)] == [True, False, False]
+    with pytest.raises(KeyError):
+        watchers["c"]
