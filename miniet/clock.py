@@ -8,8 +8,15 @@ the same names in `time`, with freezegun or a mock.
 import sys
 import time as _time
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial
+from math import inf
+from numbers import Real
 from typing import Protocol
+
+_NS = 10**9
+_TICKS_PER_S = 1 << 20
+"""A power of two, so that floats add whole seconds to a reading without rounding."""
 
 monotonic: Callable[[], float]
 """`time.monotonic`, unaffected by patches."""
@@ -71,3 +78,42 @@ class ManualClock:
 
     def unix_s(self) -> float:
         return self._unix_s
+
+
+class MovableClock:
+    """The clock of leases, automatic compaction, auth tokens and watch progress.
+
+    It also ends the 30 s in which a leader keeps its log after it has sent its backend.
+    Raft, request timeouts and database commits use the system clock. So a jump fails no
+    request, and a frozen server still commits.
+    """
+
+    def __init__(self, *, is_frozen: bool) -> None:
+        self._is_frozen = is_frozen
+        self._offset_ns = 0
+        self.reset()
+
+    def reset(self) -> None:
+        """Return to the system's date. Monotonic time never goes back."""
+        self._epoch_s = time() - self.monotonic_s()
+
+    def advance(self, seconds: float) -> None:
+        self._offset_ns += round(seconds * _NS)
+
+    def monotonic_s(self) -> float:
+        offset_s = self._offset_ns * _TICKS_PER_S // _NS / _TICKS_PER_S
+        return offset_s + (0 if self._is_frozen else monotonic())
+
+    def unix_s(self) -> float:
+        return self._epoch_s + self.monotonic_s()
+
+
+def to_seconds(seconds: object, name: str = "seconds") -> float:
+    """Return a duration; reject anything but a finite, non-negative one."""
+    if isinstance(seconds, timedelta):
+        seconds = seconds.total_seconds()
+    if not isinstance(seconds, Real):
+        raise TypeError(f"{name} must be a number, not {seconds!r}")
+    if not 0 <= float(seconds) < inf:
+        raise ValueError(f"{name} must be finite and at least 0, not {seconds}")
+    return float(seconds)

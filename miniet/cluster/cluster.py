@@ -10,7 +10,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
-from miniet.clock import monotonic
+from miniet.clock import monotonic, to_seconds
 from miniet.cluster.layout import Address as Address
 from miniet.cluster.layout import checked_flags, read_addresses
 from miniet.cluster.member import MINIET as MINIET
@@ -18,7 +18,6 @@ from miniet.cluster.member import Member, is_miniet
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.cluster.status import UNKNOWN
 from miniet.directories import TemporaryDirectory
-from miniet.embedded.arguments import to_seconds
 from miniet.embedded.gate import UNNAMED
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates

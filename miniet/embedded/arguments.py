@@ -1,23 +1,9 @@
 """Checks the arguments of controls, and reduces them to built-in types."""
 
 from collections.abc import Mapping
-from datetime import timedelta
-from math import inf
-from numbers import Real
 from typing import Any, AnyStr
 
 from miniet.keys import to_bytes
-
-
-def to_seconds(seconds: object, name: str = "seconds") -> float:
-    """Return a duration; reject anything but a finite, non-negative one."""
-    if isinstance(seconds, timedelta):
-        seconds = seconds.total_seconds()
-    if not isinstance(seconds, Real):
-        raise TypeError(f"{name} must be a number, not {seconds!r}")
-    if not 0 <= float(seconds) < inf:
-        raise ValueError(f"{name} must be finite and at least 0, not {seconds}")
-    return float(seconds)
 
 
 def check_count(name: str, count: object, least: int) -> None:

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from miniet.backend.errors import BackendBusyError
+from miniet.clock import MovableClock, to_seconds
 from miniet.embedded import time_travel
-from miniet.embedded.arguments import to_seconds
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
 from miniet.embedded.held_calls import AsyncHeldCalls
@@ -76,7 +76,7 @@ class AsyncServer(Node):
         self.certificates = options.certificates
         self._users = options.users
         self._clients = clients
-        self._movable_clock = time_travel.MovableClock(is_frozen=options.is_frozen)
+        self._movable_clock = MovableClock(is_frozen=options.is_frozen)
         super().__init__(
             options.data_dir,
             config=options.config,

@@ -8,7 +8,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from miniet.embedded.arguments import check_count, to_seconds
+from miniet.clock import to_seconds
+from miniet.embedded.arguments import check_count
 from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
 from miniet.embedded.held_calls import AsyncHeldCalls, Turn

@@ -6,7 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from miniet.embedded.arguments import check_count, to_seconds
+from miniet.clock import to_seconds
+from miniet.embedded.arguments import check_count
 from miniet.embedded.holds import Holds
 from miniet.embedded.methods import LISTED_CALLS_MAX, Selector, describe, list_calls
 from miniet.embedded.results import HOLD_ENDED, WAIT_S

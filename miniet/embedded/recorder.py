@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
-from miniet.clock import monotonic
-from miniet.embedded.arguments import check_count, to_seconds
+from miniet.clock import monotonic, to_seconds
+from miniet.embedded.arguments import check_count
 from miniet.embedded.methods import LASTING_STREAMS, Selector, is_call, name_of
 from miniet.embedded.results import RECORDING_ENDED, WAIT_S, Call, RecordedCalls
 from miniet.embedded.waiting import Changes

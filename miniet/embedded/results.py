@@ -7,8 +7,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, overload
 
-from miniet.clock import monotonic
-from miniet.embedded.arguments import check_count, to_seconds
+from miniet.clock import monotonic, to_seconds
+from miniet.embedded.arguments import check_count
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import pause
 from miniet.embedded.methods import (

@@ -8,7 +8,7 @@ from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from miniet.embedded.arguments import to_seconds
+from miniet.clock import to_seconds
 from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.link import Link, Listeners, ServerLink
 from miniet.embedded.options import Options

@@ -4,7 +4,7 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from miniet.clock import monotonic, time
+from miniet.clock import MovableClock, monotonic
 from miniet.engine.requests import RequestKind
 from miniet.errors import RequestError
 from miniet.server.errors import ConfigError
@@ -12,37 +12,6 @@ from miniet.server.member.driver import Driver
 
 _POLL_S = 0.001
 _NO_QUORUM = "advance() timed out: no quorum commits the revocations of the leases"
-_NS = 10**9
-_TICKS_PER_S = 1 << 20
-"""A power of two, so that floats add whole seconds to a reading without rounding."""
-
-
-class MovableClock:
-    """The clock of leases, automatic compaction, auth tokens and watch progress.
-
-    It also ends the 30 s in which a leader keeps its log after it has sent its backend.
-    Raft, request timeouts and database commits use the system clock. So a jump fails no
-    request, and a frozen server still commits.
-    """
-
-    def __init__(self, *, is_frozen: bool) -> None:
-        self._is_frozen = is_frozen
-        self._offset_ns = 0
-        self.reset()
-
-    def reset(self) -> None:
-        """Return to the system's date. Monotonic time never goes back."""
-        self._epoch_s = time() - self.monotonic_s()
-
-    def advance(self, seconds: float) -> None:
-        self._offset_ns += round(seconds * _NS)
-
-    def monotonic_s(self) -> float:
-        offset_s = self._offset_ns * _TICKS_PER_S // _NS / _TICKS_PER_S
-        return offset_s + (0 if self._is_frozen else monotonic())
-
-    def unix_s(self) -> float:
-        return self._epoch_s + self.monotonic_s()
 
 
 async def advance(

@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
-from miniet.clock import monotonic
-from miniet.embedded.arguments import to_seconds
+from miniet.clock import monotonic, to_seconds
 from miniet.embedded.hosting.process import pause
 
 if TYPE_CHECKING:
