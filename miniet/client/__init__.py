@@ -6,12 +6,17 @@ authentication. `miniet.evidence` uses it to examine a server.
 Memory: one connection per client, and the response of the current call.
 """
 
-from miniet.client.credentials import NO_CREDENTIALS, Credentials
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from miniet.client.errors import ClientError, CompactedError
-from miniet.client.etcd import EtcdClient
-from miniet.client.slow import SlowClient
-from miniet.client.watch import WatchStream, watcher_of
 from miniet.deprecated import keep_old_names
+
+if TYPE_CHECKING:
+    from miniet.client.credentials import NO_CREDENTIALS, Credentials
+    from miniet.client.etcd import EtcdClient
+    from miniet.client.slow import SlowClient
+    from miniet.client.watch import WatchStream, watcher_of
 
 __all__ = [
     "NO_CREDENTIALS",
@@ -25,5 +30,28 @@ __all__ = [
     "set_tracing",
     "watcher_of",
 ]
+
+_MODULES = {
+    "Credentials": "credentials",
+    "EtcdClient": "etcd",
+    "NO_CREDENTIALS": "credentials",
+    "SlowClient": "slow",
+    "WatchStream": "watch",
+    "watcher_of": "watch",
+}
+
+
+def __getattr__(name: str) -> object:
+    """Import on first use: `miniet.ToyNode` needs the errors, but not grpcio."""
+    if name in _MODULES.values():
+        return import_module(f"{__name__}.{name}")
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *_MODULES})
+
 
 keep_old_names(globals())

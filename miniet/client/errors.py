@@ -1,4 +1,4 @@
-"""The errors that `EtcdClient` raises when a request fails."""
+"""The errors that `EtcdClient` and `miniet.ToyNode` raise when a request fails."""
 
 from miniet.errors import MinietError
 
@@ -17,14 +17,27 @@ class ClientError(MinietError):
 
 
 class CompactedError(ClientError):
-    """A watch asked for revisions that have been compacted.
+    """A read, a watch or a compaction asked for a revision that has been compacted.
 
     Read the keys again, and start a new watch after the revision of that read.
+
+    Args:
+        compact_revision: the oldest readable revision. etcd reports it only to a watch;
+            for any other call, it is 0.
     """
 
-    def __init__(self, compact_revision: int) -> None:
+    def __init__(self, compact_revision: int, message: str = "") -> None:
         super().__init__(
-            f"the history before revision {compact_revision} has been compacted",
+            message
+            or f"the history before revision {compact_revision} has been compacted",
             "OUT_OF_RANGE",
         )
         self.compact_revision = compact_revision
+
+
+def error_of(message: str, code: str) -> ClientError:
+    """Return the error for a gRPC status; `message` ends with the server's text."""
+    # A future revision has the same code.
+    if code == "OUT_OF_RANGE" and message.endswith("revision has been compacted"):
+        return CompactedError(0, message)
+    return ClientError(message, code)

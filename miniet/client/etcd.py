@@ -4,20 +4,22 @@ import json
 import re
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import methodcaller
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 import grpc
 from google.protobuf.message import Message
 
+from miniet.client.calls import LONG_TIMEOUT_S as LONG_TIMEOUT_S
+from miniet.client.calls import Calls, Response, interval
 from miniet.client.channel import open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
-from miniet.client.errors import ClientError
+from miniet.client.errors import ClientError, error_of
 from miniet.client.patched import check_threads, grpc_timeout
 from miniet.client.watch import WatchStream, watcher_of
-from miniet.keys import prefix_range, to_bytes
+from miniet.keys import to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
 
 if TYPE_CHECKING:
@@ -25,21 +27,16 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 30.0
 """Default timeout of a call."""
-LONG_TIMEOUT_S = 600.0
-"""Timeout of compaction and defragmentation, which take longer on a large database."""
 CALLS_IN_FLIGHT = 32
 """Maximum number of concurrent calls in bulk methods. More are not faster, because
 grpcio's client is the bottleneck."""
-
-Response = TypeVar("Response", bound=Message)
-Values = Mapping[Any, str | bytes | None]
 
 _STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
 """The part of gRPC's error text before the reason."""
 
 
-class EtcdClient:
+class EtcdClient(Calls):
     """A blocking client for any etcd v3 server.
 
         with EtcdClient("localhost:2379") as client:
@@ -103,19 +100,6 @@ class EtcdClient:
         credentials = self.credentials.for_advertised(url, self.endpoint)
         return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
 
-    def get(self, key: str | bytes, *, revision: int = 0) -> bytes | None:
-        """Return a key's value, now or at `revision`; None if it does not exist."""
-        found = self.range(key, revision=revision).kvs
-        return found[0].value if found else None
-
-    def put(self, key: str | bytes, value: str | bytes = b"", *, lease: int = 0) -> int:
-        """Write a key and return the new revision."""
-        request = rpc_pb2.PutRequest(
-            key=to_bytes(key), value=to_bytes(value), lease=lease
-        )
-        answer = self.call("KV/Put", request, rpc_pb2.PutResponse)
-        return int(answer.header.revision)
-
     def put_all(
         self,
         pairs: Iterable[tuple[bytes, bytes]],
@@ -166,23 +150,6 @@ class EtcdClient:
         for _ in self._pipeline("KV/Txn", requests, rpc_pb2.TxnResponse):
             pass
 
-    def range(
-        self,
-        key: str | bytes,
-        range_end: str | bytes = b"",
-        *,
-        prefix: bool = False,
-        **options: Any,
-    ) -> rpc_pb2.RangeResponse:
-        """Read a key, a range or a prefix, and return the RangeResponse.
-
-        Args:
-            options: other fields of the RangeRequest, such as `limit`.
-        """
-        key, range_end = _interval(key, range_end, prefix)
-        request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
-        return self.call("KV/Range", request, rpc_pb2.RangeResponse)
-
     def begin_range(
         self, key: bytes, range_end: bytes = b"", **options: Any
     ) -> "grpc.Future[rpc_pb2.RangeResponse]":
@@ -197,89 +164,11 @@ class EtcdClient:
         """Wait for a future of `begin_range` and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
-    def delete(
-        self, key: str | bytes, range_end: str | bytes = b"", *, prefix: bool = False
-    ) -> int:
-        """Delete a key, a range or a prefix, and return the number of deleted keys."""
-        key, range_end = _interval(key, range_end, prefix)
-        request = rpc_pb2.DeleteRangeRequest(key=key, range_end=range_end)
-        answer = self.call("KV/DeleteRange", request, rpc_pb2.DeleteRangeResponse)
-        return int(answer.deleted)
-
-    def txn(
-        self,
-        request: rpc_pb2.TxnRequest | None = None,
-        *,
-        compare: Values | None = None,
-        success: Values | None = None,
-        failure: Values | None = None,
-    ) -> rpc_pb2.TxnResponse:
-        """Run a transaction and return the TxnResponse.
-
-            client.txn(compare={"owner": None}, success={"owner": "me"}).succeeded
-
-        Args:
-            request: a complete request, instead of the other arguments.
-            compare: expected values by key; None expects that the key does not exist.
-            success: values to write if all comparisons hold; None deletes the key.
-            failure: values to write otherwise.
-        """
-        if request is None:
-            request = rpc_pb2.TxnRequest(
-                compare=[_comparison(*each) for each in (compare or {}).items()],
-                success=[_operation(*each) for each in (success or {}).items()],
-                failure=[_operation(*each) for each in (failure or {}).items()],
-            )
-        elif compare or success or failure:
-            raise TypeError(
-                "txn() takes either a request or compare, success and failure, but "
-                "not both"
-            )
-        return self.call("KV/Txn", request, rpc_pb2.TxnResponse)
-
-    def compact(self, revision: int, *, physical: bool = True) -> None:
-        """Compact the history before `revision`.
-
-        Args:
-            physical: wait until the server has deleted the old revisions.
-        """
-        request = rpc_pb2.CompactionRequest(revision=revision, physical=physical)
-        self.call(
-            "KV/Compact", request, rpc_pb2.CompactionResponse, timeout_s=LONG_TIMEOUT_S
-        )
-
-    def defragment(self) -> None:
-        """Defragment the database. The server blocks other requests meanwhile."""
-        self.call(
-            "Maintenance/Defragment",
-            rpc_pb2.DefragmentRequest(),
-            rpc_pb2.DefragmentResponse,
-            timeout_s=LONG_TIMEOUT_S,
-        )
-
-    def lease(self, ttl_s: int | None = None, *, ttl: int | None = None) -> int:
-        """Create a lease and return its ID, for `put(key, value, lease=ID)`.
-
-        `ttl` is another name for `ttl_s`, the time to live in seconds.
-        """
-        if ttl is not None and ttl_s is None:
-            ttl_s = ttl
-        elif ttl is not None or ttl_s is None:
-            raise TypeError("lease() takes exactly one ttl")
-        return self.grant(ttl_s)
-
     def ttl(self, lease: int) -> int:
         """Return a lease's remaining whole seconds; -1 if it does not exist."""
         request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease)
         response_type = rpc_pb2.LeaseTimeToLiveResponse
         return int(self.call("Lease/LeaseTimeToLive", request, response_type).TTL)
-
-    def keep_alive(self, lease: int) -> int:
-        """Renew a lease once and return its TTL; 0 if it has expired."""
-        request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
-        response_type = rpc_pb2.LeaseKeepAliveResponse
-        # On the wire, a stream with one message each way is a unary call.
-        return int(self.call("Lease/LeaseKeepAlive", request, response_type).TTL)
 
     def grant(self, ttl_s: int, *, lease: int = 0) -> int:
         """Create a lease and return its id; if `lease` is 0, the server chooses it."""
@@ -287,11 +176,6 @@ class EtcdClient:
         return int(
             self.call("Lease/LeaseGrant", request, rpc_pb2.LeaseGrantResponse).ID
         )
-
-    def revoke(self, lease: int) -> None:
-        """Revoke a lease, which deletes its keys."""
-        request = rpc_pb2.LeaseRevokeRequest(ID=lease)
-        self.call("Lease/LeaseRevoke", request, rpc_pb2.LeaseRevokeResponse)
 
     def grant_all(self, ttl_s: int, leases: Iterable[int]) -> list[int]:
         """Create leases concurrently, and return their ids.
@@ -388,10 +272,8 @@ class EtcdClient:
             return self._open_watch(creates)
         if self.credentials.user:
             self._log_in()  # a stream cannot be retried if its token has expired
-        interval = _interval(creates, b"", prefix)
-        stream = self._open_watch(
-            [watcher_of(*interval, start_revision=start_revision)]
-        )
+        keys = interval(creates, b"", prefix)
+        stream = self._open_watch([watcher_of(*keys, start_revision=start_revision)])
         stream.wait_created()
         return stream
 
@@ -535,7 +417,7 @@ class EtcdClient:
             )
         else:
             message = f"{self.endpoint.address} refused {name}: {details}"
-        return ClientError(message, code)
+        return error_of(message, code)
 
 
 class SharedClient(EtcdClient):
@@ -572,30 +454,6 @@ class SharedClient(EtcdClient):
             message = f"the connection to {self.endpoint.address} was closed"
             return ClientError(message, "UNAVAILABLE")
         return super()._error(method, error)
-
-
-def _interval(
-    key: str | bytes, range_end: str | bytes, prefix: bool
-) -> tuple[bytes, bytes]:
-    if prefix and range_end:
-        raise TypeError("pass either range_end or prefix=True, but not both")
-    if prefix:
-        return prefix_range(to_bytes(key))
-    return to_bytes(key), to_bytes(range_end or b"")
-
-
-def _comparison(key: str | bytes, value: str | bytes | None) -> rpc_pb2.Compare:
-    if value is None:
-        return rpc_pb2.Compare(key=to_bytes(key), target="VERSION", version=0)
-    return rpc_pb2.Compare(key=to_bytes(key), target="VALUE", value=to_bytes(value))
-
-
-def _operation(key: str | bytes, value: str | bytes | None) -> rpc_pb2.RequestOp:
-    if value is None:
-        return rpc_pb2.RequestOp(request_delete_range={"key": to_bytes(key)})
-    return rpc_pb2.RequestOp(
-        request_put={"key": to_bytes(key), "value": to_bytes(value)}
-    )
 
 
 def _puts(pairs: Iterable[tuple[bytes, bytes]], lease: int) -> rpc_pb2.TxnRequest:

@@ -3,10 +3,11 @@
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, Self
+from typing import Any, Self
 
 import grpc
 
+from miniet.client.calls import Event, event_of
 from miniet.client.errors import ClientError, CompactedError
 from miniet.pb import rpc_pb2
 
@@ -22,15 +23,6 @@ def watcher_of(
     return rpc_pb2.WatchCreateRequest(
         key=key, range_end=range_end, start_revision=start_revision
     )
-
-
-class Event(NamedTuple):
-    """A change of one key; `type` is `"PUT"` or `"DELETE"`."""
-
-    type: str
-    key: bytes
-    value: bytes
-    revision: int
 
 
 class WatchStream:
@@ -94,9 +86,7 @@ class WatchStream:
                 raise CompactedError(response.compact_revision)
             if response.canceled:
                 raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
-            for each in response.events:
-                kind, kv = "DELETE" if each.type else "PUT", each.kv
-                self._events.append(Event(kind, kv.key, kv.value, kv.mod_revision))
+            self._events.extend(map(event_of, response.events))
         return self._events.popleft()
 
     def _receive_in_time(self) -> rpc_pb2.WatchResponse:

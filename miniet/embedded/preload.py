@@ -20,7 +20,7 @@ _HTTP_MODULES = (
 )
 _CONTROL_MODULES = (
     "grpc._channel",  # grpcio imports it for its first channel
-    "miniet.client.etcd",
+    "miniet.client.slow",  # and the rest of the client
     "miniet.inspection.layout",
     "miniet.server.rpc.statistics",
     "miniet.trace.memory_trace",

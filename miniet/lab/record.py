@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from miniet.client import ClientError, EtcdClient
-from miniet.client.etcd import LONG_TIMEOUT_S
+from miniet.client.calls import LONG_TIMEOUT_S
 from miniet.evidence import read_capture
 from miniet.inspection.model import Inspection
 from miniet.lab.figures import byte_limit

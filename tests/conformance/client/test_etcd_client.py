@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from miniet.client import ClientError, EtcdClient, watcher_of
+from miniet.client import ClientError, CompactedError, EtcdClient, watcher_of
 from miniet.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 
@@ -64,6 +64,28 @@ def test_compaction_and_defragmentation(client: EtcdClient) -> None:
     with pytest.raises(ClientError, match="has been compacted") as refusal:
         client.range(b"a", revision=revision - 1)
     assert refusal.value.code == "OUT_OF_RANGE"
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client, at: client.get("a", revision=at),
+        lambda client, at: client.range("", prefix=True, revision=at),
+        lambda client, at: client.result(client.begin_range(b"a", revision=at)),
+        lambda client, at: client.compact(at),
+    ],
+    ids=["get", "range", "begin_range", "compact"],
+)
+def test_only_a_compacted_revision_raises_compacted_error(client, call):
+    old, new = client.put("a"), client.put("a")
+    client.compact(new)
+    text = r"refused \w+: etcdserver: mvcc: required revision has been compacted$"
+    with pytest.raises(CompactedError, match=text) as compacted:
+        call(client, old)
+    with pytest.raises(ClientError, match="future") as future:
+        call(client, new + 1)
+    assert compacted.value.code == future.value.code == "OUT_OF_RANGE"
+    assert (compacted.value.compact_revision, future.type) == (0, ClientError)
 
 
 def test_leases(client: EtcdClient) -> None:

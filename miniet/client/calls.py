@@ -1,0 +1,202 @@
+"""`Calls`: the calls that `EtcdClient` and `miniet.ToyNode` share; it needs no grpcio.
+
+Each one builds etcd's request, passes it to `call`, and unpacks the response.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple, TypeVar
+
+from google.protobuf.message import Message
+
+from miniet.keys import prefix_range, to_bytes
+from miniet.pb import kv_pb2, rpc_pb2
+
+LONG_TIMEOUT_S = 600.0
+"""Timeout of compaction and defragmentation, which take longer on a large database."""
+
+Response = TypeVar("Response", bound=Message)
+Values = Mapping[Any, str | bytes | None]
+
+
+class Calls(ABC):
+    """Keys, leases and maintenance. Text is encoded as UTF-8, and results are bytes."""
+
+    @abstractmethod
+    def call(
+        self,
+        method: str,
+        request: Message,
+        response_type: type[Response],
+        *,
+        timeout_s: float | None = None,
+    ) -> Response:
+        """Return the response to a request, or raise `ClientError`."""
+
+    def get(self, key: str | bytes, *, revision: int = 0) -> bytes | None:
+        """Return a key's value, now or at `revision`; None if it does not exist.
+
+        Raises:
+            CompactedError: `revision` has been compacted.
+        """
+        found = self.range(key, revision=revision).kvs
+        return found[0].value if found else None
+
+    def put(self, key: str | bytes, value: str | bytes = b"", *, lease: int = 0) -> int:
+        """Write a key and return the new revision."""
+        request = rpc_pb2.PutRequest(
+            key=to_bytes(key), value=to_bytes(value), lease=lease
+        )
+        response = self.call("KV/Put", request, rpc_pb2.PutResponse)
+        return int(response.header.revision)
+
+    def range(
+        self,
+        key: str | bytes,
+        range_end: str | bytes = b"",
+        *,
+        prefix: bool = False,
+        **options: Any,
+    ) -> rpc_pb2.RangeResponse:
+        """Read a key, a range or a prefix, and return the RangeResponse.
+
+        Args:
+            options: other fields of the RangeRequest, such as `limit` or `revision`.
+        Raises:
+            CompactedError: `revision` has been compacted.
+        """
+        key, range_end = interval(key, range_end, prefix)
+        request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
+        return self.call("KV/Range", request, rpc_pb2.RangeResponse)
+
+    def delete(
+        self, key: str | bytes, range_end: str | bytes = b"", *, prefix: bool = False
+    ) -> int:
+        """Delete a key, a range or a prefix, and return the number of deleted keys."""
+        key, range_end = interval(key, range_end, prefix)
+        request = rpc_pb2.DeleteRangeRequest(key=key, range_end=range_end)
+        response = self.call("KV/DeleteRange", request, rpc_pb2.DeleteRangeResponse)
+        return int(response.deleted)
+
+    def txn(
+        self,
+        request: rpc_pb2.TxnRequest | None = None,
+        *,
+        compare: Values | None = None,
+        success: Values | None = None,
+        failure: Values | None = None,
+    ) -> rpc_pb2.TxnResponse:
+        """Run a transaction and return the TxnResponse.
+
+            client.txn(compare={"owner": None}, success={"owner": "me"}).succeeded
+
+        Args:
+            request: a complete request, instead of the other arguments.
+            compare: expected values by key; None expects that the key does not exist.
+            success: values to write if all comparisons hold; None deletes the key.
+            failure: values to write otherwise.
+        """
+        if request is None:
+            request = rpc_pb2.TxnRequest(
+                compare=[_comparison(*each) for each in _items(compare)],
+                success=[_operation(*each) for each in _items(success)],
+                failure=[_operation(*each) for each in _items(failure)],
+            )
+        elif isinstance(request, Mapping):
+            raise TypeError("txn() takes its writes as success={key: value}")
+        elif compare or success or failure:
+            raise TypeError(
+                "txn() takes either a request or compare, success and failure, but "
+                "not both"
+            )
+        return self.call("KV/Txn", request, rpc_pb2.TxnResponse)
+
+    def compact(self, revision: int, *, physical: bool = True) -> None:
+        """Compact the history before `revision`.
+
+        Args:
+            physical: wait until the server has deleted the old revisions.
+        """
+        request = rpc_pb2.CompactionRequest(revision=revision, physical=physical)
+        self.call(
+            "KV/Compact", request, rpc_pb2.CompactionResponse, timeout_s=LONG_TIMEOUT_S
+        )
+
+    def defragment(self) -> None:
+        """Defragment the database. The server blocks other requests meanwhile."""
+        self.call(
+            "Maintenance/Defragment",
+            rpc_pb2.DefragmentRequest(),
+            rpc_pb2.DefragmentResponse,
+            timeout_s=LONG_TIMEOUT_S,
+        )
+
+    def lease(self, ttl_s: int | None = None, *, ttl: int | None = None) -> int:
+        """Create a lease and return its ID, for `put(key, value, lease=ID)`.
+
+        `ttl` is another name for `ttl_s`, the time to live in seconds.
+        """
+        if ttl is not None and ttl_s is None:
+            ttl_s = ttl
+        elif ttl is not None or ttl_s is None:
+            raise TypeError("lease() takes exactly one ttl")
+        request = rpc_pb2.LeaseGrantRequest(TTL=ttl_s)
+        return self.call("Lease/LeaseGrant", request, rpc_pb2.LeaseGrantResponse).ID
+
+    def keep_alive(self, lease: int) -> int:
+        """Renew a lease once and return its TTL; 0 if it has expired."""
+        request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
+        response_type = rpc_pb2.LeaseKeepAliveResponse
+        # On the wire, a stream with one message each way is a unary call.
+        return int(self.call("Lease/LeaseKeepAlive", request, response_type).TTL)
+
+    def revoke(self, lease: int) -> None:
+        """Revoke a lease, which deletes its keys."""
+        request = rpc_pb2.LeaseRevokeRequest(ID=lease)
+        self.call("Lease/LeaseRevoke", request, rpc_pb2.LeaseRevokeResponse)
+
+
+class Event(NamedTuple):
+    """A change of one key; `type` is `"PUT"` or `"DELETE"`."""
+
+    type: str
+    key: bytes
+    value: bytes
+    revision: int
+
+
+def event_of(message: kv_pb2.Event) -> Event:
+    """Convert an event of a WatchResponse."""
+    kv = message.kv
+    return Event("DELETE" if message.type else "PUT", kv.key, kv.value, kv.mod_revision)
+
+
+def interval(
+    key: str | bytes, range_end: str | bytes, prefix: bool
+) -> tuple[bytes, bytes]:
+    """Return the `key` and `range_end` of a request."""
+    if prefix and range_end:
+        raise TypeError("pass either range_end or prefix=True, but not both")
+    if prefix:
+        return prefix_range(to_bytes(key))
+    return to_bytes(key), to_bytes(range_end or b"")
+
+
+def _items(values: Values | None) -> Iterable[tuple[Any, str | bytes | None]]:
+    if values and not hasattr(values, "items"):
+        raise TypeError(f"txn() takes mappings of keys to values, not {values!r:.80}")
+    return (values or {}).items()
+
+
+def _comparison(key: str | bytes, value: str | bytes | None) -> rpc_pb2.Compare:
+    if value is None:
+        return rpc_pb2.Compare(key=to_bytes(key), target="VERSION", version=0)
+    return rpc_pb2.Compare(key=to_bytes(key), target="VALUE", value=to_bytes(value))
+
+
+def _operation(key: str | bytes, value: str | bytes | None) -> rpc_pb2.RequestOp:
+    if value is None:
+        return rpc_pb2.RequestOp(request_delete_range={"key": to_bytes(key)})
+    return rpc_pb2.RequestOp(
+        request_put={"key": to_bytes(key), "value": to_bytes(value)}
+    )
