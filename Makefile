@@ -79,11 +79,11 @@ COPY_SOURCE := tar -cf - --exclude=__pycache__ miniet setup.py pyproject.toml RE
 # The tests of the compiled modules, and of the API that they serve.
 COMPILED_SUITES := \
 	$(addprefix tests/unit/,auth backend engine inspection lease mvcc peer raft server \
-		wal watch wire test_compiled.py test_decoders.py test_steps.py) \
+		wal watch wire test_compiled.py test_containers.py test_decoders.py test_steps.py) \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
-	tests/property tests/simulation
+	tests/node tests/property tests/simulation
 
 LAB_TESTS := $(wildcard tests/embedded/test_lab*.py)
 

@@ -1,9 +1,22 @@
 """etcd's storage rebuilt in Python as a real etcd v3 server.
 
-import miniet
+Three uses
 
-with miniet.Server() as etcd:
-    ...  # connect any etcd v3 client to etcd.endpoint
+    Server      an embedded server for tests; connect any client to its `endpoint`
+    ToyNode     the five structures as one object, for tracemalloc snapshots
+    testing     random histories, for property-based tests of compaction
+
+    with miniet.ToyNode() as node:
+        node.put("key", "value")
+        print(node)
+
+Five packages, which `miniet.node` connects; read that module first
+
+    raft        the raft log: `MemoryStorage`
+    mvcc        the keyIndex (etcd's treeIndex), its generations, and compaction
+    backend     the memory-mapped file (etcd's boltdb)
+    lease       the lease heap
+    watch       the watchers and their streams
 
 Public names and the subpackages `client` and `evidence` are imported on first use,
 because pytest loads this package for its plugin on every run, and importing grpcio and
@@ -29,6 +42,7 @@ if TYPE_CHECKING:
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
+    from miniet.node import ToyNode
     from miniet.server.errors import (
         ConfigError,
         NotRunningError,
@@ -61,6 +75,7 @@ __all__ = [
     "Server",
     "ServerStatistics",
     "StartError",
+    "ToyNode",
     "UnsupportedError",
     "__version__",
     "diagnose",
@@ -73,6 +88,7 @@ _MODULES = {
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
+    "miniet.node": ("ToyNode",),
     "miniet.server.settings.config": ("Config",),
     "miniet.server.errors": (
         "ConfigError",

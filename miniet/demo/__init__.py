@@ -1,6 +1,6 @@
-"""What `miniet demo` runs, and the toy node.
+"""What `miniet demo` runs, and the toy node's program.
 
-`toy_node` connects the five structures in one file, and `five_structures` grows and
-frees each of them. Both are written to be copied. `screens` prints one load in detail,
-and `page` draws them all. `tracing` makes their traces cheaper.
+`toy_node` serves a `miniet.ToyNode` over gRPC, and `five_structures` grows and frees
+each structure of a server. Both are written to be copied. `screens` prints one load in
+detail, and `page` draws them all. `tracing` makes their traces cheaper.
 """

@@ -1,4 +1,4 @@
-"""A toy etcd node that prints its memory. It is an example to copy, not a public API.
+"""Serve a `miniet.ToyNode`, and print its memory. It is an example to copy, not an API.
 
     python -m miniet.demo.toy_node [HOST:PORT]
 
@@ -57,10 +57,9 @@ RSS is the whole process: Python, its libraries, and every size here except the 
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: for n in $(seq 5100); do etcdctl put toy v; done
 
-The full server, `miniet serve`, has the same five structures: raft log, keyIndex, lease
-heap, watchers and backend. It adds the WAL, peers, txns, auth, a quota and flags, and
-runs long work in steps. It has its own gRPC server, because grpcio is slower and keeps
-connections in C, where tracemalloc cannot see them.
+miniet/node.py has the node itself. The full server, `miniet serve`, has its own gRPC
+server, because grpcio is slower and keeps connections in C, where tracemalloc cannot
+see them.
 """
 
 import asyncio
@@ -69,35 +68,31 @@ import logging
 import socket
 import sys
 import tracemalloc
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
-from random import Random, randrange
+from random import randrange
 from signal import SIGHUP, SIGINT, SIGTERM, signal
-from tempfile import TemporaryDirectory
-from typing import Any, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
 import grpc
 from google.protobuf.message import DecodeError, Message
 from grpc import StatusCode
 
-from miniet import backend, clock, compiled, lease, mvcc, raft, releases, system, watch
-from miniet.backend.mapped_file import preload
+from miniet import clock, compiled, system, watch
 from miniet.errors import RequestError
 from miniet.memory.process import read_process
+from miniet.memory.structures import heap_sizes
+from miniet.node import ToyNode
+from miniet.node_requests import fields, reject_unsupported, status_of, unsupported
 from miniet.pb import rpc_pb2 as pb
-from miniet.pb.kv_pb2 import Event, KeyValue
-from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+from miniet.pb.kv_pb2 import Event
 from miniet.units import MIB
 
-# Entries between raft snapshots in memory. etcd 3.6 has no flag for this number. Older
-# releases use --snapshot-count, whose default there is 100,000.
-SNAPSHOT_COUNT = 100
 CATCHUP_ENTRIES = 5_000  # entries that stay after a snapshot, for slow followers
 
-# To add a call, list it here and in `Node.handle`; a write also needs `Node.apply`.
+# To add a call, list it here, and add it to `Node.handle` if `ToyNode` lacks it.
 METHODS: dict[str, type[Message]] = {
     "Put": pb.PutRequest,
     "Range": pb.RangeRequest,
@@ -125,55 +120,21 @@ class Response(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-class Node:
-    """One member. It runs on one thread, so it needs no locks."""
+class Node(ToyNode):
+    """A `ToyNode` on the system's clock, with the other calls that etcdctl needs."""
 
-    def __init__(self, path: Path, url: str) -> None:
-        time = clock.SystemClock()
-        release = releases.release_of("3.6")
+    _has_frozen_clock = False
+
+    def __init__(self, url: str) -> None:
+        super().__init__(snapshot_catchup_entries=CATCHUP_ENTRIES)
         self.url = url
-        self.log = raft.MemoryStorage()
-        self.backend = backend.Backend(path, quota_bytes=0, durable=False)
-        self.backend.open()
-        self.lessor = lease.Lessor(time)  # has the lease heap
-        self.store = mvcc.Store(self.backend, self.lessor, release)  # has the keyIndex
-        self.lessor.range_deleter = self.store
-        self.watchers = watch.WatchableStore(self.store, time, Random(), release)
-        self.log.apply_snapshot(raft.Snapshot(conf_state=raft.ConfState(voters=(1,))))
-        self.raft = raft.RawNode(raft.RaftConfig(id=1, random=Random()), self.log)
-        self.raft.campaign()  # the only voter elects itself
-        self.handle_ready()
-        self.lessor.promote(extend_s=0)  # leases expire only on the leader
 
     def handle(self, request: Message) -> Response:
-        """1. Request. A write goes through raft; other calls add nothing to the log."""
+        """Return the response. As in etcd, the backend commits later, on a timer."""
         match request:
-            case pb.PutRequest():
-                return self.propose(InternalRaftRequest(put=request))
-            case pb.DeleteRangeRequest():
-                return self.propose(InternalRaftRequest(delete_range=request))
-            case pb.CompactionRequest():
-                return self.propose(InternalRaftRequest(compaction=request))
-            case pb.LeaseGrantRequest():
-                request.ID = request.ID or randrange(1, 2**63)
-                return self.propose(InternalRaftRequest(lease_grant=request))
-            case pb.LeaseRevokeRequest():
-                return self.propose(InternalRaftRequest(lease_revoke=request))
-            case pb.LeaseKeepAliveRequest(ID=id):  # reorders the lease heap
-                with suppress(lease.LeaseNotFoundError):
-                    return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
-                return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
-            case pb.RangeRequest():  # the whole response is in memory until it is sent
-                found = self.store.read().range(mvcc.RangeQuery(**fields(request)))
-                kvs = (KeyValue.FromString(bytes(kv)) for kv in found.kvs)
-                return pb.RangeResponse(kvs=kvs, count=found.count, more=found.more)
-            case pb.DefragmentRequest():  # rewrites the backend without its free pages
-                self.backend.defragment()
-                preload(self.backend.path)  # etcd makes the whole new file resident
-                return pb.DefragmentResponse()
             case pb.StatusRequest():
                 status = pb.StatusResponse(version="3.6.0", leader=1, raftTerm=1)
-                status.raftIndex = status.raftAppliedIndex = self.log.last_index()
+                status.raftIndex = status.raftAppliedIndex = self.raft_log.last_index()
                 status.dbSize = self.backend.size_bytes
                 status.dbSizeInUse = self.backend.size_in_use_bytes
                 return status
@@ -182,78 +143,13 @@ class Node:
                 return pb.MemberListResponse(members=[member])
             case pb.AlarmRequest(action=pb.AlarmRequest.GET):  # no quota, so no alarms
                 return pb.AlarmResponse()
-            case _:
-                raise NotImplementedError(f"this {type(request).__name__}")
-
-    def propose(self, request: InternalRaftRequest) -> Response:
-        """2. Propose. Raft copies the whole request, value included, into an entry."""
-        self.raft.propose(request.SerializeToString())
-        (entry,) = self.handle_ready()  # one member is a quorum, so nothing waits
-        try:
-            return self.apply(entry)
-        finally:  # a request that fails has added an entry, too
-            self.truncate_log(entry.index)
-
-    def handle_ready(self) -> list[raft.Entry]:
-        """3. Ready. Raft returns an entry twice: to store it, and then as committed."""
-        committed = []
-        while self.raft.has_ready():
-            ready = self.raft.ready()
-            # 4. Append. etcd writes its WAL first. The entry stays until step 6.
-            self.log.append(ready.entries)
-            committed += ready.committed_entries
-            self.raft.advance()
-        return committed
-
-    def apply(self, entry: raft.Entry) -> Response:
-        """5. Apply. A committed entry changes the other four structures."""
-        request = InternalRaftRequest.FromString(entry.data)
-        if request.HasField("put"):
-            # The keyIndex gains a revision, and the backend the value; old ones stay.
-            # The key is attached to its lease, and each of its watchers gets an event.
-            with self.store.write() as txn:
-                txn.put(request.put.key, request.put.value, request.put.lease)
-            return pb.PutResponse()
-        if request.HasField("delete_range"):
-            # A delete frees nothing: it adds a tombstone to the keyIndex and backend.
-            with self.store.write() as txn:
-                count, _ = txn.delete_range(**fields(request.delete_range))
-            return pb.DeleteRangeResponse(deleted=count)
-        if request.HasField("compaction"):
-            # Old revisions leave the keyIndex and the backend. The raft log keeps its
-            # copies: the store knows nothing of it, and a follower may need them.
-            self.store.compact(request.compaction.revision)
-            while self.store.compaction_pending:
-                self.store.step_compaction()
-            return pb.CompactionResponse()
-        if request.HasField("lease_grant"):  # stays in the heap, ordered by expiry
-            new = self.lessor.grant(request.lease_grant.ID, request.lease_grant.TTL)
-            return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
-        if request.HasField("lease_revoke"):  # also deletes the lease's keys
-            self.lessor.revoke(request.lease_revoke.ID)
-            return pb.LeaseRevokeResponse()
-        raise ValueError(f"no branch returned a response for {list(fields(request))}")
-
-    def truncate_log(self, applied: int) -> None:
-        """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
-        # To limit the bytes instead, take a snapshot if self.log.payload_bytes > limit,
-        # and let last_dropped be self.log.index_to_fit(limit).
-        if applied - self.log.snapshot().index > SNAPSHOT_COUNT:
-            self.log.create_snapshot(applied)  # only a mark: the backend has the data
-            last_dropped = applied - CATCHUP_ENTRIES
-            if last_dropped >= self.log.first_index():
-                self.log.compact(last_dropped)  # unrelated to `etcdctl compact`
-
-    def tick(self) -> None:
-        """7. Every 100 ms, revoke expired leases, and write the backend's new pages."""
-        for lease_id in self.lessor.take_expired():  # from the top of the heap
-            self.handle(pb.LeaseRevokeRequest(ID=lease_id))
-        self.backend.commit()  # to the mapped file, which tracemalloc cannot see
-        self.watchers.step_victims()  # retry watchers whose stream was full
-        self.watchers.step_unsynced()  # read older events from the backend
+            case pb.LeaseGrantRequest(ID=0):  # other clients may choose small IDs
+                request.ID = randrange(1, 2**63)
+        response: Response = self._handle(request)
+        return response
 
     async def serve_watch(self, requests: Requests, send: Send) -> None:
-        """8. Watch. A stream queues up to 128 responses until its client reads them."""
+        """Serve one stream. It queues up to 128 responses until its client reads."""
         wake = asyncio.Event()
         with closing(self.watchers.new_stream(wake.set)) as stream:  # frees the queue
             reader = asyncio.create_task(self.read_watches(stream, requests))
@@ -304,21 +200,18 @@ Row: TypeAlias = dict[str, float]  # by column; an unknown value is left out
 
 
 def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
-    """Group a tracemalloc snapshot by package: each structure allocates in its own."""
-    sizes: Counter[str] = Counter()
-    for statistic in snapshot.statistics("filename"):
+    """Return the heap as `ToyNode.memory` measures it, and the responses."""
+    by_file = snapshot.statistics("filename")
+    sizes = heap_sizes(by_file)
+    sizes["leases"] = sizes.pop("lease heap")
+    sizes["responses"] = 0
+    for statistic in by_file:
         file = statistic.traceback[0].filename
         # `encode` allocates the responses, unless protobuf runs as pure Python.
         # An arriving request counts here too, for a moment.
-        is_response = file == __file__ or "/google/protobuf/" in file
-        sizes["responses" if is_response else Path(file).parent.name] += statistic.size
-    return {
-        "raft log": sizes["raft"] / MIB,
-        "keyIndex": sizes["mvcc"] / MIB,
-        "leases": sizes["lease"] / MIB,
-        "watchers": sizes["watch"] / MIB,
-        "responses": sizes["responses"] / MIB,
-    }
+        if file == __file__ or "/google/protobuf/" in file:
+            sizes["responses"] += statistic.size
+    return {name: size / MIB for name, size in sizes.items()}
 
 
 def measure_process(backend_path: Path) -> Row:
@@ -342,10 +235,10 @@ async def measure(node: Node) -> AsyncIterator[Row]:
     while True:
         began = clock.monotonic()
         gc.collect()  # measure only what is still in use
-        row["entries"] = node.log.statistics().entry_count
+        row["entries"] = len(node.raft_log)
         row["file"] = node.backend.size_bytes / MIB
         process = measure_process(node.backend.path)
-        counts = node.log.statistics(), node.watchers.statistics()
+        counts = node.raft_log.statistics(), node.watchers.statistics()
         traced_bytes, _ = tracemalloc.get_traced_memory()
         if counts != last_counts or abs(traced_bytes - last_traced_bytes) > MIB / 20:
             last_counts = counts
@@ -387,54 +280,13 @@ class MalformedRequestError(Exception):
     """The client has sent bytes that are not a request."""
 
 
-ERRORS = {  # etcd's codes and texts; its clients compare both
-    mvcc.CompactedError: (
-        StatusCode.OUT_OF_RANGE,
-        "mvcc: required revision has been compacted",
-    ),
-    mvcc.FutureRevisionError: (
-        StatusCode.OUT_OF_RANGE,
-        "mvcc: required revision is a future revision",
-    ),
-    lease.LeaseNotFoundError: (StatusCode.NOT_FOUND, "requested lease not found"),
-    lease.LeaseExistsError: (StatusCode.FAILED_PRECONDITION, "lease already exists"),
-    lease.LeaseTtlTooLargeError: (StatusCode.OUT_OF_RANGE, "too large lease TTL"),
-}
-UNSUPPORTED = {
-    "prev_kv",
-    "ignore_value",
-    "ignore_lease",
-    "sort_order",
-    "sort_target",
-    "filters",
-    "fragment",
-    "progress_notify",
-    "progress_request",
-}
-
-
-def fields(message: Message) -> dict[str, Any]:
-    """Return the fields that are set. The store's arguments have the same names."""
-    return {field.name: value for field, value in message.ListFields()}
-
-
-def reject_unsupported(request: Message) -> None:
-    for name in fields(request):
-        if name in UNSUPPORTED:
-            raise NotImplementedError(name)
-
-
 def decode(method: str, data: bytes) -> Message:
-    """Parse a request, and check it before it can reach the raft log."""
+    """Parse a request, and reject the options that the node lacks."""
     try:
         request = METHODS[method].FromString(data)
     except DecodeError:
         raise MalformedRequestError from None
     reject_unsupported(request)
-    if getattr(request, "key", None) == b"":
-        raise RequestError("key is not provided")
-    if len(data) > 1.5 * MIB:
-        raise RequestError("request is too large")
     return request
 
 
@@ -469,7 +321,7 @@ async def serve(
     """Serve one call. grpcio logs any other exception, and fails the call with it."""
     try:
         if method not in METHODS:
-            raise NotImplementedError(method)
+            raise NotImplementedError(unsupported(method))
         requests = (decode(method, data) async for data in messages)
         if method == "Watch":
             await node.serve_watch(requests, call.write)
@@ -478,13 +330,13 @@ async def serve(
                 data = encode(node.handle(request), node.store.current_revision)
                 await call.write(data)
     except NotImplementedError as error:
-        text = f"the toy node does not support {error}; use `miniet serve`"
+        text = str(error).replace("miniet.Server", "`miniet serve`")
         await call.abort(StatusCode.UNIMPLEMENTED, text)
     except MalformedRequestError:
         await call.abort(StatusCode.INTERNAL, "error unmarshalling request")
     except RequestError as error:
-        code, text = ERRORS.get(type(error), (StatusCode.INVALID_ARGUMENT, str(error)))
-        await call.abort(code, f"etcdserver: {text}")
+        code, text = status_of(error)
+        await call.abort(StatusCode[code], text)
 
 
 class Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]
@@ -524,19 +376,19 @@ def listen(server: grpc.aio.Server, address: str) -> str:
     return f"{host}:{bound_port}"
 
 
-async def main(address: str, directory: str, stop: asyncio.Event) -> None:
+async def main(address: str, stop: asyncio.Event) -> None:
     allow_pings = ("grpc.http2.max_ping_strikes", 0)  # etcdctl pings during a watch
     server = grpc.aio.server(options=[allow_pings])
     address = listen(server, address)
     tracemalloc.start()
-    node = Node(Path(directory, "db"), f"http://{address}")
+    node = Node(f"http://{address}")
     server.add_generic_rpc_handlers([Router(node)])
     await server.start()
     print(f"Serving on {address}. Ctrl-C stops and deletes the data.")
     reporter = asyncio.create_task(report(node))
     try:
         while not stop.is_set():
-            node.tick()
+            node.advance(0)  # the clock runs by itself; this does the work that is due
             await asyncio.sleep(0.1)
             if reporter.done():
                 reporter.result()  # raises the error that ended it
@@ -544,6 +396,7 @@ async def main(address: str, directory: str, stop: asyncio.Event) -> None:
         await server.stop(grace=None)
         canceled_calls = asyncio.all_tasks() - {asyncio.current_task(), reporter}
         await asyncio.gather(*canceled_calls, return_exceptions=True)
+        node.close()
 
 
 def on_signal(stop: asyncio.Event, number: int, frame: object) -> None:
@@ -564,5 +417,4 @@ if __name__ == "__main__":
     for number in SIGINT, SIGTERM, SIGHUP:
         signal(number, partial(on_signal, stop))
     address = " ".join(sys.argv[1:]) or "localhost:2379"  # `listen` rejects extra words
-    with TemporaryDirectory() as directory:
-        asyncio.run(main(address, directory, stop))
+    asyncio.run(main(address, stop))

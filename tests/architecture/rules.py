@@ -91,6 +91,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "trace": LEAVES
     | COMPONENTS
     | {"doctor", "inspection", "memory", "predict", "report", "server"},
+    "node": LEAVES
+    | {"backend", "lease", "mvcc", "raft", "watch", "pb", "node_requests"}
+    | {"client.calls", "client.errors", "memory.structures"},
+    "node_requests": LEAVES | {"lease", "mvcc", "pb"},
     "wire": LEAVES,
     "server": LEAVES
     | COMPONENTS
@@ -121,7 +125,8 @@ ONLY_IN: dict[str, set[str]] = {
     "httptools": {"server"},
     "prometheus_client": {"server", "evidence"},
     "trustme": {"embedded.security"},
-    "google": {"pb", "embedded", "server", "client", "evidence", "demo.toy_node"},
+    "google": {"pb", "embedded", "server", "client", "evidence"}
+    | {"node", "node_requests", "demo.toy_node"},
     "lmdb": {"backend"},
     "crc32c": {"checksum"},
     "sortedcontainers": COMPONENTS,

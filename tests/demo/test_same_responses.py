@@ -26,6 +26,7 @@ CALLS = st.one_of(
     calls("DeleteRange", **RANGES),
     calls("Range", **RANGES, revision=REVISIONS, limit=st.integers(0, 2)),
     calls("Range", **RANGES, keys_only=st.booleans(), count_only=st.booleans()),
+    calls("Range", **RANGES, sort_order=st.integers(0, 3), sort_target=st.just("MOD")),
     calls("Compact", revision=REVISIONS, physical=st.just(True)),
     calls("Defragment"),
     calls("LeaseGrant", ID=LEASES, TTL=st.sampled_from([600, 900, 2**40])),

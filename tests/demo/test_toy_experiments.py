@@ -21,7 +21,11 @@ COMMAND = re.compile(r"(?m)^  (setup|grow|keep|shrink): +(.*)")
 CHANGES_MIN = {"entries": 30, "keyIndex": 1.8 * MIB, "leases": 8 * KIB}
 """Each other column must change by 15 MiB."""
 # A log of 5,000 entries would need minutes of etcdctl, so the last step shortens it.
-SHORTER_LOG = {"- CATCHUP_ENTRIES": "- (10 if applied > 600 else CATCHUP_ENTRIES)"}
+SHORTER_LOG = {
+    "return response\n": "if self.raft_log.last_index() >= 600:\n"
+    "            self._catchup_entries = 10\n"
+    "        return response\n"
+}
 
 
 def columns_of(paragraph):

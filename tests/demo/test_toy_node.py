@@ -110,23 +110,6 @@ def test_snapshot_truncates_the_log_to_the_catchup_entries(tmp_path):
 
 
 @pytest.mark.extended
-def test_hint_for_a_limit_in_bytes_works(tmp_path):
-    hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", SOURCE).groups()
-    condition, index = (hint.replace("limit", "3_500_000") for hint in hints)
-    changes = {
-        "applied - self.log.snapshot().index > SNAPSHOT_COUNT": condition,
-        "applied - CATCHUP_ENTRIES": index,
-    }
-    with (
-        changed_copy(tmp_path, changes) as node,
-        EtcdClient(node.endpoint) as client,
-    ):
-        client.put_all((b"key", bytes(MIB)) for _ in range(20))
-        row = node.row_where(lambda row: row["file"] >= 20 * MIB)
-        assert row["raft log"] == pytest.approx(3 * MIB, rel=0.01)
-
-
-@pytest.mark.extended
 def test_expired_lease_deletes_its_key(client):
     events = client.watch()
     assert events.created(key=b"leased").created
@@ -141,8 +124,6 @@ def test_expired_lease_deletes_its_key(client):
         *((call, "") for call in ("Txn", "MemberAdd", "LeaseTimeToLive", "Lock")),
         *(("Put", each) for each in ("prev_kv", "ignore_value", "ignore_lease")),
         ("DeleteRange", "prev_kv"),
-        ("Range", "sort_order"),
-        ("Range", "sort_target"),
     ],
 )
 def test_unsupported_request_names_the_full_server(client, call, option):
@@ -210,7 +191,7 @@ def test_size_that_the_system_does_not_report_is_a_dash(tmp_path):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("code", ["pb.PutResponse", "stream.take", "stream.create"])
+@pytest.mark.parametrize("code", ["self._handle", "stream.take", "stream.create"])
 def test_mistake_in_a_call_fails_it_with_a_traceback(code, tmp_path):
     node = changed_copy(tmp_path, {f"{code}(": f"{code}_typo("})
     try:
@@ -224,7 +205,7 @@ def test_mistake_in_a_call_fails_it_with_a_traceback(code, tmp_path):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("code", ["text.rjust", "self.backend.commit"])
+@pytest.mark.parametrize("code", ["text.rjust", "node.advance"])
 def test_mistake_outside_a_call_ends_the_node_with_a_traceback(code, tmp_path):
     copy = tmp_path / "my_node.py"
     copy.write_text(SOURCE.replace(f"{code}(", f"{code}_typo("))
@@ -253,8 +234,8 @@ def test_clients_that_disconnect_print_nothing(tmp_path):
 
 @pytest.mark.extended
 def test_second_ctrl_c_shows_an_endless_loop(tmp_path):
-    loop = 'print("looping", flush=True)\n            while True: pass'
-    node = changed_copy(tmp_path, {"return pb.PutResponse()": loop})
+    loop = 'print("looping", flush=True)\n        while True: pass'
+    node = changed_copy(tmp_path, {"return response\n": f"{loop}\n"})
     with EtcdClient(node.endpoint) as client, ThreadPoolExecutor() as pool:
         pool.submit(client.put, "key")
         assert "looping\n" in node.process.stdout

@@ -118,6 +118,10 @@ for kind in (miniet.Server, miniet.Cluster):
         kind()
     except miniet.StartError as error:
         print(error)
+try:
+    miniet.ToyNode()
+except miniet.MinietError as error:
+    print(error)
 """
 
 
@@ -129,4 +133,4 @@ def test_windows_diagnoses_and_points_to_wsl(frozen, tmp_path):
     frozen.save(snapshot)
     command = [sys.executable, "-c", WINDOWS, frozen.endpoint, metrics, snapshot]
     done = subprocess.run(command, capture_output=True, text=True, timeout=100)
-    assert done.stdout.count("WSL") == 2, done.stderr
+    assert done.stdout.count("WSL") == 3, done.stderr

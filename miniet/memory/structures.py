@@ -1,0 +1,67 @@
+"""The toy node's measurement: tracemalloc for the heap, and the OS for the backend."""
+
+import gc
+import tracemalloc
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+
+from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
+from miniet.memory.attribution import component_of
+from miniet.memory.components import Component
+from miniet.memory.process import read_mapped_bytes
+from miniet.memory.tracing import TracingError
+from miniet.units import size
+
+_ON_HEAP = {
+    "raft log": Component.RAFT,
+    "keyIndex": Component.MVCC,
+    "lease heap": Component.LEASE,
+    "watchers": Component.WATCH,
+}
+_PLACES = {
+    **dict.fromkeys(_ON_HEAP, "heap"),
+    "backend": "file",
+    "mapped backend": "resident part of the file",
+}
+
+
+class Sizes(dict[str, int]):
+    """Bytes by the name of a structure; it prints as a table."""
+
+    def __missing__(self, name: str) -> int:
+        raise KeyError(f"no size for {name!r}; use one of {', '.join(map(repr, self))}")
+
+    def __repr__(self) -> str:
+        return "\n".join(
+            f"{name:14}{size(count):>12}  {_PLACES.get(name, '')}"
+            for name, count in self.items()
+        )
+
+
+def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
+    """Add up a snapshot's files by package: each structure allocates in its own."""
+    totals: Counter[Component | None] = Counter()
+    for statistic in by_file:
+        totals[component_of(statistic.traceback[0].filename)] += statistic.size
+    return Sizes({name: totals[component] for name, component in _ON_HEAP.items()})
+
+
+def measure(backend_path: Path, backend_bytes: int) -> Sizes:
+    """Return the sizes of `ToyNode.memory`."""
+    if is_compiled():
+        raise CompiledError(
+            "tracemalloc cannot see into the compiled build; run Python with "
+            f"{INTERPRETED_VARIABLE}=1"
+        )
+    if not tracemalloc.is_tracing():
+        raise TracingError(
+            "tracemalloc is off; call tracemalloc.start() before the writes that you "
+            "want to measure"
+        )
+    gc.collect()  # measure only what is still in use
+    sizes = heap_sizes(tracemalloc.take_snapshot().statistics("filename"))
+    sizes["backend"] = backend_bytes
+    if (mapped_bytes := read_mapped_bytes(backend_path)) is not None:  # only on Linux
+        sizes["mapped backend"] = mapped_bytes
+    return sizes

@@ -1,0 +1,365 @@
+"""`ToyNode`: etcd's five structures, connected in one object. Read this file first.
+
+A write takes the numbered steps below, and leaves something in each structure:
+
+    1 request ─► 2 propose ─► 3 ready ─► 4 append ─► raft_log    until 6 truncate
+                                  │
+                               5 apply ─┬─► key_index    until compaction
+                                        ├─► backend      until compaction and defrag
+                                        ├─► lease_heap   until 7 tick finds it expired
+                                        └─► watchers     until 8 watch reads the event
+
+`put`, `get` and the other calls are the client's own (`client/calls.py`). Each builds
+etcd's request and passes it to `call`, which here needs no network.
+
+The full server has the same five structures. It adds gRPC, the WAL, peers, comparisons,
+auth, a quota and flags, and runs long work in steps.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import timedelta
+from itertools import count
+from random import Random
+from threading import get_native_id
+from typing import TYPE_CHECKING, Any, Never, Self, cast
+
+from google.protobuf.message import Message
+
+from miniet import clock, lease, mvcc, raft, releases, system, watch
+from miniet import node_requests as requests
+from miniet.backend.mapped_file import preload
+from miniet.backend.temporary import TemporaryBackend
+from miniet.client.calls import Calls, Event, Response, event_of, interval
+from miniet.client.errors import ClientError, CompactedError, error_of
+from miniet.errors import MinietError, RequestError
+from miniet.memory.structures import measure
+from miniet.pb import kv_pb2
+from miniet.pb import rpc_pb2 as pb
+from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+
+ETCD = releases.release_of("3.6")
+STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
+
+
+class ToyNode(Calls):
+    """One member of etcd 3.6 without a network, for experiments and properties.
+
+        with miniet.ToyNode() as node:
+            node.put("key", "value")
+            print(node.key_index["key"])
+
+    Its calls are those of the built-in client, and their effects are complete when they
+    return. Its clock moves only with `advance`. Use it from the thread that created it.
+
+    `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
+    themselves. They support `len`, iteration, `in` and `[]`; do not change them.
+
+    Args:
+        snapshot_catchup_entries: entries that a truncation of the raft log keeps for
+            slow followers. As in etcd, 0 means the default.
+    """
+
+    _has_frozen_clock = True
+
+    def __init__(
+        self,
+        *,
+        snapshot_catchup_entries: int = releases.CATCHUP_ENTRIES,
+        **other: Never,
+    ) -> None:
+        catchup_entries = snapshot_catchup_entries
+        if other:
+            raise TypeError(requests.unsupported(f"the argument {next(iter(other))}"))
+        if not isinstance(catchup_entries, int) or catchup_entries < 0:
+            raise ValueError(f"invalid snapshot_catchup_entries: {catchup_entries!r}")
+        if reason := system.unsupported("the toy node"):
+            raise MinietError(reason)
+        self._catchup_entries = catchup_entries or releases.CATCHUP_ENTRIES
+        self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
+        self._file = TemporaryBackend(owner=self)
+        self._lease_ids = count(1)
+
+        self.raft_log = raft.MemoryStorage()
+        self.backend = self._file.backend
+        preload(self.backend.path)  # as etcd does at startup
+        self.lessor = lease.Lessor(self._clock)
+        self.lease_heap = self.lessor.heap
+        self.store = mvcc.Store(self.backend, self.lessor, ETCD)
+        self.key_index = self.store.index
+        self.watchers = watch.WatchableStore(self.store, self._clock, Random(0), ETCD)
+        self.lessor.range_deleter = self.store
+
+        members = raft.ConfState(voters=(1,))
+        self.raft_log.apply_snapshot(raft.Snapshot(conf_state=members))
+        self._raft = raft.RawNode(
+            raft.RaftConfig(id=1, random=Random(0)), self.raft_log
+        )
+        self._raft.campaign()  # the only voter elects itself, and appends entry 1
+        self._handle_ready()
+        self.lessor.promote(extend_s=0)  # leases expire only on the leader
+
+    def call(
+        self,
+        method: str,
+        request: Message,
+        response_type: type[Response],
+        *,
+        timeout_s: float | None = None,
+    ) -> Response:
+        """Run one of etcd's requests to its end; the other calls use this one."""
+        self._require_open()
+        try:
+            response = self._handle(request)
+        except RequestError as error:
+            code, text = requests.status_of(error)
+            name = method.rpartition("/")[2]
+            raise error_of(f"the toy node refused {name}: {text}", code) from error
+        self._tick()
+        response.header.revision = self.store.current_revision
+        return cast(Response, response)
+
+    def _handle(self, request: Message) -> Any:
+        """1. Request. A write goes through raft; other calls add nothing to the log."""
+        requests.check(request)
+        match request:
+            case pb.PutRequest():
+                return self._propose(InternalRaftRequest(put=request))
+            case pb.DeleteRangeRequest():
+                return self._propose(InternalRaftRequest(delete_range=request))
+            case pb.TxnRequest(success=writes):
+                if not writes:
+                    return pb.TxnResponse(succeeded=True)
+                return self._propose(InternalRaftRequest(txn=request))
+            case pb.CompactionRequest():
+                return self._propose(InternalRaftRequest(compaction=request))
+            case pb.LeaseGrantRequest():
+                grant = {"ID": request.ID or next(self._lease_ids), "TTL": request.TTL}
+                return self._propose(InternalRaftRequest(lease_grant=grant))
+            case pb.LeaseRevokeRequest():
+                return self._propose(InternalRaftRequest(lease_revoke=request))
+            case pb.LeaseKeepAliveRequest(ID=id):  # reorders the lease heap
+                with suppress(lease.LeaseNotFoundError):
+                    return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
+                return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
+            case pb.RangeRequest():  # the response has a copy of each value
+                found = self.store.read().range(requests.range_query(request))
+                kvs = (kv_pb2.KeyValue.FromString(bytes(kv)) for kv in found.kvs)
+                return pb.RangeResponse(kvs=kvs, count=found.count, more=found.more)
+            case pb.DefragmentRequest():  # rewrites the backend without its free pages
+                self.backend.defragment()
+                preload(self.backend.path)  # etcd makes the whole new file resident
+                return pb.DefragmentResponse()
+        raise NotImplementedError(
+            requests.unsupported(f"this {type(request).__name__}")
+        )
+
+    def _propose(self, request: InternalRaftRequest) -> Any:
+        """2. Propose. Raft copies the whole request, value included, into an entry."""
+        data = request.SerializeToString()
+        if len(data) > requests.REQUEST_BYTES_MAX:
+            raise RequestError("request is too large")
+        self._raft.propose(data)
+        (entry,) = self._handle_ready()  # one member is a quorum, so nothing waits
+        try:
+            return self._apply(entry)
+        finally:  # a request that fails has added an entry, too
+            self._truncate_log(entry.index)
+
+    def _handle_ready(self) -> list[raft.Entry]:
+        """3. Ready. Raft returns an entry twice: to store it, and then as committed."""
+        committed = []
+        while self._raft.has_ready():
+            ready = self._raft.ready()
+            # 4. Append. etcd writes its WAL first. The entry stays until step 6.
+            self.raft_log.append(ready.entries)
+            committed += ready.committed_entries
+            self._raft.advance()
+        return committed
+
+    def _apply(self, entry: raft.Entry) -> Any:
+        """5. Apply. A committed entry changes the other four structures."""
+        ((_, request),) = InternalRaftRequest.FromString(entry.data).ListFields()
+        match request:
+            case pb.PutRequest() | pb.DeleteRangeRequest():
+                with self.store.write() as txn:
+                    return self._write(txn, request)
+            case pb.TxnRequest():  # all its writes share one main revision
+                results = []
+                with self.store.write() as txn:
+                    for operation in request.success:
+                        ((kind, write),) = requests.fields(operation).items()
+                        kind = kind.replace("request", "response")
+                        results.append({kind: self._write(txn, write)})
+                return pb.TxnResponse(succeeded=True, responses=results)
+            case pb.CompactionRequest():
+                # Old revisions leave the keyIndex and the backend. The raft log keeps
+                # its copies, because a follower may need them.
+                self.store.compact(request.revision)
+                while self.store.compaction_pending:
+                    self.store.step_compaction()
+                return pb.CompactionResponse()
+            case pb.LeaseGrantRequest():  # stays in the heap, ordered by expiry
+                new = self.lessor.grant(request.ID, request.TTL)
+                return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
+            case pb.LeaseRevokeRequest():  # also deletes the lease's keys
+                self.lessor.revoke(request.ID)
+                return pb.LeaseRevokeResponse()
+        raise ValueError(f"no branch applies a {type(request).__name__}")
+
+    def _write(
+        self, txn: mvcc.WriteTxn, request: pb.PutRequest | pb.DeleteRangeRequest
+    ) -> Message:
+        if isinstance(request, pb.PutRequest):
+            # The keyIndex gains a revision, and the backend the value; old ones stay.
+            # The key is attached to its lease, and each of its watchers gets an event.
+            revision = txn.put(request.key, request.value, request.lease)
+            return pb.PutResponse(header={"revision": revision})
+        # A delete frees nothing: it adds a tombstone to the keyIndex and the backend.
+        deleted, revision = txn.delete_range(request.key, request.range_end)
+        return pb.DeleteRangeResponse(header={"revision": revision}, deleted=deleted)
+
+    def _truncate_log(self, applied: int) -> None:
+        """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
+        # To limit the bytes instead, take a snapshot if log.payload_bytes > limit,
+        # and let last_dropped be log.index_to_fit(limit).
+        log = self.raft_log
+        if applied - log.snapshot().index > ETCD.memory_snapshot_count:  # 100 entries
+            log.create_snapshot(applied)  # only a mark: the backend has the data
+            last_dropped = applied - self._catchup_entries
+            if last_dropped >= log.first_index():
+                log.compact(last_dropped)  # unrelated to the store's compaction
+
+    def _tick(self) -> None:
+        """7. Tick. etcd does this work on timers; here, it follows every call."""
+        while expired := self.lessor.take_expired():  # from the top of the heap
+            for lease_id in expired:
+                self._handle(pb.LeaseRevokeRequest(ID=lease_id))
+        self.backend.commit()  # to the mapped file, which tracemalloc cannot see
+        while self.watchers.can_resume_victims or self.watchers.has_unsynced:
+            self.watchers.step_victims()  # retry watchers whose stream was full
+            self.watchers.step_unsynced()  # read older events from the backend
+        while self.watchers.has_backlog:
+            self.watchers.step_backlog()  # count or free a very large batch of events
+
+    def watch(
+        self, key: str | bytes, *, prefix: bool = False, start_revision: int = 0
+    ) -> "Events":
+        """8. Watch. A stream queues up to 128 responses until you iterate over it.
+
+        Args:
+            start_revision: the first revision to report; by default, the next write.
+        """
+        self._require_open()
+        if isinstance(key, Iterable) and not isinstance(key, str | bytes):
+            raise NotImplementedError(requests.unsupported("a list of watchers"))
+        start, end = interval(key, b"", prefix)
+        request = pb.WatchCreateRequest(
+            start_revision=start_revision
+        )  # checks its type
+        stream = self.watchers.new_stream(on_output=lambda: None)
+        stream.create(watch.WatchCreate(start, end, request.start_revision))
+        (created,) = stream.take(limit=1)
+        if created.canceled:
+            stream.close()
+            reason = created.cancel_reason
+            raise ClientError(f"the toy node refused to create a watcher: {reason}")
+        self._tick()
+        return Events(self, stream)
+
+    def advance(self, seconds: float | timedelta) -> None:
+        """Move the clock forward. On return, all due leases have expired."""
+        self._require_open()
+        self._clock.advance(clock.to_seconds(seconds))
+        self._tick()
+
+    def memory(self) -> dict[str, int]:
+        """Return the bytes of each structure, by the names that the result prints.
+
+        The heap is what each structure's package has allocated since you called
+        `tracemalloc.start()`. That includes other nodes and servers in this process,
+        and objects of the structures that you keep. Only Linux has "mapped backend".
+
+        Raises:
+            RuntimeError: tracemalloc is off, or miniet is compiled.
+        """
+        self._require_open()
+        return measure(self.backend.path, self.backend.size_bytes)
+
+    def close(self) -> None:
+        """Delete the backend's file. Without this call, Python's cleanup does it."""
+        self._file.close()
+
+    def __enter__(self) -> Self:
+        self._require_open()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        closed = "" if self._file.close.alive else ", closed"
+        lines = [f"  {name:12}{getattr(self, name)!r}" for name in STRUCTURES]
+        title = f"ToyNode at revision {self.store.current_revision}{closed}"
+        return "\n".join([title, *lines])
+
+    if not TYPE_CHECKING:  # a type checker should still report unknown names
+
+        def __getattr__(self, name: str) -> Never:
+            raise AttributeError(requests.unsupported(repr(name)), name=name, obj=self)
+
+    def _require_open(self) -> None:
+        if not self._file.close.alive:
+            raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
+        if get_native_id() != self._file.thread_id:
+            raise RuntimeError(requests.unsupported("other threads or processes"))
+
+
+class Events:
+    """One watcher. A loop yields the events that wait; a later loop, the next ones.
+
+    If nobody reads them, it is a slow watcher until `cancel` or the end of its `with`.
+    """
+
+    def __init__(self, node: ToyNode, stream: watch.WatchStream) -> None:
+        self._node = node
+        self._stream = stream
+        (self._watcher,) = stream.watchers()
+        self._taken: deque[bytes] = deque()  # the rest of the current response
+        self._compact_revision = 0
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Event:
+        """Return the next event; raise `CompactedError` if that has been compacted."""
+        self._node._require_open()
+        if not list(self._stream.watchers()):
+            raise ClientError("the watch was cancelled", "CANCELLED")
+        if not self._taken and self._stream.has_output:
+            (response,) = self._stream.take(limit=1)
+            self._taken += response.events
+            self._compact_revision = response.compact_revision
+            self._node._tick()  # the stream has room again
+        if self._compact_revision:
+            raise CompactedError(self._compact_revision)
+        if not self._taken:
+            raise StopIteration
+        return event_of(kv_pb2.Event.FromString(self._taken.popleft()))
+
+    def cancel(self) -> None:
+        """End the watch, and free the events that wait."""
+        self._taken.clear()
+        self._stream.close()
+        if self._node._file.close.alive:
+            self._node._tick()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.cancel()
+
+    def __repr__(self) -> str:
+        return f"<Events of {self._watcher!r}, {len(self._stream.outbox)} responses>"

@@ -1,0 +1,243 @@
+"""What a ToyNode promises beyond the results of a server."""
+
+import inspect
+import re
+from datetime import timedelta
+
+import pytest
+
+import miniet
+import miniet.node
+from miniet.client import ClientError, CompactedError, EtcdClient
+from miniet.pb import rpc_pb2
+from tests.support.invariants import check_invariants
+
+
+@pytest.fixture
+def node():
+    with miniet.ToyNode() as node:
+        yield node
+
+
+def contents(node):
+    histories = {key: node.key_index[key].generations() for key in node.key_index}
+    records = {each: node.backend[each] for each in node.backend}
+    return list(node.raft_log), histories, records, repr(node)
+
+
+def test_equal_calls_give_equal_contents():
+    def run():
+        with miniet.ToyNode() as node:
+            node.watch("", prefix=True)
+            for number in range(30):
+                node.put(f"k{number % 7}", "v", lease=node.lease(5 + number % 3))
+            node.advance(6)
+            return contents(node)
+
+    assert run() == run()
+
+
+def test_print_has_a_line_for_each_structure(node):
+    node.put("key", lease=node.lease(60))
+    title, *lines = str(node).splitlines()
+    assert title == "ToyNode at revision 2"
+    names = ["raft_log", "key_index", "backend", "lease_heap", "watchers"]
+    assert [line.split(maxsplit=1) for line in lines] == [
+        [name, repr(getattr(node, name))] for name in names
+    ]
+    assert "0x1 at 60.0 s" in lines[3]
+
+
+def test_structures_follow_later_calls(node):
+    names = miniet.node.STRUCTURES
+    structures = [getattr(node, name) for name in names]
+    assert list(map(len, structures)) == [1, 0, 0, 0, 0]
+    node.watch("key")
+    node.put("key", lease=node.lease(60))
+    node.compact(node.put("key"))
+    node.defragment()
+    assert list(map(len, structures)) == [5, 1, 1, 1, 1]
+
+
+def test_backend_sizes_are_current_after_each_call(node):
+    revision = node.put("key", bytes(1_000_000))
+    assert node.backend.size_in_use_bytes > 1_000_000
+    node.put("key")
+    node.compact(revision + 1)
+    assert node.backend.size_in_use_bytes < 100_000 < node.backend.size_bytes
+    node.defragment()
+    assert node.backend.size_bytes < 100_000
+
+
+def test_advance_expires_more_leases_than_one_batch(node):
+    for number in range(1_100):
+        node.put(str(number), lease=node.lease(10))
+    node.advance(timedelta(seconds=9.999))
+    assert len(node.lease_heap) == node.range("", prefix=True).count == 1_100
+    node.advance(0.001)
+    assert len(node.lease_heap) == node.range("", prefix=True).count == 0
+
+
+def test_fractions_of_a_second_add_up(node):
+    node.put("key", lease=node.lease(10))
+    for _ in range(100):
+        assert node.get("key") is not None
+        node.advance(0.1)
+    assert node.get("key") is None
+
+
+@pytest.mark.parametrize(("setting", "kept"), [(10, 10), (100, 100), (0, 101)])
+def test_truncation_keeps_the_catchup_entries(setting, kept):
+    with miniet.ToyNode(snapshot_catchup_entries=setting) as node:
+        for _ in range(99):
+            node.put("key")
+        assert len(node.raft_log) == 100
+        with pytest.raises(ClientError):  # a failed request counts, too
+            node.revoke(7)
+        assert (len(node.raft_log), node.raft_log[-1].index) == (kept, 101)
+
+
+def test_hint_for_a_limit_in_bytes_works():
+    source = inspect.getsource(miniet.node)
+    hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
+    replaced = (
+        "applied - log.snapshot().index > ETCD.memory_snapshot_count",
+        "applied - self._catchup_entries",
+    )
+    for old, hint in zip(replaced, hints, strict=True):
+        source = source.replace(old, hint.replace("limit", "35_000"))
+    module = {}
+    exec(source, module)
+    with module["ToyNode"]() as node:
+        for _ in range(20):
+            node.put("key", bytes(10_000))
+        assert len(node.raft_log) == 3
+
+
+# ---- watchers
+
+
+def revisions(events):
+    return [event.revision for event in events]
+
+
+def test_each_loop_yields_the_waiting_events_and_ends(node):
+    events = node.watch("/", prefix=True)
+    assert list(events) == []
+    node.txn(success={"/a": "1", "/b": "2", "other": "3"})
+    assert next(events) == ("PUT", b"/a", b"1", 2)
+    node.delete("/a")
+    assert list(events) == [("PUT", b"/b", b"2", 2), ("DELETE", b"/a", b"", 3)]
+    assert next(events, None) is None
+
+
+def test_unread_watcher_becomes_a_victim_and_loses_nothing(node):
+    slow, fast = node.watch("key"), node.watch("key")
+    written = []
+    for _ in range(1_300):  # more than one batch of history
+        written.append(node.put("key"))
+        assert revisions(fast) == written[-1:]
+    assert [each.state.value for each in node.watchers] == ["victim", "synced"]
+    assert node.watchers.statistics().held_event_count == 129
+    assert revisions(slow) == written
+    assert node.watchers[0].state.value == "synced"
+    check_invariants(node.watchers)
+
+
+def test_compaction_ends_a_slow_watcher_after_its_queued_events(node):
+    events = node.watch("key")
+    written = [node.put("key") for _ in range(200)]
+    node.compact(written[-1])
+    assert [next(events).revision for _ in range(129)] == written[:129]
+    for _ in range(2):
+        with pytest.raises(CompactedError) as error:
+            next(events)
+        assert error.value.compact_revision == written[-1]
+
+
+def test_cancel_frees_a_very_large_batch(node):
+    for first in range(0, 20_000, 125):
+        node.txn(success={str(first + n): "" for n in range(125)})
+    with node.watch("", prefix=True) as events:
+        node.delete("", prefix=True)
+        assert node.watchers.statistics().held_event_count == 20_000
+    assert (len(node.watchers), node.watchers.statistics().held_event_count) == (0, 0)
+    events.cancel()
+    with pytest.raises(ClientError, match="cancelled"):
+        next(events)
+
+
+# ---- errors
+
+PUT_WITH_LEASE = rpc_pb2.TxnRequest(
+    success=[{"request_put": {"key": b"k", "lease": 9}}]
+)
+RANGE_IN_TXN = rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"k"}}])
+
+
+@pytest.mark.parametrize(
+    ("call", "kind", "text"),
+    [
+        (lambda n: n.put("k", 5), TypeError, "str or bytes"),
+        (lambda n: n.put(None), TypeError, "str or bytes"),
+        (lambda n: n.put(""), ClientError, "key is not provided"),
+        (lambda n: n.put("k", bytes(5 << 20)), ClientError, "too large"),
+        (lambda n: n.txn({"k": "v"}), TypeError, "success="),
+        (lambda n: n.txn(success=[("k", "v")]), TypeError, "mappings"),
+        (lambda n: n.txn(success={"k": "v", "": "v"}), ClientError, "not provided"),
+        (lambda n: n.range("k", limits=1), ValueError, "limits"),
+        (lambda n: n.watch(5), TypeError, "str or bytes"),
+        (lambda n: n.watch("k", start_revision="1"), TypeError, "int"),
+        (lambda n: n.watch("k", start_revision=-1), ClientError, "compacted"),
+        (lambda n: n.advance(-1), ValueError, "at least 0"),
+        (lambda n: n.advance(float("nan")), ValueError, "finite"),
+        (lambda n: n.txn(compare={"k": None}), NotImplementedError, "compare.*Server"),
+        (lambda n: n.txn(failure={"k": "v"}), NotImplementedError, "Server"),
+        (lambda n: n.txn(PUT_WITH_LEASE), NotImplementedError, "Server"),
+        (lambda n: n.txn(RANGE_IN_TXN), NotImplementedError, "Server"),
+        (lambda n: n.watch([]), NotImplementedError, "Server"),
+        (lambda n: n.restart(), AttributeError, "'restart'.*Server"),
+        (lambda n: type(n)(emulate="3.4"), TypeError, "emulate.*Server"),
+        (lambda n: type(n)(snapshot_catchup_entries=-1), ValueError, "catchup"),
+    ],
+)
+def test_bad_call_gets_a_clear_error_and_changes_nothing(node, call, kind, text):
+    node.put("k", "v", lease=node.lease(2))
+    before = contents(node)
+    with pytest.raises(kind, match=text):
+        call(node)
+    assert contents(node) == before
+    assert node.put("k") == 3
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda node, events: node.put("k"),
+        lambda node, events: node.get("k"),
+        lambda node, events: node.watch("k"),
+        lambda node, events: node.advance(1),
+        lambda node, events: node.memory(),
+        lambda node, events: node.__enter__(),
+        lambda node, events: next(events),
+    ],
+)
+def test_closed_node_says_so(node, call):
+    with node.watch("k") as events:
+        node.put("k")
+        node.close()
+        with pytest.raises(ClientError, match="closed"):
+            call(node, events)
+    assert (len(node.raft_log), list(node.key_index["k"])) == (2, [(2, 0)])
+    assert str(node).startswith("ToyNode at revision 2, closed")
+
+
+def test_arguments_are_those_of_the_client_and_the_server():
+    def parameters(function):
+        found = inspect.signature(function).parameters.values()
+        return {each.name: each.default for each in found}
+
+    assert parameters(miniet.ToyNode.advance) == parameters(miniet.Server.advance)
+    ours, theirs = parameters(miniet.ToyNode.watch), parameters(EtcdClient.watch)
+    assert ours.keys() == theirs.keys() - {"creates"}
+    assert all(ours[name] == theirs[name] for name in ("prefix", "start_revision"))

@@ -1,0 +1,133 @@
+"""What a ToyNode imports, opens and leaves behind; each test is a program."""
+
+import os
+import subprocess
+import sys
+from textwrap import dedent
+
+import pytest
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(program):
+        done = subprocess.run(
+            [sys.executable, "-W", "error", "-c", dedent(program)],
+            env=os.environ | {"TMPDIR": str(tmp_path)},
+            capture_output=True,
+            text=True,
+            timeout=100,
+        )
+        assert (done.returncode, done.stderr) == (0, "")
+        assert list(tmp_path.iterdir()) == []
+
+    return run
+
+
+def test_no_grpcio_no_socket_and_no_import_during_an_experiment(run):
+    run("""
+        import sys, tracemalloc
+        events = []
+        sys.addaudithook(lambda name, _: "socket" in name and events.append(name))
+        from miniet import ToyNode, compiled
+        from miniet.client import ClientError, CompactedError
+
+        node = ToyNode()
+        modules = set(sys.modules)
+        tracemalloc.start()
+        watcher = node.watch("key")
+        node.compact(node.put("key", lease=node.lease(5)))
+        node.txn(success={"key": None})
+        node.advance(5)
+        node.defragment()
+        list(watcher), node.range("key", keys_only=True), repr(node)
+        compiled.is_compiled() or repr(node.memory())
+        assert (events, set(sys.modules) - modules) == ([], set())
+        assert not {"grpc", "miniet.engine", "miniet.server"} & modules
+    """)
+
+
+@pytest.mark.extended
+def test_nodes_that_are_never_closed_release_their_files(run):
+    run("""
+        import gc, os, resource, tempfile
+        from miniet import ToyNode
+
+        gc.disable()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (50, 50))
+        for _ in range(100):
+            node = ToyNode()
+            node.watch("key")
+            node.put("key")
+        assert len(os.listdir(tempfile.gettempdir())) == 1
+    """)
+
+
+@pytest.mark.extended
+def test_many_nodes_fit_into_one_process(run):
+    run("""
+        from miniet import ToyNode, system
+
+        system.raise_open_files_limit()
+        nodes = [ToyNode() for _ in range(150)]
+        assert {node.put("key") for node in nodes} == {2}
+    """)
+
+
+@pytest.mark.extended
+def test_other_thread_cannot_use_a_node_but_may_close_it(run):
+    run("""
+        from concurrent.futures import ThreadPoolExecutor
+        from miniet import ToyNode
+
+        survivor = ToyNode()
+        with ThreadPoolExecutor(1) as pool:
+            assert "Server" in str(pool.submit(survivor.put, "key").exception())
+            for revision in range(2, 8):
+                dropped, closed = [ToyNode()], ToyNode()
+                pool.submit(dropped.clear).result()
+                pool.submit(closed.close).result()
+                assert survivor.put("key") == revision
+    """)
+
+
+@pytest.mark.extended
+def test_forked_child_leaves_the_node_alone(run):
+    run("""
+        import os, sys
+        from miniet import ToyNode
+
+        node = ToyNode()
+        node.put("key", "value")
+        if not os.fork():
+            try:
+                node.put("key", "from the child")
+            except RuntimeError:
+                sys.exit()
+            sys.exit(1)
+        assert os.wait()[1] == 0
+        node.defragment()
+        assert node.get("key") == b"value"
+    """)
+
+
+@pytest.mark.extended
+def test_kept_objects_outlive_defragmentation_and_close(run):
+    run("""
+        from miniet import ToyNode
+        from miniet.mvcc import KeyValue, RangeQuery
+        from miniet.schema import KEY_BUCKET
+
+        with ToyNode() as node:
+            node.put("key", "old")
+            read = node.store.read().range(RangeQuery(b"key"))
+            kept = node.range("key").kvs[0], node.backend[2]
+            loop = iter(node.backend)
+            node.compact(node.put("key", "new"))
+            node.defragment()
+            reader = node.backend.read_tx()
+        kept += (KeyValue.decode(read.kvs[0]),)
+        assert {each.value for each in kept} == {b"old"}
+        assert list(loop) == [(2, 0)]
+        assert len(list(reader.keys(KEY_BUCKET, b""))) == 1
+    """)
