@@ -12,11 +12,19 @@ from miniet.compiled import restart_interpreted
 from miniet.demo import screens
 from miniet.errors import MinietError
 
+_ETCD_NAMES = {
+    "raftLog": "raft-log",
+    "treeIndex": "key-index",
+    "boltdb": "backend",
+    "watcher": "watchers",
+    "expensive-request": "range",
+}
+
 
 @click.command()
 @click.argument(
     "structure",
-    type=click.Choice([*screens.SCREENS]),
+    type=click.Choice([*screens.SCREENS, *_ETCD_NAMES]),
     required=False,
     metavar="[STRUCTURE]",
 )
@@ -36,7 +44,8 @@ def command(
     Then grows and frees each of the five structures; --html draws both over time.
 
     With STRUCTURE, shows only that one, step by step: raft-log, key-index, backend,
-    leases, watchers or range.
+    leases, watchers or range. etcd's names work too: raftLog, treeIndex, boltdb,
+    watcher and expensive-request.
     """
     if structure and (scale or html_path):
         raise click.UsageError("--scale and --html apply only without STRUCTURE.")
@@ -47,7 +56,8 @@ def command(
     try:
         with exit_on_signals():
             if structure:
-                click.echo(screens.draw(screens.SCREENS[structure]))
+                name = _ETCD_NAMES.get(structure, structure)
+                click.echo(screens.draw(screens.SCREENS[name]))
             else:
                 # Only the overview needs the lab, which is slow to import.
                 from miniet.cli import demo_overview

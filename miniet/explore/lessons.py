@@ -215,7 +215,8 @@ _INDEX = Lesson(
     "What is a generation?",
     "etcd never overwrites a value. Each change gets the next **revision**, a number "
     "that all keys share. The keyIndex records which revisions belong to which key, "
-    "and the backend stores their values.",
+    "and the backend stores their values. etcd keeps one keyIndex per key, in a B-tree "
+    "called **treeIndex**.",
     "index backend",
     (
         Step(
@@ -278,8 +279,9 @@ _INDEX = Lesson(
 _BACKEND = Lesson(
     "Backend",
     "When does a value reach the file, and when does it leave?",
-    "The backend is a B+ tree in a memory-mapped file. Look at etcd's files first, and "
-    "then follow one put there in slow motion.",
+    "The backend is **boltdb** (bbolt): a B+ tree in a file that etcd maps into memory "
+    "with **mmap**. Look at etcd's files first, and then follow one put there in slow "
+    "motion.",
     "backend",
     (
         Step(

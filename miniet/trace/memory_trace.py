@@ -19,6 +19,11 @@ from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, HEAP
 from miniet.trace.table import text_of
 
+_OTHER_NAMES = {
+    "key index": Component.MVCC,  # the label of earlier releases
+    "lease heap": Component.LEASE,
+}
+
 
 @dataclass
 class Handle:
@@ -133,8 +138,7 @@ class MemoryTrace:
         Path(path).write_text(write_page(page_of(result_of(self))), "utf-8")
 
     def __getitem__(self, name: str) -> int:
-        if name == "key index":  # the label of earlier releases
-            name = Component.MVCC
+        name = _OTHER_NAMES.get(name, name)
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)

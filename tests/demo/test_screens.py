@@ -69,6 +69,21 @@ def test_readme_names_every_screen():
     assert re.findall(r"`miniet demo (.+?)`", readme) == [*SCREENS]
 
 
+@pytest.mark.parametrize(
+    ("name", "structure"),
+    [
+        ("raftLog", "raft log"),
+        ("treeIndex", "keyIndex"),
+        ("boltdb", "backend"),
+        ("watcher", "watchers"),
+        ("expensive-request", "range"),
+    ],
+)
+def test_etcds_name_selects_its_screen(name, structure, monkeypatch):
+    monkeypatch.setattr(demo.screens, "draw", lambda screen: screen.name)
+    assert CliRunner().invoke(demo.command, [name]).output == f"{structure}\n"
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize("name", SCREENS)
 def test_screen(name):
