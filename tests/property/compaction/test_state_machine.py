@@ -1,0 +1,88 @@
+"""Compaction as a Hypothesis state machine. Copy this file, and add your own rules.
+
+Two toy nodes get the same writes, but only one is compacted and defragmented.
+"""
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+
+from miniet import ToyNode
+from miniet.client import CompactedError
+
+KEYS = st.sampled_from(["a", "ab", "b"])
+VALUES = st.binary(max_size=2)
+
+
+def revision_of(node):
+    return node.range("any").header.revision
+
+
+def events_from(node, revision):
+    with node.watch("", prefix=True, start_revision=revision) as events:
+        return list(events)
+
+
+class Compaction(RuleBasedStateMachine):
+    def __init__(self):
+        super().__init__()
+        self.node, self.twin = ToyNode(), ToyNode()
+        self.oldest = 1  # the oldest readable revision
+
+    def teardown(self):
+        self.node.close()
+        self.twin.close()
+
+    @rule(key=KEYS, value=VALUES, times=st.sampled_from([1, 1, 2, 35]))
+    def put(self, key, value, times):
+        for _ in range(times):
+            assert self.node.put(key, value) == self.twin.put(key, value)
+
+    @rule(key=KEYS, prefix=st.booleans())
+    def delete(self, key, prefix):
+        deleted = self.twin.delete(key, prefix=prefix)
+        assert self.node.delete(key, prefix=prefix) == deleted
+
+    @rule(writes=st.dictionaries(KEYS, st.none() | VALUES, min_size=2))
+    def txn(self, writes):
+        assert self.node.txn(success=writes) == self.twin.txn(success=writes)
+
+    @precondition(lambda self: revision_of(self.node) > self.oldest)
+    @rule(behind=st.integers(0, 3), defragment=st.booleans())
+    def compact(self, behind, defragment):
+        entries = list(self.node.raft_log)
+        self.oldest = max(revision_of(self.node) - behind, self.oldest + 1)
+        self.node.compact(self.oldest)
+        if defragment:
+            self.node.defragment()
+        assert self.node.raft_log[:-1] == entries  # it only gains the compaction
+        with pytest.raises(CompactedError):
+            self.node.get("a", revision=self.oldest - 1)
+        with pytest.raises(CompactedError):
+            events_from(self.node, self.oldest - 1)
+
+    @invariant()
+    def reads_and_watches_are_unchanged(self):
+        for revision in self.oldest, self.oldest + 1, 0:  # 0 is the current one
+            query = {"prefix": True, "revision": min(revision, revision_of(self.node))}
+            assert self.node.range("", **query) == self.twin.range("", **query)
+        assert events_from(self.node, self.oldest) == events_from(
+            self.twin, self.oldest
+        )
+
+    @invariant()
+    def only_needed_revisions_remain(self):
+        visible = self.twin.range("", prefix=True, revision=self.oldest).kvs
+        needed = {(kv.key, kv.mod_revision) for kv in visible}
+        needed |= {(e.key, e.revision) for e in events_from(self.twin, self.oldest)}
+        index, backend = self.node.key_index, self.node.backend
+        assert set(index) == {key for key, _ in needed}
+        assert {(key, main) for key in index for main, _ in index[key]} == needed
+        assert {(backend[main, sub].key, main) for main, sub in backend} == needed
+
+
+TestCompaction = Compaction.TestCase
+TestCompaction.settings = settings(
+    max_examples=settings().max_examples // 4, stateful_step_count=20, deadline=None
+)
