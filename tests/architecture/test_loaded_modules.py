@@ -24,6 +24,11 @@ def record(*names):
 sys.addaudithook(lambda event, details: event == "import" and record(details[0]))
 atexit.register(lambda: record(*sys.modules))
 """
+TRACED_BLOCK = """
+with miniet.Server() as etcd, etcd.trace_memory() as trace:
+    etcd.client().put("key", bytes(100_000))
+print(trace, *trace.snapshots)
+"""
 TRACE = "-m miniet trace --listen-client-urls=http://127.0.0.1:0"
 
 
@@ -44,7 +49,7 @@ def loaded_packages(directory, arguments):
 def test_three_uses_import_no_diagnosis(tmp_path):
     uses = [b.text for b in blocks(ROOT / "README.md") if b.language == "python"]
     assert len(uses) == 3
-    script = "\n".join([*uses, "print(trace)"])
+    script = "\n".join([*uses, "tracemalloc.stop()", TRACED_BLOCK])
     script = script.replace("deadline=None", "deadline=None, max_examples=2")
     (tmp_path / "test_uses.py").write_text(script)
     assert loaded_packages(tmp_path, "-m pytest test_uses.py") & DIAGNOSIS == set()

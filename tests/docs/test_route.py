@@ -9,23 +9,11 @@ import pytest
 import miniet
 from miniet.client import ClientError, EtcdClient
 from tests.docs.examples import ROOT
-from tests.support.toy_node import ToyNode
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
 TOUR = (ROOT / "docs/internals.md").read_text("utf-8")
 ROWS = re.findall(r"(?m)^\|.*\| (?:`(\S+)`|none) \| \[`(\S+)`]\(\.\./(\S+)\) \|$", TOUR)
-PRINT_CALLS = """
-import runpy, sys
-
-def profile(frame, event, _):
-    if event == "call" and frame.f_code.co_qualname in {names}:
-        print("call", frame.f_code.co_qualname)
-
-import miniet.demo.toy_node  # profiling its imports would be slow
-sys.setprofile(profile)
-runpy.run_path(miniet.demo.toy_node.__file__, run_name="__main__")
-"""
 
 
 def watched_put(endpoint):
@@ -41,13 +29,22 @@ def first_calls(calls, route):
     return list(dict.fromkeys(calls[calls.index(route[0]) :]))
 
 
-def test_route_in_the_toy_node(tmp_path):
-    route = [name for name, _, _ in ROWS if name]
-    command = [sys.executable, "-c", PRINT_CALLS.format(names=route)]
-    with ToyNode(tmp_path, command) as node:
-        watched_put(node.endpoint)
+def test_route_in_the_toy_node():
+    route, calls = [name for name, _, _ in ROWS if name], []
+
+    def profile(frame, event, _):
+        if event == "call" and frame.f_code.co_qualname in route:
+            calls.append(frame.f_code.co_qualname)
+
+    with miniet.ToyNode() as node, node.watch("key") as events:
+        sys.setprofile(profile)
+        try:
+            node.put("key", "value")
+            next(events)
+        finally:
+            sys.setprofile(None)
     assert len(route) == 9
-    assert first_calls(re.findall(r"(?m)^call (.*)", node.printed), route) == route
+    assert first_calls(calls, route) == route
 
 
 def test_route_in_the_full_server(tmp_path):
