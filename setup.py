@@ -29,6 +29,7 @@ _PACKAGES = (
 """The storage core; every module of these packages is compiled."""
 
 _MODULES = (
+    "miniet/dict_like.py",
     "miniet/protowire.py",
     "miniet/schema.py",
     "miniet/steps.py",

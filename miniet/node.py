@@ -17,13 +17,13 @@ auth, a quota and flags, and runs long work in steps.
 """
 
 from collections import deque
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import count
 from random import Random
 from threading import get_native_id
-from typing import TYPE_CHECKING, Any, Never, Self, cast
+from typing import Any, Never, Self, cast
 
 from google.protobuf.message import Message
 
@@ -43,7 +43,7 @@ ETCD = releases.release_of("3.6")
 STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
 
 
-class ToyNode(Calls):
+class ToyNode(Calls, requests.PointsToServer):
     """One member of etcd 3.6 without a network, for experiments and properties.
 
         with miniet.ToyNode() as node:
@@ -80,6 +80,7 @@ class ToyNode(Calls):
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._lease_ids = count(1)
+        self._has_unfinished_call = False
 
         self.raft_log = raft.MemoryStorage()
         self.backend = self._file.backend
@@ -109,14 +110,13 @@ class ToyNode(Calls):
         timeout_s: float | None = None,
     ) -> Response:
         """Run one of etcd's requests to its end; the other calls use this one."""
-        self._require_open()
         try:
-            response = self._handle(request)
+            with self._calling():
+                response = self._handle(request)
         except RequestError as error:
             code, text = requests.status_of(error)
             name = method.rpartition("/")[2]
             raise error_of(f"the toy node refused {name}: {text}", code) from error
-        self._tick()
         response.header.revision = self.store.current_revision
         return cast(Response, response)
 
@@ -240,39 +240,43 @@ class ToyNode(Calls):
         while self.watchers.can_resume_victims or self.watchers.has_unsynced:
             self.watchers.step_victims()  # retry watchers whose stream was full
             self.watchers.step_unsynced()  # read older events from the backend
-        while self.watchers.has_backlog:
-            self.watchers.step_backlog()  # count or free a very large batch of events
+        self._free_backlog()
+
+    def _free_backlog(self) -> None:
+        while self.watchers.has_backlog:  # very large batches of events go in steps
+            self.watchers.step_backlog()
 
     def watch(
         self, key: str | bytes, *, prefix: bool = False, start_revision: int = 0
     ) -> "Events":
-        """8. Watch. A stream queues up to 128 responses until you iterate over it.
+        """8. Watch. Iterate over the result to read the events that wait.
+
+        Until you do, its stream queues 128 responses, and the watcher keeps one more.
 
         Args:
             start_revision: the first revision to report; by default, the next write.
         """
-        self._require_open()
         if isinstance(key, Iterable) and not isinstance(key, str | bytes):
             raise NotImplementedError(requests.unsupported("a list of watchers"))
         start, end = interval(key, b"", prefix)
         request = pb.WatchCreateRequest(
             start_revision=start_revision
         )  # checks its type
-        stream = self.watchers.new_stream(on_output=lambda: None)
-        stream.create(watch.WatchCreate(start, end, request.start_revision))
-        (created,) = stream.take(limit=1)
+        with self._calling():
+            stream = self.watchers.new_stream(on_output=lambda: None)
+            stream.create(watch.WatchCreate(start, end, request.start_revision))
+            (created,) = stream.take(limit=1)
         if created.canceled:
             stream.close()
             reason = created.cancel_reason
             raise ClientError(f"the toy node refused to create a watcher: {reason}")
-        self._tick()
         return Events(self, stream)
 
     def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward. On return, all due leases have expired."""
-        self._require_open()
-        self._clock.advance(clock.to_seconds(seconds))
-        self._tick()
+        seconds = clock.to_seconds(seconds)
+        with self._calling():
+            self._clock.advance(seconds)
 
     def memory(self) -> dict[str, int]:
         """Return the bytes of each structure, by the names that the result prints.
@@ -304,10 +308,20 @@ class ToyNode(Calls):
         title = f"ToyNode at revision {self.store.current_revision}{closed}"
         return "\n".join([title, *lines])
 
-    if not TYPE_CHECKING:  # a type checker should still report unknown names
-
-        def __getattr__(self, name: str) -> Never:
-            raise AttributeError(requests.unsupported(repr(name)), name=name, obj=self)
+    @contextmanager
+    def _calling(self) -> Iterator[None]:
+        """Surround a call: run step 7 after it, and notice if Ctrl-C interrupts it."""
+        self._require_open()
+        if self._has_unfinished_call:
+            raise RuntimeError("an earlier call was interrupted; create a new toy node")
+        self._has_unfinished_call = True
+        try:
+            yield
+        except (RequestError, NotImplementedError):  # a refusal is a complete call
+            self._has_unfinished_call = False
+            raise
+        self._tick()
+        self._has_unfinished_call = False
 
     def _require_open(self) -> None:
         if not self._file.close.alive:
@@ -316,7 +330,7 @@ class ToyNode(Calls):
             raise RuntimeError(requests.unsupported("other threads or processes"))
 
 
-class Events:
+class Events(requests.PointsToServer):
     """One watcher. A loop yields the events that wait; a later loop, the next ones.
 
     If nobody reads them, it is a slow watcher until `cancel` or the end of its `with`.
@@ -338,10 +352,10 @@ class Events:
         if not list(self._stream.watchers()):
             raise ClientError("the watch was cancelled", "CANCELLED")
         if not self._taken and self._stream.has_output:
-            (response,) = self._stream.take(limit=1)
-            self._taken += response.events
-            self._compact_revision = response.compact_revision
-            self._node._tick()  # the stream has room again
+            with self._node._calling():  # its tick finds room in the stream
+                (response,) = self._stream.take(limit=1)
+                self._taken += response.events
+                self._compact_revision = response.compact_revision
         if self._compact_revision:
             raise CompactedError(self._compact_revision)
         if not self._taken:
@@ -352,8 +366,7 @@ class Events:
         """End the watch, and free the events that wait."""
         self._taken.clear()
         self._stream.close()
-        if self._node._file.close.alive:
-            self._node._tick()
+        self._node._free_backlog()
 
     def __enter__(self) -> Self:
         return self

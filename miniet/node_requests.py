@@ -1,7 +1,7 @@
 """Which requests the toy node accepts, and etcd's errors for the others."""
 
 from collections import Counter
-from typing import Any
+from typing import TYPE_CHECKING, Any, Never
 
 from google.protobuf.message import Message
 
@@ -9,9 +9,9 @@ from miniet import lease, mvcc
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2 as pb
 
-# etcd's defaults for --max-request-bytes and --max-txn-ops.
-REQUEST_BYTES_MAX = 1_572_864
-TXN_OPERATIONS_MAX = 128
+# etcd's --max-request-bytes, less the header that etcd adds to each entry.
+REQUEST_BYTES_MAX = 1_572_864 - 14
+TXN_OPERATIONS_MAX = 128  # --max-txn-ops
 
 UNSUPPORTED = {
     "compare",
@@ -41,6 +41,15 @@ ERRORS: dict[type[RequestError], tuple[str, str]] = {
 def unsupported(feature: str) -> str:
     """Return the message for something that only the full server has."""
     return f"the toy node does not support {feature}; use miniet.Server"
+
+
+class PointsToServer:
+    """Makes the error for a missing attribute name `Server`."""
+
+    if not TYPE_CHECKING:  # a type checker should still report unknown names
+
+        def __getattr__(self, name: str) -> Never:
+            raise AttributeError(unsupported(repr(name)), name=name, obj=self)
 
 
 def fields(message: Message) -> dict[str, Any]:

@@ -4,7 +4,7 @@
 """
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -38,9 +38,10 @@ from miniet.backend.hash import hash_buckets
 from miniet.backend.mapped_file import map_file
 from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
-from miniet.backend.records import find_record_key, revisions
+from miniet.backend.records import record_keys, revisions
 from miniet.backend.statistics import BackendStatistics
 from miniet.deprecated import warn
+from miniet.dict_like import DictLike
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.mvcc.kv import KeyValue
@@ -49,7 +50,7 @@ from miniet.steps import Steps, checkpoint, finish
 from miniet.units import size
 
 
-class Backend:
+class Backend(DictLike[tuple[int, int], KeyValue]):
     """The page store of one server.
 
     Call every method from the thread that called `open`; only a `ReadTx` may be used
@@ -57,8 +58,8 @@ class Backend:
     `commit_in_background`: the next call that needs the transaction waits for it.
 
     It reads like a sorted dict of the bucket `key`, from (main, sub) to a copy of the
-    `KeyValue`; a tombstone has only the key. `backend[main]` is the first record of
-    that main revision.
+    `KeyValue`; a tombstone has only the key. A main revision alone will do if it has
+    only one record.
     """
 
     def __init__(
@@ -136,17 +137,19 @@ class Backend:
     def __len__(self) -> int:
         return self.record_count(KEY_BUCKET)
 
-    def __iter__(self) -> Iterator[tuple[int, int]]:
-        return iter(revisions(self._batch_tx))
+    def keys(self) -> list[tuple[int, int]]:
+        return revisions(self._batch_tx)
 
     def __contains__(self, revision: int | tuple[int, int]) -> bool:
-        return find_record_key(self._batch_tx, revision) is not None
+        return bool(record_keys(self._batch_tx, revision))
 
     def __getitem__(self, revision: int | tuple[int, int]) -> KeyValue:
-        key = find_record_key(self._batch_tx, revision)
-        if key is None:
+        keys = record_keys(self._batch_tx, revision)
+        if not keys:
             raise KeyError(revision)
-        return KeyValue.decode(self._batch_tx.get_all(KEY_BUCKET, [key])[0])
+        if len(keys) > 1:
+            raise KeyError(f"revision {revision} has several records; use (main, sub)")
+        return KeyValue.decode(self._batch_tx.get_all(KEY_BUCKET, keys)[0])
 
     # Opening and closing
 

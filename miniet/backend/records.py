@@ -10,8 +10,8 @@ def revisions(reader: Reader) -> list[tuple[int, int]]:
     return [parse_revision_key(key)[:2] for key in reader.keys(KEY_BUCKET, b"")]
 
 
-def find_record_key(reader: Reader, revision: object) -> bytes | None:
-    """Return the key of the record at (main, sub), or of the first one at `main`."""
+def record_keys(reader: Reader, revision: object) -> list[bytes]:
+    """Return the key of the record at (main, sub), or those of all at `main`."""
     match revision:
         case int(main):
             start, end = (main, 0), (main + 1, 0)
@@ -23,6 +23,6 @@ def find_record_key(reader: Reader, revision: object) -> bytes | None:
                 "keyIndex has the revisions of each key"
             )
     if not all(0 <= number < 2**63 for number in start + end):
-        return None
-    keys = reader.keys(KEY_BUCKET, revision_key(*start), revision_key(*end), 1)
-    return next(map(bytes, keys), None)
+        return []
+    keys = reader.keys(KEY_BUCKET, revision_key(*start), revision_key(*end))
+    return list(map(bytes, keys))

@@ -5,9 +5,9 @@ standard library's `heapq` cannot move elements: it would need a new element for
 keep-alive, and the heap would grow.
 """
 
-from collections.abc import Iterator
 from heapq import heappop, heappush
 
+from miniet.dict_like import DictLike
 from miniet.units import listed
 
 
@@ -124,7 +124,7 @@ class LeaseQueue:
         return f"<LeaseQueue {_brief(self)}>"
 
 
-class LeaseExpiredNotifier:
+class LeaseExpiredNotifier(DictLike[int, QueueElement]):
     """The queue, with a map from lease ids to elements.
 
     As in etcd, the element of a revoked lease stays. It is dropped at the top,
@@ -144,8 +144,8 @@ class LeaseExpiredNotifier:
     def __len__(self) -> int:
         return len(self._queue)
 
-    def __iter__(self) -> Iterator[int]:
-        return iter(self.earliest(len(self)))
+    def keys(self) -> list[int]:
+        return self.earliest(len(self))
 
     def __contains__(self, lease_id: int) -> bool:
         return lease_id in self._elements

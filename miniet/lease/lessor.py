@@ -8,6 +8,7 @@ from operator import attrgetter
 from typing import Final
 
 from miniet.clock import Clock
+from miniet.dict_like import DictLike
 from miniet.errors import InvariantError
 from miniet.lease.errors import (
     LeaseExistsError,
@@ -41,7 +42,7 @@ class _NoStore:
         return iter(())
 
 
-class Lessor:
+class Lessor(DictLike[int, Lease]):
     """All leases of one member, with the keys attached to them.
 
     Call `grant`, `revoke`, `checkpoint`, `attach` and `detach` only while applying the
@@ -259,8 +260,8 @@ class Lessor:
     def __len__(self) -> int:
         return len(self._leases)
 
-    def __iter__(self) -> Iterator[int]:
-        return iter(list(self._leases))  # a copy, so that the loop may revoke them
+    def keys(self) -> list[int]:
+        return list(self._leases)
 
     def __contains__(self, lease_id: int) -> bool:
         return lease_id in self._leases

@@ -28,7 +28,7 @@ Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never
 from bisect import bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from miniet.errors import InvariantError
 from miniet.keys import key_text
@@ -223,7 +223,7 @@ class KeyIndex:
     def __contains__(self, revision: int | tuple[int, int]) -> bool:
         return any(revision in each for each in self.generations())
 
-    def __getitem__(self, position: int) -> tuple[int, int]:
+    def __getitem__(self, position: int | slice) -> Any:
         return list(self)[position]
 
     def __repr__(self) -> str:
@@ -289,7 +289,7 @@ class Generation:
     def __contains__(self, revision: int | tuple[int, int]) -> bool:
         return any(revision in (pair, pair[0]) for pair in self.pairs())
 
-    def __getitem__(self, position: int) -> tuple[int, int]:
+    def __getitem__(self, position: int | slice) -> Any:
         return self.pairs()[position]
 
     def __repr__(self) -> str:

@@ -11,6 +11,7 @@ from itertools import islice, repeat
 
 from sortedcontainers import SortedList
 
+from miniet.dict_like import DictLike
 from miniet.errors import InvariantError
 from miniet.keys import key_text, to_bytes
 from miniet.mvcc.bulk import Columns
@@ -22,7 +23,7 @@ from miniet.steps import Steps, finish, step_items
 from miniet.units import listed
 
 
-class TreeIndex:
+class TreeIndex(DictLike[bytes, KeyIndex]):
     """All keys that exist, and deleted keys that are not yet compacted.
 
     It reads like a sorted dict: `index["key"]` is the key's `KeyIndex`, not a copy.
@@ -81,8 +82,8 @@ class TreeIndex:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(list(self._keys))  # a copy, so that the loop may change the index
+    def keys(self) -> list[bytes]:
+        return list(self._keys)
 
     def __contains__(self, key: str | bytes) -> bool:
         return to_bytes(key) in self._entries

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
-from typing import Final
+from typing import Final, overload
 
 from miniet.clock import Clock
 from miniet.deprecated import warn
@@ -72,10 +72,14 @@ class WatchRegistry(ABC):
             return wanted in list(self)
         return self._watcher_of(wanted) is not None
 
-    def __getitem__(self, wanted: int | str | bytes) -> Watcher:
-        found = (
-            list(self)[wanted] if isinstance(wanted, int) else self._watcher_of(wanted)
-        )
+    @overload
+    def __getitem__(self, wanted: int | str | bytes) -> Watcher: ...
+    @overload
+    def __getitem__(self, wanted: slice) -> list[Watcher]: ...
+    def __getitem__(self, wanted: int | slice | str | bytes) -> Watcher | list[Watcher]:
+        if isinstance(wanted, int | slice):
+            return list(self)[wanted]
+        found = self._watcher_of(wanted)
         if found is None:
             raise KeyError(wanted)
         return found

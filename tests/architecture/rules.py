@@ -15,7 +15,7 @@ Modules = Mapping[str, Module]
 
 LEAVES = {
     "keys", "quantities", "system", "yaml_loader",
-    "steps",
+    "steps", "dict_like",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
     "checksum", "deprecated", "commands", "terminal", "units",
 }  # fmt: skip

@@ -2,6 +2,8 @@
 
 import inspect
 import re
+import sys
+from contextlib import suppress
 from datetime import timedelta
 
 import pytest
@@ -181,6 +183,7 @@ RANGE_IN_TXN = rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"k"}}])
         (lambda n: n.put("k", 5), TypeError, "str or bytes"),
         (lambda n: n.put(None), TypeError, "str or bytes"),
         (lambda n: n.put(""), ClientError, "key is not provided"),
+        (lambda n: n.put("k", bytes(1_572_850)), ClientError, "too large"),
         (lambda n: n.put("k", bytes(5 << 20)), ClientError, "too large"),
         (lambda n: n.txn({"k": "v"}), TypeError, "success="),
         (lambda n: n.txn(success=[("k", "v")]), TypeError, "mappings"),
@@ -230,6 +233,34 @@ def test_closed_node_says_so(node, call):
             call(node, events)
     assert (len(node.raft_log), list(node.key_index["k"])) == (2, [(2, 0)])
     assert str(node).startswith("ToyNode at revision 2, closed")
+
+
+def test_watcher_names_server_for_what_it_lacks(node):
+    with pytest.raises(AttributeError, match=r"'receive'.*Server"):
+        node.watch("k").receive()
+
+
+@pytest.mark.traced  # it follows Python's frames
+@pytest.mark.parametrize("call_count", range(10, 200, 20))
+def test_interrupted_write_is_never_half_visible(node, call_count):
+    calls = iter(range(call_count))
+
+    def interrupt(frame, event, _):
+        if event == "call" and next(calls, None) is None:
+            raise KeyboardInterrupt
+
+    with suppress(KeyboardInterrupt):
+        sys.setprofile(interrupt)
+        while True:
+            node.put("key", "old")
+    assert str(node).startswith("ToyNode")
+    try:
+        node.put("key", "new")
+        check_invariants(node.store)
+        outcome = node.get("key")
+    except RuntimeError as error:
+        outcome = str(error)
+    assert outcome in (b"new", "an earlier call was interrupted; create a new toy node")
 
 
 def test_arguments_are_those_of_the_client_and_the_server():

@@ -154,7 +154,7 @@ class Player:
         return self.random.choice(
             [
                 lambda: self.client.put("", "v"),
-                lambda: self.client.put("k", bytes(1_600_000)),
+                lambda: self.client.put("k", bytes(1_572_850)),
                 lambda: self.client.put("k", lease=2**40),
                 lambda: self.client.delete(""),
                 lambda: self.client.lease(2**40),

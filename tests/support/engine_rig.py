@@ -90,7 +90,7 @@ class EngineRig:
         **config: Any,
     ) -> None:
         self.log = log or MemoryLog()
-        self.backend = backend or MemoryBackend()
+        self.backend = MemoryBackend() if backend is None else backend
         self.clock = clock or ManualClock()
         self._config = config
         self._compactor = compactor

@@ -86,7 +86,9 @@ def test_backend_reads_like_a_dict_by_revision(store):
     assert list(backend) == [(2, 0), (3, 0), (4, 0), (5, 0), (5, 1), (6, 0)]
     first = backend[2]
     assert backend[4] == KeyValue(b"a")
-    assert backend[5] == backend[5, 0] != backend[5, 1]
+    assert (backend[5, 0].key, backend[5, 1].key, 5 in backend) == (b"b", b"a", True)
+    with pytest.raises(KeyError, match="several records"):
+        backend[5]
     compact(store, 6)
     backend.defragment()
     assert first == KeyValue(b"a", 2, 2, 1, b"first")
@@ -116,6 +118,19 @@ def test_lessor_has_the_leases_and_its_heap_the_revoked_ones_too():
         heap[0]
 
 
+def test_dicts_have_the_other_reads_of_a_dict(store):
+    lessor = store.lessor
+    lessor.promote(extend_s=0)
+    for lease_id in (1, 2):
+        put(store, b"k%d" % lease_id, lease=lessor.grant(lease_id, 10 - lease_id).id)
+    for structure in (store.index, store.backend, lessor, lessor.heap):
+        expected = {key: structure[key] for key in structure}
+        assert dict(structure) == expected
+        assert structure.items() == list(expected.items())
+        assert structure.values() == list(expected.values())
+        assert list(reversed(structure)) == list(reversed(expected))
+
+
 def test_watchers_read_like_a_list_that_also_takes_keys(store):
     watchers = WatchableStore(store, ManualClock(), Random(0))
     first, second = (watchers.new_stream(lambda: None) for _ in range(2))
@@ -127,6 +142,7 @@ def test_watchers_read_like_a_list_that_also_takes_keys(store):
     states = [each.state.value for each in watchers]
     assert (len(watchers), states) == (3, ["synced", "compacted", "synced"])
     assert watchers["b"] is watchers[1] is first.watcher(1)
+    assert watchers[:2] == list(first.watchers())
     everything = watchers[""]
     assert everything in watchers
     second.close()

@@ -40,12 +40,12 @@ class Files:
 
     def open(self, crashing=None):
         """Return an empty backend, or one with what `crashing` has committed."""
-        latest = self._crashed if crashing else self._new
+        latest = self._new if crashing is None else self._crashed
         if len(latest) == 3:
             latest.popleft().close()
         latest.append(stack := ExitStack())
         path = Path(stack.enter_context(TemporaryDirectory(1 << 24)), "db")
-        if crashing:
+        if crashing is not None:
             shutil.copyfile(crashing.path, path)
         backend = Backend(path, quota_bytes=1 << 20, durable=False)
         backend.open()

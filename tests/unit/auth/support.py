@@ -10,7 +10,7 @@ class AuthRig:
     """A store with what it is made of."""
 
     def __init__(self, backend: MemoryBackend | None = None) -> None:
-        self.backend = backend or MemoryBackend()
+        self.backend = MemoryBackend() if backend is None else backend
         self.clock = ManualClock()
         self.tokens = SimpleTokens(self.clock)
         self.store = AuthStore(self.backend, self.tokens)
