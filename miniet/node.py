@@ -16,7 +16,6 @@ The full server has the same five structures. It adds gRPC, the WAL, peers, comp
 auth, a quota and flags, and runs long work in steps.
 """
 
-from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -31,10 +30,11 @@ from miniet import clock, lease, mvcc, raft, releases, system, watch
 from miniet import node_requests as requests
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
-from miniet.client.calls import Calls, Event, Response, event_of, interval
-from miniet.client.errors import ClientError, CompactedError, error_of
+from miniet.client.calls import Calls, Response, interval
+from miniet.client.errors import ClientError, error_of
 from miniet.errors import MinietError, RequestError
 from miniet.memory.structures import measure
+from miniet.node_events import Events
 from miniet.pb import kv_pb2
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
@@ -94,9 +94,8 @@ class ToyNode(Calls, requests.PointsToServer):
 
         members = raft.ConfState(voters=(1,))
         self.raft_log.apply_snapshot(raft.Snapshot(conf_state=members))
-        self._raft = raft.RawNode(
-            raft.RaftConfig(id=1, random=Random(0)), self.raft_log
-        )
+        config = raft.RaftConfig(id=1, random=Random(0))
+        self._raft = raft.RawNode(config, self.raft_log)
         self._raft.campaign()  # the only voter elects itself, and appends entry 1
         self._handle_ready()
         self.lessor.promote(extend_s=0)  # leases expire only on the leader
@@ -151,9 +150,8 @@ class ToyNode(Calls, requests.PointsToServer):
                 self.backend.defragment()
                 preload(self.backend.path)  # etcd makes the whole new file resident
                 return pb.DefragmentResponse()
-        raise NotImplementedError(
-            requests.unsupported(f"this {type(request).__name__}")
-        )
+        name = type(request).__name__
+        raise NotImplementedError(requests.unsupported(f"this {name}"))
 
     def _propose(self, request: InternalRaftRequest) -> Any:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
@@ -180,19 +178,16 @@ class ToyNode(Calls, requests.PointsToServer):
 
     def _apply(self, entry: raft.Entry) -> Any:
         """5. Apply. A committed entry changes the other four structures."""
-        ((_, request),) = InternalRaftRequest.FromString(entry.data).ListFields()
+        request = requests.unwrap(InternalRaftRequest.FromString(entry.data))
         match request:
             case pb.PutRequest() | pb.DeleteRangeRequest():
                 with self.store.write() as txn:
                     return self._write(txn, request)
             case pb.TxnRequest():  # all its writes share one main revision
-                results = []
+                writes = map(requests.unwrap, request.success)
                 with self.store.write() as txn:
-                    for operation in request.success:
-                        ((kind, write),) = requests.fields(operation).items()
-                        kind = kind.replace("request", "response")
-                        results.append({kind: self._write(txn, write)})
-                return pb.TxnResponse(succeeded=True, responses=results)
+                    done = [self._write(txn, each) for each in writes]
+                return requests.txn_response(done)
             case pb.CompactionRequest():
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
@@ -240,15 +235,12 @@ class ToyNode(Calls, requests.PointsToServer):
         while self.watchers.can_resume_victims or self.watchers.has_unsynced:
             self.watchers.step_victims()  # retry watchers whose stream was full
             self.watchers.step_unsynced()  # read older events from the backend
-        self._free_backlog()
-
-    def _free_backlog(self) -> None:
         while self.watchers.has_backlog:  # very large batches of events go in steps
             self.watchers.step_backlog()
 
     def watch(
         self, key: str | bytes, *, prefix: bool = False, start_revision: int = 0
-    ) -> "Events":
+    ) -> Events:
         """8. Watch. Iterate over the result to read the events that wait.
 
         Until you do, its stream queues 128 responses, and the watcher keeps one more.
@@ -259,9 +251,7 @@ class ToyNode(Calls, requests.PointsToServer):
         if isinstance(key, Iterable) and not isinstance(key, str | bytes):
             raise NotImplementedError(requests.unsupported("a list of watchers"))
         start, end = interval(key, b"", prefix)
-        request = pb.WatchCreateRequest(
-            start_revision=start_revision
-        )  # checks its type
+        request = pb.WatchCreateRequest(start_revision=start_revision)
         with self._calling():
             stream = self.watchers.new_stream(on_output=lambda: None)
             stream.create(watch.WatchCreate(start, end, request.start_revision))
@@ -270,7 +260,7 @@ class ToyNode(Calls, requests.PointsToServer):
             stream.close()
             reason = created.cancel_reason
             raise ClientError(f"the toy node refused to create a watcher: {reason}")
-        return Events(self, stream)
+        return Events(stream, self._calling)
 
     def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward. On return, all due leases have expired."""
@@ -328,51 +318,3 @@ class ToyNode(Calls, requests.PointsToServer):
             raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
         if get_native_id() != self._file.thread_id:
             raise RuntimeError(requests.unsupported("other threads or processes"))
-
-
-class Events(requests.PointsToServer):
-    """One watcher. A loop yields the events that wait; a later loop, the next ones.
-
-    If nobody reads them, it is a slow watcher until `cancel` or the end of its `with`.
-    """
-
-    def __init__(self, node: ToyNode, stream: watch.WatchStream) -> None:
-        self._node = node
-        self._stream = stream
-        (self._watcher,) = stream.watchers()
-        self._taken: deque[bytes] = deque()  # the rest of the current response
-        self._compact_revision = 0
-
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Event:
-        """Return the next event; raise `CompactedError` if that has been compacted."""
-        self._node._require_open()
-        if not list(self._stream.watchers()):
-            raise ClientError("the watch was cancelled", "CANCELLED")
-        if not self._taken and self._stream.has_output:
-            with self._node._calling():  # its tick finds room in the stream
-                (response,) = self._stream.take(limit=1)
-                self._taken += response.events
-                self._compact_revision = response.compact_revision
-        if self._compact_revision:
-            raise CompactedError(self._compact_revision)
-        if not self._taken:
-            raise StopIteration
-        return event_of(kv_pb2.Event.FromString(self._taken.popleft()))
-
-    def cancel(self) -> None:
-        """End the watch, and free the events that wait."""
-        self._taken.clear()
-        self._stream.close()
-        self._node._free_backlog()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.cancel()
-
-    def __repr__(self) -> str:
-        return f"<Events of {self._watcher!r}, {len(self._stream.outbox)} responses>"

@@ -1,4 +1,4 @@
-"""Which requests the toy node accepts, and etcd's errors for the others."""
+"""The toy node's requests: their checks, their conversion, and etcd's errors."""
 
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Never
@@ -101,6 +101,23 @@ def range_query(request: pb.RangeRequest) -> mvcc.RangeQuery:
     except ValueError:
         raise RequestError("invalid sort option") from None
     return mvcc.RangeQuery(**options)
+
+
+def unwrap(wrapper: Message) -> Any:
+    """Return the one request inside an entry's message or a txn's operation."""
+    (request,) = fields(wrapper).values()
+    return request
+
+
+def txn_response(responses: list[Message]) -> pb.TxnResponse:
+    """Wrap the responses to a txn's puts and deletes."""
+    result = pb.TxnResponse(succeeded=True)
+    for response in responses:
+        if isinstance(response, pb.PutResponse):
+            result.responses.add(response_put=response)
+        else:
+            result.responses.add(response_delete_range=response)
+    return result
 
 
 def status_of(error: RequestError) -> tuple[str, str]:

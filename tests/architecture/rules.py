@@ -92,8 +92,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     | COMPONENTS
     | {"doctor", "inspection", "memory", "predict", "report", "server"},
     "node": LEAVES
-    | {"backend", "lease", "mvcc", "raft", "watch", "pb", "node_requests"}
-    | {"client.calls", "client.errors", "memory.structures"},
+    | {"backend", "lease", "mvcc", "raft", "watch", "pb", "memory.structures"}
+    | {"client.calls", "client.errors", "node_events", "node_requests"},
+    "node_events": {"client.calls", "client.errors", "node_requests", "pb", "watch"},
     "node_requests": LEAVES | {"lease", "mvcc", "pb"},
     "wire": LEAVES,
     "server": LEAVES

@@ -341,6 +341,13 @@ def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
 
 
 @pytest.mark.extended
+def test_lease_heap_is_another_name_for_the_leases():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().grant_all(600, range(1, 21))
+    assert trace["lease heap"] == trace["leases"] > 0
+
+
+@pytest.mark.extended
 def test_small_estimated_total_is_printed_without_a_sign():
     with miniet.Server() as etcd:
         client = etcd.client()

@@ -1,0 +1,66 @@
+"""`Events`: the client's end of a watch on the toy node."""
+
+from collections import deque
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
+from typing import Self
+
+from miniet.client.calls import Event, event_of
+from miniet.client.errors import ClientError, CompactedError
+from miniet.node_requests import PointsToServer
+from miniet.pb import kv_pb2
+from miniet.watch import WatchStream
+
+
+class Events(PointsToServer):
+    """One watcher. A loop yields the events that wait; a later loop, the next ones.
+
+    If nobody reads them, it is a slow watcher until `cancel` or the end of its `with`.
+
+    Args:
+        calling: surrounds each call of the node. At its end, the node refills the
+            stream, or frees a closed one's events.
+    """
+
+    def __init__(
+        self, stream: WatchStream, calling: Callable[[], AbstractContextManager[None]]
+    ) -> None:
+        self._stream = stream
+        self._calling = calling
+        (self._watcher,) = stream.watchers()
+        self._taken: deque[bytes] = deque()  # the rest of the current response
+        self._compact_revision = 0
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Event:
+        """Return the next event; raise `CompactedError` if that has been compacted."""
+        with self._calling():
+            if not self._taken and self._stream.has_output:
+                (response,) = self._stream.take(limit=1)
+                self._taken += response.events
+                self._compact_revision = response.compact_revision
+        if self._stream.watcher(self._watcher.watch_id) is None:
+            raise ClientError("the watch was cancelled", "CANCELLED")
+        if self._compact_revision:
+            raise CompactedError(self._compact_revision)
+        if not self._taken:
+            raise StopIteration
+        return event_of(kv_pb2.Event.FromString(self._taken.popleft()))
+
+    def cancel(self) -> None:
+        """End the watch, and free the events that wait."""
+        self._stream.close()
+        # A `with` block must be able to end after the node was closed or interrupted.
+        with suppress(ClientError, RuntimeError), self._calling():
+            self._taken.clear()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.cancel()
+
+    def __repr__(self) -> str:
+        return f"<Events of {self._watcher!r}, {len(self._stream.outbox)} responses>"
