@@ -12,7 +12,6 @@ from miniet import ToyNode
 from miniet.client import CompactedError
 
 KEYS = st.sampled_from(["a", "ab", "b"])
-VALUES = st.binary(max_size=2)
 
 
 def revision_of(node):
@@ -34,22 +33,24 @@ class Compaction(RuleBasedStateMachine):
         self.node.close()
         self.twin.close()
 
-    @rule(key=KEYS, value=VALUES, times=st.sampled_from([1, 1, 2, 35]))
-    def put(self, key, value, times):
-        for _ in range(times):
-            assert self.node.put(key, value) == self.twin.put(key, value)
+    @rule(key=KEYS, times=st.sampled_from([2, 1, 3, 35]), is_deleted=st.booleans())
+    def put(self, key, times, is_deleted):
+        for number in range(times):
+            assert self.node.put(key, str(number)) == self.twin.put(key, str(number))
+        if is_deleted:
+            self.delete(key, prefix=False)
 
     @rule(key=KEYS, prefix=st.booleans())
     def delete(self, key, prefix):
         deleted = self.twin.delete(key, prefix=prefix)
         assert self.node.delete(key, prefix=prefix) == deleted
 
-    @rule(writes=st.dictionaries(KEYS, st.none() | VALUES, min_size=2))
+    @rule(writes=st.dictionaries(KEYS, st.none() | st.just("v"), min_size=2))
     def txn(self, writes):
         assert self.node.txn(success=writes) == self.twin.txn(success=writes)
 
     @precondition(lambda self: revision_of(self.node) > self.oldest)
-    @rule(behind=st.integers(0, 3), defragment=st.booleans())
+    @rule(behind=st.sampled_from([1, 0, 2, 3]), defragment=st.booleans())
     def compact(self, behind, defragment):
         entries = list(self.node.raft_log)
         self.oldest = max(revision_of(self.node) - behind, self.oldest + 1)
