@@ -39,6 +39,7 @@ def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> N
     directory.cleanup()
     _unclosed[backend] = thread_id
     for each, owner_id in _unclosed.copy().items():
+        # A collection inside this loop can run it again, and close `each` first.
         if owner_id == get_native_id() and _unclosed.pop(each, 0):
             try:
                 each.close(commit=False)
