@@ -220,6 +220,9 @@ class KeyIndex:
     def __iter__(self) -> Iterator[tuple[int, int]]:
         return iter([pair for each in self.generations() for pair in each])
 
+    def __reversed__(self) -> Iterator[tuple[int, int]]:
+        return reversed(list(self))
+
     def __contains__(self, revision: int | tuple[int, int]) -> bool:
         return any(revision in each for each in self.generations())
 

@@ -55,6 +55,9 @@ class MemoryStorage:
     def __iter__(self) -> Iterator[Entry]:
         return iter(self._entries[1:])
 
+    def __reversed__(self) -> Iterator[Entry]:
+        return reversed(self._entries[1:])
+
     def __contains__(self, entry: Entry) -> bool:
         if not isinstance(entry, Entry):
             raise TypeError("the raft log holds entries; search each one's `data`")

@@ -6,6 +6,7 @@ import pytest
 
 from miniet.backend import Backend, BackendClosedError
 from miniet.clock import ManualClock
+from miniet.compiled import is_compiled
 from miniet.lease import Lessor
 from miniet.mvcc import KeyValue, Store
 from miniet.raft import Entry, MemoryStorage
@@ -44,7 +45,7 @@ def test_raft_log_reads_like_a_list_of_its_entries():
     for position in (3, -4):
         with pytest.raises(IndexError, match="among 3 entries"):
             log[position]
-    with pytest.raises(TypeError, match="`data`"):
+    with pytest.raises(TypeError, match="got bytes" if is_compiled() else "`data`"):
         assert b"3" in log
 
 
@@ -57,7 +58,7 @@ def test_index_reads_like_a_sorted_dict(store):
     assert index.get("a", 3) == index.get(b"a", 3) == (3, 0, 2, 2)
     with pytest.raises(KeyError):
         index["c"]
-    with pytest.raises(TypeError, match="str or bytes"):
+    with pytest.raises(TypeError, match="str.* bytes"):
         index[0]
 
 
@@ -74,6 +75,7 @@ def test_key_index_and_generations_read_like_lists_of_revisions(store):
     history = store.index["a"]
     assert list(history) == [(2, 0), (3, 0), (4, 0), (5, 1)]
     assert (len(history), history[0], history[-1]) == (4, (2, 0), (5, 1))
+    assert list(reversed(history)) == history[::-1]
     assert [n for n in range(8) if n in history] == [2, 3, 4, 5]
     assert ((5, 1) in history, (5, 0) in history) == (True, False)
     closed, newest = history.generations()
@@ -96,7 +98,7 @@ def test_backend_reads_like_a_dict_by_revision(store):
     assert [n for n in (-1, 0, 4, 5, 6, 7, 2**70) if n in backend] == [5, 6]
     with pytest.raises(KeyError):
         backend[5, 0]
-    with pytest.raises(TypeError, match="keyed by revision"):
+    with pytest.raises(TypeError, match="got str" if is_compiled() else "by revision"):
         backend["a"]
     backend.close()
     for read in (len, list, lambda closed: closed[5]):
