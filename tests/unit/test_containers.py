@@ -58,7 +58,7 @@ def test_index_reads_like_a_sorted_dict(store):
     assert index.get("a", 3) == index.get(b"a", 3) == (3, 0, 2, 2)
     with pytest.raises(KeyError):
         index["c"]
-    with pytest.raises(TypeError, match="str.* bytes"):
+    with pytest.raises(TypeError, match=r"str.* bytes"):
         index[0]
 
 

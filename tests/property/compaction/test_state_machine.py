@@ -65,12 +65,13 @@ class Compaction(RuleBasedStateMachine):
 
     @invariant()
     def reads_and_watches_are_unchanged(self):
-        for revision in self.oldest, self.oldest + 1, 0:  # 0 is the current one
-            query = {"prefix": True, "revision": min(revision, revision_of(self.node))}
-            assert self.node.range("", **query) == self.twin.range("", **query)
-        assert events_from(self.node, self.oldest) == events_from(
-            self.twin, self.oldest
-        )
+        node, twin, oldest = self.node, self.twin, self.oldest
+        for revision in oldest, min(oldest + 1, revision_of(node)), revision_of(node):
+            query = {"prefix": True, "revision": revision}
+            assert node.range("", **query) == twin.range("", **query)
+        assert events_from(node, oldest) == events_from(twin, oldest)
+        for key in twin.key_index:  # the index also has each version and creation
+            assert node.key_index.get(key, oldest) == twin.key_index.get(key, oldest)
 
     @invariant()
     def only_needed_revisions_remain(self):
@@ -81,6 +82,7 @@ class Compaction(RuleBasedStateMachine):
         assert set(index) == {key for key, _ in needed}
         assert {(key, main) for key in index for main, _ in index[key]} == needed
         assert {(backend[main, sub].key, main) for main, sub in backend} == needed
+        assert sum(map(len, index.values())) == index.revision_count == len(needed)
 
 
 TestCompaction = Compaction.TestCase
