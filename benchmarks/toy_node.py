@@ -1,0 +1,94 @@
+"""Measures the same work on a `ToyNode` and on a `Server`, in turns.
+
+python benchmarks/toy_node.py
+
+The times are CPU times of this process, so they include the server and its client.
+"""
+
+import statistics
+import time
+import tracemalloc
+from contextlib import contextmanager
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from miniet import Server, ToyNode
+
+ROUNDS = 5
+WRITES = st.lists(
+    st.tuples(st.sampled_from("abcd"), st.none() | st.binary(max_size=8)), min_size=1
+)
+
+
+@contextmanager
+def server_client():
+    with Server(clock="frozen") as etcd:
+        yield etcd.client()
+
+
+def check_property(start) -> None:
+    """Compaction changes no later read; each of 100 examples gets a new member."""
+
+    @settings(deadline=None, derandomize=True, database=None, max_examples=100)
+    @given(WRITES, st.integers(0, 100))
+    def holds(writes, percent):
+        with start() as etcd:
+            for key, value in writes:
+                etcd.delete(key) if value is None else etcd.put(key, value)
+            last = etcd.put("last")
+            revisions = range(1 + (last - 1) * percent // 100, last + 1)
+            before = [etcd.range("", prefix=True, revision=n) for n in revisions]
+            etcd.compact(revisions[0])
+            after = [etcd.range("", prefix=True, revision=n) for n in revisions]
+            assert after == before
+
+    holds()
+
+
+def put_keys(etcd) -> None:
+    for number in range(2000):
+        etcd.put(f"/app/{number}", bytes(100))
+
+
+def trace_node() -> None:
+    with ToyNode() as node:
+        tracemalloc.start()
+        put_keys(node)
+        assert node.memory()["raft log"] > 200_000
+        tracemalloc.stop()
+
+
+def trace_server() -> None:
+    with Server() as etcd, etcd.trace_memory() as trace:
+        put_keys(etcd.client())
+    assert trace["raft log"] > 200_000
+
+
+WORK = {
+    "A property, 100 examples": (
+        lambda: check_property(ToyNode),
+        lambda: check_property(server_client),
+    ),
+    "2,000 traced puts of 100 B": (trace_node, trace_server),
+}
+
+
+def cpu_seconds(work) -> float:
+    begun_s = time.process_time()
+    work()
+    return time.process_time() - begun_s
+
+
+if __name__ == "__main__":
+    print("| Work | `ToyNode` | `Server` | Ratio (range) |\n|---|---|---|---|")
+    for name, pair in WORK.items():
+        _, *rounds = (
+            [*map(cpu_seconds, pair)] for _ in range(1 + ROUNDS)
+        )  # 1: imports
+        times = [
+            f"{statistics.median(each):.2f} s" for each in zip(*rounds, strict=True)
+        ]
+        ratios = sorted(server_s / node_s for node_s, server_s in rounds)
+        ratio = f"{statistics.median(ratios):.1f} ({ratios[0]:.1f} to {ratios[-1]:.1f})"
+        print(f"| {name} | {' | '.join(times)} | {ratio} |", flush=True)
