@@ -260,9 +260,11 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
     if key and len(message.ListFields()) == 1:  # reading 12 defaults takes longer
         return RangeQuery(key)
     order = _SORT_ORDERS.get(message.sort_order)
+    target = _SORT_TARGETS.get(message.sort_target)
+    if not key and (order is None or target is None):
+        return RangeQuery(key)  # etcd reports the empty key first; see `check_range`
     if order is None:
         raise InvalidSortOptionError("sort order", message.sort_order)
-    target = _SORT_TARGETS.get(message.sort_target)
     if target is None:
         raise InvalidSortOptionError("sort target", message.sort_target)
     return RangeQuery(

@@ -88,6 +88,12 @@ def test_only_a_compacted_revision_raises_compacted_error(client, call):
     assert (compacted.value.compact_revision, future.type) == (0, ClientError)
 
 
+@pytest.mark.parametrize("option", ["sort_order", "sort_target"])
+def test_empty_key_is_reported_before_an_invalid_sort_option(client, option):
+    with pytest.raises(ClientError, match="key is not provided"):
+        client.range("", **{option: 7})
+
+
 def test_leases(client: EtcdClient) -> None:
     lease = client.grant(3600)
     client.put(b"leased", lease=lease)
