@@ -227,7 +227,8 @@ class ToyNode(Calls, requests.PointsToServer):
                 log.compact(last_dropped)  # unrelated to the store's compaction
 
     def _tick(self) -> None:
-        """7. Tick. etcd does this work on timers; here, it follows every call."""
+        """7. Tick. Expire leases, commit and serve slow watchers, after every call."""
+        # etcd does this work on timers.
         while expired := self.lessor.take_expired():  # from the top of the heap
             for lease_id in expired:
                 self._handle(pb.LeaseRevokeRequest(ID=lease_id))
