@@ -13,6 +13,7 @@ from contextlib import (
 )
 from datetime import timedelta
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, overload
 
@@ -73,6 +74,11 @@ class AsyncServer(Node):
     def _prepare(self, options: Options, clients: OwnClients) -> None:
         if options.preloads_http:
             preload_http()
+        if clients.are_local:
+            # The program may start tracemalloc before its first trace. With 25 frames,
+            # these imports would then take a hundred times as long.
+            import_module("miniet.server.member.memory")
+            import_module("miniet.trace.block")
         self.certificates = options.certificates
         self._users = options.users
         self._clients = clients

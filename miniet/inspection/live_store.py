@@ -6,6 +6,7 @@ from typing import Final
 
 from miniet.backend import Backend
 from miniet.backend.extents import Extents
+from miniet.backend.record_size import record_size
 from miniet.engine import Engine
 from miniet.inspection.holders import Amount, Holdings
 from miniet.inspection.keyspace import (
@@ -155,13 +156,6 @@ class StoreScan:
         else:
             ids = [lease_id for _, lease_id in self._next_leases]
         return tuple(_lease(lessor, each, self._selection.nested_limit) for each in ids)
-
-
-def record_size(backend: Backend, extents: Extents, backend_key: bytes) -> int:
-    """Return a record's size without mapping its value; 0 if it is missing."""
-    if extent := extents.find(backend_key):
-        return extent[1]
-    return len(backend.batch_tx.peek(KEY_BUCKET, backend_key) or b"")
 
 
 def _current_key(entry: KeyIndex) -> bytes:

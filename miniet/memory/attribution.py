@@ -5,6 +5,7 @@ skipped: the standard library, libraries, `pb`, `client`, `lab`, `cli`, tests, a
 the modules at miniet's root. So the nodes of a `SortedDict` count for the component
 that fills it. A block without such a frame is unattributed. So is a block that `memory`
 or `trace` allocates: a measurement must not count for the server that takes it.
+Nor does the code of a module count for the component that first imports it.
 
 A block thus counts for the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
@@ -41,16 +42,19 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from operator import itemgetter
 from pathlib import Path
 
 from miniet.memory.components import Component
 
 Frame = tuple[str, int]
 """File and line, as tracemalloc reports them."""
+_FILE = itemgetter(0)
 
 ROOT = Path(__file__).parents[2]
 """The directory that holds the `miniet` package."""
 _MEASURING = tuple(f"{ROOT / 'miniet' / name}{os.sep}" for name in ("memory", "trace"))
+_UNOWNED = (*_MEASURING, "<frozen importlib.")
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
@@ -137,7 +141,7 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
             component = Component.SERVER  # the record of a put
         if component is not None:
             return component, frame
-        if frame[0].startswith(_MEASURING):
+        if frame[0].startswith(_UNOWNED):
             return None
     for user, paths in _claimed.items():
         if shown_path(frames[0][0]).startswith(paths):
@@ -155,9 +159,12 @@ def claim_libraries() -> None:
 
 def is_measurement(frames: Sequence[Frame]) -> bool:
     """Return whether a block was allocated to measure memory."""
-    return owner_of(frames) is None and any(
-        file.startswith(_MEASURING) for file, _ in frames
-    )
+    return any(map(_is_measuring, map(_FILE, frames))) and owner_of(frames) is None
+
+
+@lru_cache(maxsize=4096)
+def _is_measuring(file: str) -> bool:
+    return file.startswith(_MEASURING)
 
 
 @lru_cache(maxsize=4096)

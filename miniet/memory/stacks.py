@@ -110,16 +110,27 @@ def function_at(text: Sequence[str], number: int) -> str:
     return ".".join(reversed(names)) or "<module>"
 
 
-def pack(traces: Iterable[Trace]) -> str:
+def interned(traces: Sequence[Trace]) -> list[Trace]:
+    """Return the traces with one object for all equal ones, to keep them cheaply."""
+    return [*map(dict[Trace, Trace]().setdefault, traces, traces)]
+
+
+def without_measurement(traces: Sequence[Trace]) -> tuple[Trace, ...]:
+    """Drop the blocks that measuring has allocated; allocate nothing for each block."""
+    dropped = {*filter(is_measurement, {trace[2] for trace in traces})}
+    return tuple(trace for trace in traces if trace[2] not in dropped)
+
+
+def pack(traces: Sequence[Trace]) -> str:
     """Encode traces as text, without the blocks that measuring itself allocated.
 
     A snapshot file is a pickle, which a client must not accept from a server. This is
     compressed JSON: for each stack, the number of blocks of each size.
     """
     groups: dict[tuple[int, Stack, int], list[tuple[int, int]]] = defaultdict(list)
-    for (domain, size, stack, depth), count in Counter(traces).items():
-        if not is_measurement(stack):
-            groups[domain, stack, depth].append((size, count))
+    counts = Counter(without_measurement(traces))
+    for (domain, size, stack, depth), count in counts.items():
+        groups[domain, stack, depth].append((size, count))
     document = json.dumps([(*place, blocks) for place, blocks in groups.items()])
     return b64encode(zlib.compress(document.encode())).decode()
 

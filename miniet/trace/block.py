@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import tracemalloc
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -11,6 +12,7 @@ from typing import Protocol
 from miniet import steps
 from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
+from miniet.memory.tracing import FRAME_COUNT
 from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.node import Node
 from miniet.server.rpc.workers import in_thread
@@ -43,6 +45,9 @@ class Holds(Protocol):
 
 async def import_ahead(has_clients: bool) -> None:
     """Import what a traced block may need; best before tracing is switched on."""
+    # Long tracebacks make an import very slow, but they let `owner_of` recognize it.
+    if tracemalloc.is_tracing() and tracemalloc.get_traceback_limit() > FRAME_COUNT:
+        return
     modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
     await in_thread(lambda: [*map(import_module, modules)])
 

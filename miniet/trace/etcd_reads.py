@@ -8,7 +8,7 @@ from bisect import bisect_left
 from random import Random
 
 from miniet.backend.extents import Extents
-from miniet.inspection.live_store import record_size
+from miniet.backend.record_size import record_size
 from miniet.mvcc import RangeQuery, SortTarget
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.schema import KEY_BUCKET

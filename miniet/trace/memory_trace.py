@@ -10,10 +10,8 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
-from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.memory.traced import Traced
 from miniet.trace.end import TraceEnd
 from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, HEAP
@@ -99,11 +97,8 @@ class MemoryTrace:
     @cached_property
     def snapshots(self) -> tuple[tracemalloc.Snapshot, tracemalloc.Snapshot]:
         """The standard snapshots at both ends, of the server's whole process."""
-        before, after = (
-            stacks.unpack(traced.packed_snapshot, traced.frame_count)
-            for traced in map(_traced, (self.before, result_of(self).end.capture))
-        )
-        return before, after
+        result = result_of(self)
+        return result.start.snapshot(), result.end.snapshot()
 
     @property
     def timeline(self) -> dict[str, list[Any]]:
@@ -183,9 +178,3 @@ def result_of(trace: MemoryTrace) -> Result:
             "server was stopped or paused, or the last measurement was interrupted"
         )
     return trace._handle.result
-
-
-def _traced(capture: Capture) -> Traced:
-    if capture.traced is None:
-        raise RuntimeError("the capture was taken while tracing was off")
-    return capture.traced

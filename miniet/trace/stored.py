@@ -14,7 +14,7 @@ from itertools import accumulate
 from operator import itemgetter
 from random import Random
 
-from miniet.inspection.live_store import record_size
+from miniet.backend.record_size import record_size
 from miniet.mvcc.key_index import MOD_REVISION, KeyIndex
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET

@@ -3,11 +3,13 @@
 import re
 import subprocess
 import sys
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
 import miniet
+from miniet.memory import stacks
 from miniet.memory.compare import compare
 from miniet.report.growth import growth_sheets
 from miniet.trace.memory_trace import result_of
@@ -99,3 +101,35 @@ with miniet.Server() as etcd:
 print(len(trace.snapshots[0].traces))
 """
     assert int(subprocess.check_output([sys.executable, "-c", program])) < 3000
+
+
+@pytest.mark.extended
+def test_trace_imports_nothing_under_the_programs_own_tracemalloc():
+    program = """
+import sys, tracemalloc, urllib.request
+import miniet
+with miniet.Server() as etcd:
+    etcd.client().put("warm")
+    modules = set(sys.modules)
+    tracemalloc.start(25)
+    with etcd.trace_memory() as trace:
+        etcd.client().put("key", bytes(100_000))
+    str(trace)
+    before, after = trace.snapshots
+    assert set(sys.modules) == modules, set(sys.modules) - modules
+    assert len(after.traces) < 3000
+    largest = after.compare_to(before, "traceback")[0]
+    assert largest.size_diff > 100_000 and len(largest.traceback) > 4
+
+    with etcd.trace_memory() as trace:  # the server imports its HTTP modules
+        urllib.request.urlopen(etcd.url + "/health").close()
+    assert trace.total_bytes < 200_000, trace
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_snapshots_equal_those_of_the_captures(trace):
+    for snapshot, end in zip(trace.snapshots, (trace.before, trace.after), strict=True):
+        saved = stacks.unpack(end.traced.packed_snapshot, end.traced.frame_count)
+        assert Counter(snapshot.traces) == Counter(saved.traces)
+        assert snapshot.traceback_limit == saved.traceback_limit
