@@ -110,7 +110,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
                 _report(f"no client connected to {etcd.url}")
     except (MinietError, OSError, RuntimeError) as error:
         give_up(error)
-    text = text_of(result, is_from_python=False)
+    text = text_of(result)
     try:
         click.echo(text)
     except OSError as error:

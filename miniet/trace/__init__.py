@@ -16,8 +16,8 @@ allocations count for no component.
         ├── new_keys      the same by name, for the keys that were created meanwhile
         └── etcd_reads    what etcd would load for a read
 
-Reading needs no server. `key_tree` finds the prefixes, `key_rows` selects the large
-ones, `key_table` formats them, and `key_shapes` follows each over time. `summary`
-describes the `causes`, and adds the `store_summary` and the estimate of `etcd_growth`.
-`layout` fits the text to a terminal.
+Reading needs no server. `key_tree` finds the prefixes, `key_rows` chooses a few, and
+`key_table` gives their figures. `summary` describes the `causes` and the store, and
+adds the estimate of `etcd_growth`. `layout` fits the text to one screen; the details
+are in `page_notes`.
 """

@@ -1,123 +1,126 @@
 """The table of a trace's keys: what the clients wrote and read, and what remains."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import takewhile
 from operator import eq
 
 from miniet.keys import key_text
-from miniet.trace.key_rows import KeyRow, divide, key_rows
+from miniet.trace.key_rows import KEYS_MIN, Cell, choose_names, covers, divide
 from miniet.trace.key_tally import Kind, Name
+from miniet.trace.new_keys import Points
 from miniet.trace.usage import Stored, Usage
 from miniet.units import rough_size, size
 
-HEADER = ("Keys", "Writes", "Written", "Sent", "Live", "History", "Live keys")
-COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
-WRITES, WRITTEN, SENT, LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS = range(7)
-"""The positions in a row's amounts. The last is not printed."""
-OTHER = "other"
+SIZES = ("Written", "Sent", "Live", "History")
+NEW_KEYS = "New keys"
+COLUMNS = ("Writes", *SIZES, "Live keys", NEW_KEYS)
+_COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
+_NET = "Net subtracts deleted older keys: at net 0, the new keys only replaced them."
 _WRITTEN_SHARE_MIN = 0.8
 """A row with less `Written` than this share of its stored bytes has lost writes."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
-_Amounts = list[tuple[Name, int]]
 
 
-def table_rows(usage: Usage) -> dict[str, KeyRow]:
-    """Return the rows by their labels."""
-    written, stored = usage.written, usage.stored
-    columns = written.counts(), written.amounts(), usage.sent.amounts()
-    # A few new keys get a row even beside many older ones that were rewritten.
-    new_keys = (
-        usage.new_keys.counts() if stored.older_keys or stored.are_keys_sampled else []
-    )
+@dataclass(frozen=True, slots=True)
+class KeyRow:
+    """A key or a prefix, without what a longer name has."""
 
-    def rows_with(history: _Amounts) -> list[KeyRow]:
-        return key_rows(
-            [*columns, stored.live, history, stored.keys, new_keys],
-            stored=(LIVE, HISTORY, LIVE_KEYS, _NEW_KEYS),
-            counts=(LIVE_KEYS, _NEW_KEYS),
-        )
-
-    rows = rows_with(stored.history)
-    if stored.older_deleted:
-        rows = rows_with(stored.history + _in_live_rows(rows, stored.older_deleted))
-    if stored.are_keys_sampled:
-        _correct_live_keys(rows, usage)
-    return labelled(rows)
+    label: str
+    figures: dict[str, str]
+    """The text in each of `COLUMNS`."""
+    points: Points
+    """Its live keys that were created during the trace; empty if too few remain."""
+    has_net: bool
+    """Whether some of its older keys were deleted."""
 
 
-def labelled(rows: Sequence[KeyRow]) -> dict[str, KeyRow]:
-    """Return rows by their labels; a row without a name must be the last."""
-    names = labels([row.name for row in rows if row.name])
-    names.append(OTHER if names else "various keys")
-    return {
-        f"{name} (rest)" if row.is_rest else name: row
-        for name, row in zip(names, rows, strict=False)
+def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
+    """Return the rows, most bytes first; `other` is last."""
+    columns = {
+        "Writes": usage.written.counts(),
+        "Written": usage.written.amounts(),
+        "Sent": usage.sent.amounts(),
+        "Live": usage.stored.live,
+        "History": usage.stored.history,
+        "created": usage.new_keys.counts(),
+        "rewritten": usage.stored.older_keys,
+        "deleted": usage.new_keys.older_deleted.amounts(),
     }
-
-
-def key_cells(rows: dict[str, KeyRow], stored: Stored) -> list[list[str]]:
-    """Return the text below `HEADER`."""
-    return [[label, *_figures(row, stored)] for label, row in rows.items()]
-
-
-def _in_live_rows(rows: list[KeyRow], deleted: _Amounts) -> _Amounts:
-    """Keep deleted keys in the row of the live keys that may have replaced them."""
-    names = {
-        name: row.name
-        for row, part in zip(rows, divide(rows, deleted), strict=True)
-        if row.name and row.amounts[LIVE_KEYS]
-        for name, _ in part.amounts
-    }
-    return [(names.get(name, name), size_bytes) for name, size_bytes in deleted]
-
-
-def _correct_live_keys(rows: list[KeyRow], usage: Usage) -> None:
-    """Use the counted number of new keys instead of the sample's, where it is exact."""
-    new, older = (
-        divide(rows, keys)
-        for keys in (usage.new_keys.counts(), usage.stored.older_keys)
+    names = choose_names(
+        [columns[column] for column in SIZES],
+        key_counts=[*columns["created"], *columns["deleted"]],
+        mean_counts=[*usage.new_keys.mean_counts(), *columns["deleted"]],
     )
-    for row, counted, sampled in zip(rows, new, older, strict=True):
-        if not counted.is_uncertain:
-            row.amounts[LIVE_KEYS] = counted.total + sampled.total
-            if not usage.stored.older_keys:
-                row.uncertain.discard(LIVE_KEYS)
-        if row.amounts[LIVE_KEYS]:
-            row.uncertain.add(LIVE)  # even 0: the sample may have missed these keys
-            if counted.is_uncertain or usage.stored.older_keys:
-                row.uncertain.add(LIVE_KEYS)
+    divided = {column: divide(names, amounts) for column, amounts in columns.items()}
+    names.sort(key=lambda name: -sum(divided[column][name].total for column in SIZES))
+    rows = []
+    for name, label in labels(names).items():
+        cells = {column: divided[column][name] for column in columns}
+        new, points = cells["created"], []
+        if new.total >= KEYS_MIN:
+            points = usage.new_keys.points((each for each, _ in new.amounts), end_s)
+        if any(cell.total for cell in cells.values()):
+            figures = _sizes(cells, usage.stored) | _key_counts(cells, usage.stored)
+            rows.append(KeyRow(label, figures, points, cells["deleted"].total > 0))
+    return rows
 
 
-def _figures(row: KeyRow, stored: Stored) -> list[str]:
-    amounts, rough = row.amounts[:_NEW_KEYS], set(row.uncertain)
-    if stored.is_estimate:
-        rough |= {column for column in (LIVE, HISTORY) if amounts[column]}
-    if stored.older_bytes and amounts[HISTORY]:
-        rough.add(HISTORY)  # the sizes of older values include metadata
-    if row.name and row.name[1] == Kind.KEY and amounts[LIVE_KEYS]:
-        rough.discard(LIVE_KEYS)  # a single key that is live
-    cells = [_cell(n, column, column in rough) for column, n in enumerate(amounts)]
-    stored_bytes = max(amounts[LIVE], amounts[HISTORY])
-    if (
-        WRITTEN in row.uncertain
-        and amounts[WRITTEN] < _WRITTEN_SHARE_MIN * stored_bytes
-    ):
-        cells[:2] = "?", "?"  # many of its writes were merged into a shorter prefix
-    return cells
+def key_notes(rows: Sequence[KeyRow]) -> list[str]:
+    """Return the lines below the table."""
+    return [_COSTS, _NET] if any(row.has_net for row in rows) else [_COSTS]
 
 
-def _cell(amount: int, column: int, is_rough: bool) -> str:
-    if column in (WRITES, LIVE_KEYS):
-        return f"~ {float(f'{amount:.2g}'):,.0f}" if is_rough else f"{amount:,}"
-    return f"~ {rough_size(amount)}" if is_rough else size(amount)
+def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
+    writes, written = cells["Writes"], cells["Written"]
+    live, history = cells["Live"].total, cells["History"].total
+    rough = {column for column in SIZES if cells[column].is_uncertain}
+    # Even a 0 is an estimate, if the sample has missed the row's live keys.
+    if stored.is_estimate and (live or cells["created"].total):
+        rough.add("Live")
+    # The sizes of older values include metadata.
+    if history and (stored.is_estimate or stored.older_bytes):
+        rough.add("History")
+    figures = {"Writes": _count(writes.total, writes.is_uncertain)}
+    for column in SIZES:
+        total = cells[column].total
+        figures[column] = f"~ {rough_size(total)}" if column in rough else size(total)
+    if written.is_uncertain and written.total < _WRITTEN_SHARE_MIN * max(live, history):
+        figures.update(Writes="?", Written="?")  # merged into a shorter prefix
+    return figures
 
 
-def labels(names: Sequence[Name]) -> list[str]:
-    """Return names as printable text; a long one keeps what tells it from the rest."""
+def _key_counts(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
+    new, deleted = cells["created"], cells["deleted"]
+    growth = "~ " * new.is_uncertain + signed_count(new.total)
+    if deleted.total:
+        about = "~ " * (new.is_uncertain or deleted.is_uncertain)
+        growth += f" (net {about}{signed_count(new.total - deleted.total)})"
+    is_rough = new.is_uncertain or (stored.are_keys_sampled and bool(stored.older_keys))
+    live_count = new.total + cells["rewritten"].total
+    return {"Live keys": _count(live_count, is_rough), NEW_KEYS: growth}
+
+
+def _count(count: int, is_rough: bool) -> str:
+    return f"~ {float(f'{count:.2g}'):,.0f}" if is_rough else f"{count:,}"
+
+
+def signed_count(count: int) -> str:
+    """Return a change of the number of keys: `+1,000`, `0`."""
+    return f"{count:+,}" if count else "0"
+
+
+def labels(names: Sequence[Name]) -> dict[Name | None, str]:
+    """Return the text for each name, and for None; a long one stays distinct."""
     texts = [*map(_text, names)]
-    short = [_shorten(text, texts) for text in texts]
-    return [s if short.count(s) == 1 else t for s, t in zip(short, texts, strict=True)]
+    shortened = [_shorten(text, texts) for text in texts]
+    found: dict[Name | None, str] = {}
+    for name, text, short in zip(names, texts, shortened, strict=True):
+        found[name] = short if shortened.count(short) == 1 else text
+        if any(covers(name, other) for other in names if other != name):
+            found[name] += " (rest)"
+    return found | {None: "other" if names else "various keys"}
 
 
 def _text(name: Name) -> str:

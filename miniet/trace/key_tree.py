@@ -27,7 +27,7 @@ _PARTIAL_ID = re.compile(
 _TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
 """Branches without digits or random bytes: a type of key each, and not an ID."""
 
-Entry = tuple[Name, int, int]
+Entry = tuple[Name, int, float]
 """A name, a column, and an amount."""
 
 

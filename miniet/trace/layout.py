@@ -9,12 +9,12 @@ from textwrap import wrap
 from rich.cells import cell_len
 
 from miniet.terminal import escape
-from miniet.trace.key_shapes import KeyShape, shape_notes
-from miniet.trace.key_table import COSTS, HEADER
+from miniet.trace.key_table import NEW_KEYS, SIZES, KeyRow, key_notes
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample, Samples
 
-_WIDTH, _SHAPE_WIDTH = 80, 30
+HEADER = ("Component", "Growth", "Maximum")
+_WIDTH, _SHAPE_WIDTH, _KEY_SHAPE_WIDTH = 80, 30, 10
 _OWN_MARKS_MAX = 15
 _FILLER = "\0"
 _BARS, _ASCII_BARS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
@@ -29,32 +29,22 @@ class Row:
     maximum: str
     sizes: Sequence[int] = ()
     """Its size in each sample."""
-    times_s: Sequence[float] = ()
-    """The time of each size, if the row has its own samples."""
 
 
-def cells(
-    rows: Sequence[Row],
-    samples: Samples,
-    marks: Sequence[Mark],
-    *,
-    is_ascii: bool,
-) -> list[tuple[str, str, str, str]]:
-    """Return the header, the rows, and the marks as a last row."""
-    points = samples.all
-    times_s = [point.time_s for point in points]
-    bars = _ASCII_BARS if is_ascii else _BARS
-    table = [
-        ("Component", "Growth", "Maximum", f"Size over {points[-1].time_s:.2f} s"),
-        *(
-            (r.name, r.growth, r.maximum, _shape(r.times_s or times_s, r.sizes, bars))
-            for r in rows
-        ),
-    ]
-    return [*table, ("marks", "", "", _marks(points, marks))] if marks else table
+def component_lines(
+    rows: Sequence[Row], samples: Samples, marks: Sequence[Mark]
+) -> list[str]:
+    """Return the table of components, the row of marks, and their legend."""
+    times_s = [point.time_s for point in samples.all]
+    table = [(*HEADER, f"Size over {times_s[-1]:.2f} s")]
+    table += [(r.name, r.growth, r.maximum, _shape(times_s, r.sizes)) for r in rows]
+    if marks:
+        table.append(("marks", "", "", _marks(samples.all, marks)))
+    lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
+    return [*lines, *wrapped(_legend(marks))]
 
 
-def legend(marks: Sequence[Mark]) -> list[str]:
+def _legend(marks: Sequence[Mark]) -> list[str]:
     """Return a line for each mark, in the order of their first occurrence."""
     symbols = _symbols(marks)
     lines = [f"{symbols[mark]}: {mark.describe()}" for mark in symbols]
@@ -63,56 +53,32 @@ def legend(marks: Sequence[Mark]) -> list[str]:
     return lines
 
 
-def write(
-    table: Sequence[Sequence[str]],
-    notes: Sequence[str],
-    keys: Sequence[Sequence[str]],
-    summary: Sequence[str],
-    shapes: Sequence[KeyShape] = (),
-) -> str:
-    """Return the table, its notes, the keys and the summary, within 80 columns."""
-    lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
-    lines += _wrapped(notes)
-    if keys:
-        lines += ["", *_key_lines([HEADER, *keys]), COSTS]
-    if shapes:
-        lines += ["", *_shape_lines(shapes), *shape_notes(shapes)]
-    lines += ["", *_wrapped(summary)]
-    return "\n".join(line.rstrip() for line in lines)
+def key_lines(rows: Sequence[KeyRow]) -> list[str]:
+    """Return the table of keys, with blanks for zeros. A long name has its own line."""
+    columns = (*SIZES, NEW_KEYS)
+    names = ["Keys", *(_printable(row.label) for row in rows)]
+    table, shapes = [[*columns]], [""]
+    for row in rows:
+        figures = (row.figures[column] for column in columns)
+        table.append(["" if text in ("0", "0 B") else text for text in figures])
+    widths = [2 + max(map(len, column)) for column in zip(*table, strict=True)]
+    shape_width = max(min(_KEY_SHAPE_WIDTH, _WIDTH - sum(widths) - len("Keys ")), 2)
+    for row in rows:
+        times_s, counts = [t for t, _ in row.points], [n for _, n in row.points]
+        shapes.append(f" {_shape(times_s, counts, shape_width)}".rstrip())
+    room = min(max(map(cell_len, names)), _WIDTH - sum(widths) - max(map(len, shapes)))
+    lines = []
+    for name, cells, shape in zip(names, table, shapes, strict=True):
+        line = " " * room + "".join(map(str.rjust, cells, widths)) + shape
+        if line[: cell_len(name) + 2].isspace():
+            lines.append(name + line[cell_len(name) :])
+        else:
+            lines += [*wrapped([name]), line]
+    return [*lines, *key_notes(rows)]
 
 
-def _key_lines(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    """Align the columns."""
-    _, *widths = (2 + max(map(len, column)) for column in zip(*rows, strict=True))
-    longest = max(cell_len(_printable(name)) for name, *_ in rows)
-    room = min(longest, _WIDTH - sum(widths))
-    for name, *figures in rows:
-        yield from _named(name, room, "".join(map(str.rjust, figures, widths)))
-
-
-def _shape_lines(shapes: Sequence[KeyShape]) -> Iterator[str]:
-    """Draw the new keys from zero, in the same columns as the shapes of the table."""
-    bars = _ASCII_BARS if needs_ascii() else _BARS
-    end_s, _ = shapes[0].points[-1]
-    rows = [("New keys", "At the end", f"Number over {end_s:.2f} s")]
-    for shape in shapes:
-        times_s, counts = zip(*shape.points, strict=True)
-        rows.append((shape.label, shape.growth, _shape(times_s, counts, bars)))
-    for name, growth, drawing in rows:
-        rest = f"  {growth}  {drawing:<{_SHAPE_WIDTH}}"
-        yield from _named(name, _WIDTH - len(rest), rest)
-
-
-def _named(name: str, room: int, rest: str) -> Iterator[str]:
-    """Pad a name to `room` columns. A longer one gets a line of its own."""
-    name = _printable(name)
-    if cell_len(name) > room:
-        yield from _wrapped([name])
-        name = ""
-    yield name + " " * (room - cell_len(name)) + rest
-
-
-def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
+def wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
+    """Yield printable lines of at most 80 columns."""
     for text in map(_printable, paragraphs):
         # textwrap counts characters, so a filler stands for a wide one's second column.
         filled = "".join(char.ljust(cell_len(char), _FILLER) for char in text)
@@ -123,10 +89,10 @@ def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
 
 def _printable(text: str) -> str:
     text = escape(text)
-    return text.encode("ascii", "backslashreplace").decode() if needs_ascii() else text
+    return text.encode("ascii", "backslashreplace").decode() if _needs_ascii() else text
 
 
-def needs_ascii() -> bool:
+def _needs_ascii() -> bool:
     """Return whether printing the bars would fail."""
     try:
         _BARS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
@@ -135,20 +101,23 @@ def needs_ascii() -> bool:
     return False
 
 
-def _places(times_s: Sequence[float]) -> Iterator[int]:
+def _places(times_s: Sequence[float], width: int) -> Iterator[int]:
     """Yield the column of each sample; the last column shows only the end."""
     end_s = times_s[-1] or 1.0
     for time_s in times_s[:-1]:
-        yield min(int((_SHAPE_WIDTH - 1) * time_s / end_s), _SHAPE_WIDTH - 2)
-    yield _SHAPE_WIDTH - 1
+        yield min(int((width - 1) * time_s / end_s), width - 2)
+    yield width - 1
 
 
-def _shape(times_s: Sequence[float], sizes: Sequence[int], bars: str) -> str:
+def _shape(
+    times_s: Sequence[float], sizes: Sequence[int], width: int = _SHAPE_WIDTH
+) -> str:
     """Draw each column's largest move, from the row's lowest size to its highest."""
     if not sizes:
         return ""
-    columns: list[list[int]] = [[] for _ in range(_SHAPE_WIDTH)]
-    for place, size_bytes in zip(_places(times_s), sizes, strict=True):
+    bars = _ASCII_BARS if _needs_ascii() else _BARS
+    columns: list[list[int]] = [[] for _ in range(width)]
+    for place, size_bytes in zip(_places(times_s, width), sizes, strict=True):
         columns[place].append(size_bytes)
     shape, latest, bottom, top = "", sizes[0], min(sizes), max(sizes)
     for column in columns:
@@ -172,7 +141,7 @@ def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
 def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
     """Put the symbols in order, near their columns; only repeats may be left out."""
     symbols = _symbols(marks)
-    places = _places([point.time_s for point in points])
+    places = _places([point.time_s for point in points], _SHAPE_WIDTH)
     wanted = dict.fromkeys(
         (place, symbols[mark])
         for place, point in zip(places, points, strict=True)

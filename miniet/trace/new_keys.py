@@ -151,6 +151,15 @@ class NewKeys:
         """Return each name, and the number of its keys that are live now."""
         return [(name, group.live_count) for name, group in self._groups.items()]
 
+    def mean_counts(self) -> list[tuple[Name, float]]:
+        """Like `counts`, as the mean of the intervals that had a request."""
+        count = len(self._times_s)
+        lasting = {interval: 1 - n / count for n, interval in enumerate(self._times_s)}
+        return [
+            (name, sum(change * lasting[n] for n, change in group.changes.items()))
+            for name, group in self._groups.items()
+        ]
+
     def points(self, names: Iterable[Name], end_s: float) -> Points:
         """Return the number of live keys of these names after each interval."""
         changes = Counter[int]()

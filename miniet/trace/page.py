@@ -18,14 +18,15 @@ from miniet.report.html.memory import diff_page
 from miniet.report.html.page import Fold, KeyLine, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
-from miniet.trace.key_shapes import shape_notes
-from miniet.trace.key_table import COSTS, HEADER, key_cells
+from miniet.trace.key_table import COLUMNS, NEW_KEYS, key_notes, signed_count
+from miniet.trace.layout import HEADER
 from miniet.trace.marks import Mark
+from miniet.trace.page_notes import count_notes, method_notes
 from miniet.trace.peak import Peak
 from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, Sample, Samples
 from miniet.trace.summary import summarize
-from miniet.trace.table import cells_of, notes_of
+from miniet.trace.table import notes_of, rows_of
 from miniet.units import KIB
 
 
@@ -37,27 +38,27 @@ def page_of(result: Result, command: str | None = None) -> Page:
     """
     after = result.end.capture
     diff = diff_page(result.start.capture, after, _peak_flame(result.peak))
-    # The chart replaces the shapes and the row of marks.
-    header, *rows = (row[:-1] for row in cells_of(result) if row[1])
-    sheet = Sheet(title="Trace", columns=_columns(header), rows=rows)
+    rows = [(row.name, row.growth, row.maximum) for row in rows_of(result)]
+    if any(counts := [count for _, count in result.usage.key_count.points]):
+        rows.append(("live keys", signed_count(counts[-1]), signed_count(max(counts))))
+    sheet = Sheet(title="Trace", columns=_columns(HEADER), rows=rows)
     keys = Sheet(
         title="",
-        columns=_columns(HEADER),
-        rows=key_cells(result.key_rows, result.usage.stored),
-        note=COSTS,
+        columns=_columns(("Keys", *COLUMNS)),
+        rows=[[r.label, *(r.figures[c] for c in COLUMNS)] for r in result.key_rows],
+        note=" ".join(key_notes(result.key_rows)),
     )
-    notes = notes_of(result, is_from_python=command is None)
+    notes = [*notes_of(result), *count_notes(result)]
+    notes += method_notes(result, is_from_python=command is None)
     program = Path(sys.argv[0]).name if command is None else command
     is_named = program not in ("", "-", "-c", "__main__.py")
     duration_s = result.samples.all[-1].time_s
-    lead, *others = map(Paragraph, summarize(result))
-    legend = map(Paragraph, shape_notes(result.key_shapes))
-    below: list[Block] = [*legend, Heading("Summary"), *others, keys]
+    below: list[Block] = [keys, Heading("Summary"), *map(Paragraph, summarize(result))]
     return replace(
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
-        summary=[lead],
+        summary=(),
         tracks=[replace(_track(result), notes=below)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[
@@ -99,14 +100,17 @@ def _track(result: Result) -> Track:
 
 
 def _key_lines(result: Result) -> list[KeyLine]:
-    """Return the shapes, after all live keys if those changed by more than one."""
+    """Return the rows' new keys, after all live keys unless one row has them all."""
+    rows = [row for row in result.key_rows if row.points]
+    rows.sort(key=lambda row: -row.points[-1][1])
     lines = [
-        KeyLine(f"new keys in {shape.label}", shape.growth, shape.points)
-        for shape in result.key_shapes
+        KeyLine(f"new keys in {r.label}", r.figures[NEW_KEYS], r.points) for r in rows
     ]
-    growths, older = result.key_counts(), result.start.sizes.counts.key_count
+    keys, older = result.usage.key_count, result.start.sizes.counts.key_count
+    growths = [*keys.points, (result.samples.all[-1].time_s, keys.final)]
     has_changed = any(abs(count) > 1 for _, count in growths)
-    if (has_changed or lines) and not result.is_one_shape_enough:
+    is_repeated = len(rows) == len(result.key_rows) == 1 and not older
+    if (has_changed or rows) and not is_repeated:
         points = [(time_s, older + count) for time_s, count in growths]
         counts = [count for _, count in points]
         final = f"{counts[-1]:,} (range {min(counts):,} to {max(counts):,})"

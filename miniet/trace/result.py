@@ -8,9 +8,7 @@ from miniet.memory.compare import Growth, compare
 from miniet.memory.components import Component
 from miniet.releases import Truncation
 from miniet.trace.end import TraceEnd
-from miniet.trace.key_rows import KeyRow
-from miniet.trace.key_shapes import KeyShape, key_shapes
-from miniet.trace.key_table import table_rows
+from miniet.trace.key_table import KeyRow, key_table
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
@@ -38,33 +36,9 @@ class Result:
     """The tombstones that the last compaction kept, at its own revision."""
 
     @cached_property
-    def key_rows(self) -> dict[str, KeyRow]:
-        """The table of keys, by label."""
-        return table_rows(self.usage)
-
-    @cached_property
-    def key_shapes(self) -> list[KeyShape]:
-        """The new keys of each row that has gained several, over time."""
-        are_all_new = (
-            not self.start.sizes.counts.key_count
-            and self.new_key_count == self.usage.key_count.final
-        )
-        return key_shapes(
-            self.key_rows,
-            self.usage.new_keys,
-            self.samples.all[-1].time_s,
-            self.key_counts() if are_all_new else None,
-        )
-
-    @property
-    def new_key_count(self) -> int:
-        """The keys that were created during the trace, and are live at its end."""
-        return sum(count for _, count in self.usage.new_keys.counts())
-
-    @property
-    def is_one_shape_enough(self) -> bool:
-        """Whether a line for all live keys would only repeat a shape."""
-        return any(shape.has_all_keys for shape in self.key_shapes)
+    def key_rows(self) -> list[KeyRow]:
+        """The table of keys."""
+        return key_table(self.usage, self.samples.all[-1].time_s)
 
     @cached_property
     def rises(self) -> dict[str, int]:
@@ -108,10 +82,13 @@ class Result:
         )
         return dict(zip(BACKEND_ROWS, sizes, strict=True))
 
-    def key_counts(self) -> list[tuple[float, int]]:
-        """Return the growth of the live keys by time, up to the end of the trace."""
-        keys = self.usage.key_count
-        return [*keys.points, (self.samples.all[-1].time_s, keys.final)]
+    def old_revisions(self) -> tuple[int, int]:
+        """Return how many revisions were no current value at the start and the end."""
+        before, after = (end.sizes.counts for end in (self.start, self.end))
+        return (
+            before.index_revision_count - before.key_count,
+            after.index_revision_count - after.key_count,
+        )
 
     def deleted_key_counts(self) -> tuple[int, int]:
         """Return how many deleted keys the keyIndex held at the start and the end."""

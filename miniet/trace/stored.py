@@ -114,14 +114,12 @@ class StoredPuts:
         for put in current:
             name, _, _, _, weight, count = put
             stored.live.append((name, weight))
-            stored.keys.append((name, count))
             if self._created(put) <= self._start_revision:
                 stored.older_keys.append((name, count))
                 older.append(put)
-        overwritten = [*self._sizes_at_start(older)]
-        stored.history += overwritten
-        stored.older_deleted = [*self._sizes_at_start(self._older_deleted)]
-        stored.older_bytes = sum(n for _, n in overwritten + stored.older_deleted)
+        older_values = [*self._sizes_at_start(older + self._older_deleted)]
+        stored.history += older_values
+        stored.older_bytes = sum(size_bytes for _, size_bytes in older_values)
         stored.is_estimate = self._is_estimate
         stored.are_keys_sampled = self._are_keys_sampled
         return stored

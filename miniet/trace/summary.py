@@ -1,25 +1,27 @@
 """The summary of a trace: what frees its memory, and what that would cost etcd.
 
-It blames a component's growth on a cause only if that cause accounts for at least half.
+It has only what the tables cannot show. It blames a component's growth on a cause only
+if that cause accounts for at least half.
 """
 
-from collections import defaultdict
 from collections.abc import Iterator
 
 from miniet.memory.components import Component
-from miniet.trace import store_summary
-from miniet.trace.causes import MOST_SHARE, NOTICED_BYTES, Cause, Causes
+from miniet.trace.causes import Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
-from miniet.trace.marks import NOSPACE, TRUNCATION
+from miniet.trace.key_rows import KEYS_MIN, NOTICED_BYTES
+from miniet.trace.marks import COMPACTION, NOSPACE, TRUNCATION
 from miniet.trace.result import Result
-from miniet.trace.samples import FILE, HEAP_ROWS, MAPPED
-from miniet.units import MIB, rough_size, size
+from miniet.trace.samples import FILE, MAPPED
+from miniet.units import KIB, MIB, counted, rough_size, size
 
-_SUBJECTS = {
-    Component.SERVER: "Connections and requests",
-    Component.BACKEND: "The backend's Python objects",
-}
 _SMALL_BYTES = 10 * MIB
+_RECORD_BYTES = 50
+"""About what the backend needs for a revision, besides its key and value."""
+_STORE_SHARE, _STORE_BYTES_MIN = 0.25, 64 * KIB
+"""A part of the backend is mentioned from this share of its growth, and this size."""
+_TOMBSTONES_MIN = 100
+_LIVE = "A key stays in the backend and the keyIndex until it is deleted and compacted."
 _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
@@ -30,60 +32,90 @@ _LEADS = {
 def summarize(result: Result) -> list[str]:
     """Return the paragraphs: largest first, but the store's first if it is full."""
     estimate, costliest = _estimate(result)
-    heap, store = [*_heap(result, costliest)], [*store_summary.paragraphs(result)]
-    largest_bytes = max(result.rises[row] for row in (*HEAP_ROWS, FILE))
+    heap, store = [*_heap(result, costliest)], [*_store(result)]
     if result.event_count(NOSPACE):
-        text = [paragraph for _, paragraph in store] + _by_size(heap)
-    elif largest_bytes >= NOTICED_BYTES:
-        text = _by_size(heap + store)
-    else:
-        little = f"no component by more than {size(largest_bytes)}"
-        text = _by_size(heap) or [f"miniet's memory grew little: {little}."]
-        text[0] = f"{text[0]} {store_summary.new_keys(result)}".strip()
-        text += _by_size(store)
-    return [*filter(None, (*text, _levels(result), estimate))]
+        return [_nospace(result), *_by_size(store), *_by_size(heap), estimate]
+    return [*_by_size(heap + store), estimate]
 
 
 def _by_size(paragraphs: list[tuple[int, str]]) -> list[str]:
-    return [text for _, text in sorted(paragraphs, key=lambda each: -each[0])]
+    # One cause can explain two rows, as events move from a watcher to its connection.
+    return [*dict.fromkeys(text for _, text in sorted(paragraphs, reverse=True))]
 
 
 def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
     """Yield the bytes and the cause of each row that grew, and other notable causes."""
     causes, rises = Causes(result), result.rises
     found = causes.all()
-    # One cause can explain two rows, as events move from a watcher to its connection.
-    growths = defaultdict[Cause, list[str]](list)
-    sizes: dict[Cause, int] = {}
-    for component in sorted(Component, key=lambda each: -rises[each.label]):
+    for component in Component:
         row = component.label
-        if rises[row] < NOTICED_BYTES:
-            break
-        cause = max(found, key=lambda cause: cause.rows.get(row, 0))
-        if cause.rows.get(row, 0) < MOST_SHARE * rises[row]:
-            cause = causes.unknown(component)
-        subject = _SUBJECTS.get(component, f"The {row}")
-        verb = "grew most:" if not growths and rises[row] > rises[FILE] else "grew by"
-        amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
-        if verb == "grew by" and causes.is_temporary(component):
-            verb = "grew by up to"
-        growths[cause].append(f"{subject} {verb} {amount}.")
-        sizes.setdefault(cause, rises[row])
-    for cause, sentences in growths.items():
-        yield sizes[cause], " ".join([*sentences, str(cause)])
+        # The sentences on the store cover the keyIndex.
+        if rises[row] >= NOTICED_BYTES and component is not Component.MVCC:
+            cause = max(found, key=lambda cause: cause.rows.get(row, 0))
+            is_explained = 2 * cause.rows.get(row, 0) >= rises[row]
+            yield rises[row], cause.text if is_explained else causes.remedy(component)
     lead = _LEADS[costliest](causes) if costliest else None
     for cause in found:
-        if (cause.is_notable or cause == lead) and cause not in growths:
-            yield max(min(n, rises[row]) for row, n in cause.rows.items()), str(cause)
+        if cause.is_notable or cause == lead:
+            yield max(cause.rows.values()), cause.text
 
 
-def _levels(result: Result) -> str:
-    names = "connections", "watchers", "leases", "requests"
-    highest = {name: result.highest[name] for name in names}
-    # A read also counts while its response waits to be sent.
-    highest["requests"] = max(highest["requests"], result.usage.reads.reads.total())
-    levels = ", ".join(f"{n:,} {name}" for name, n in highest.items() if n > 1)
-    return f"At most: {levels} at once." if max(highest.values()) > 2 else ""
+def _store(result: Result) -> Iterator[tuple[int, str]]:
+    """Yield the bytes of each large part of the store, and what frees it."""
+    stored, end = result.usage.stored, result.end.sizes.counts
+    share_bytes = _STORE_SHARE * result.rises[FILE]
+    least_bytes = min(max(share_bytes, _STORE_BYTES_MIN), NOTICED_BYTES)
+
+    live_bytes = sum(n for _, n in stored.live) - stored.older_bytes
+    # A leak of small keys needs this remedy too.
+    if live_bytes >= least_bytes or result.usage.key_count.final >= KEYS_MIN:
+        yield live_bytes, _LIVE
+
+    (before, revisions), kept = result.old_revisions(), result.kept_tombstone_count
+    history_bytes = sum(n for _, n in stored.history)
+    history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
+    compactions = result.event_count(COMPACTION)
+    if history_bytes >= least_bytes:
+        yield history_bytes, _history(revisions, compactions)
+
+    freed_key_count = result.highest["keys"] - end.index_key_count
+    if compactions and kept >= max(freed_key_count, _TOMBSTONES_MIN):
+        yield _RECORD_BYTES * kept, _kept_tombstones(kept)
+
+    free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
+    has_grown = result.rises[FILE] >= NOTICED_BYTES or result.event_count(NOSPACE)
+    if has_grown and free_bytes >= max(share_bytes, _STORE_BYTES_MIN):
+        yield free_bytes, _free_pages(free_bytes)
+
+
+def _history(revisions: int, compactions: int) -> str:
+    after = f"after {counted(compactions, 'compaction')}"
+    return (
+        f"{counted(revisions, 'old revision')} remained "
+        f"{after if compactions else 'without compaction'}. Compaction frees history "
+        "in the backend and the keyIndex; defragmentation then shrinks the file."
+    )
+
+
+def _kept_tombstones(count: int) -> str:
+    return (
+        f"The last compaction kept {count:,} tombstones, which a watch from its "
+        "revision must still see. After any write, the next compaction frees them."
+    )
+
+
+def _free_pages(size_bytes: int) -> str:
+    return (
+        f"The backend has {size(size_bytes)} of free pages: later writes reuse them, "
+        "and defragmentation removes them."
+    )
+
+
+def _nospace(result: Result) -> str:
+    text = "After NOSPACE, puts fail until space is freed and the alarm is disarmed."
+    if result.rises[FILE] < result.start.sizes.counts.backend_size_bytes:
+        text += " Most of the backend is older than the trace."
+    return text
 
 
 def _estimate(result: Result) -> tuple[str, str]:

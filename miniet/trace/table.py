@@ -1,18 +1,17 @@
-"""The table of a trace, with its notes and its summary."""
+"""The table of a trace's components, and the whole text around it."""
 
 from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace import layout
-from miniet.trace.key_shapes import signed_count
-from miniet.trace.key_table import key_cells
+from miniet.trace.key_rows import NOTICED_BYTES
+from miniet.trace.key_table import NEW_KEYS, SIZES
 from miniet.trace.layout import Row
 from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import HEAP, HEAP_ROWS
-from miniet.trace.store_summary import older_keys_deleted
 from miniet.trace.summary import summarize
-from miniet.units import KIB, counted, signed_size, size
+from miniet.units import KIB, counted, signed_size
 
 _COUNTS = {
     Component.RAFT: {"raft_last_index": ("entry", "entries")},
@@ -32,31 +31,24 @@ _COUNTS = {
 }
 _UNCERTAIN_BYTES = 32 * KIB
 """Older objects that the server replaces can look like this much growth."""
-_NOTICED_BYTES = 256 * KIB
+_ROW_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
-_ESTIMATE_NOTE = (
-    "tracemalloc cannot see frees of memory that is older than the tracing."
-)
-_ESTIMATE_HINT = " To measure them, call set_tracing(True) before writing."
 
 
-def text_of(result: Result, *, is_from_python: bool = True) -> str:
-    """Return what `print(trace)` shows; a note on the API needs `is_from_python`."""
-    table = cells_of(result, is_ascii=layout.needs_ascii())
-    notes = notes_of(result, is_from_python=is_from_python)
-    return layout.write(
-        table,
-        [*layout.legend(result.marks), *notes],
-        key_cells(result.key_rows, result.usage.stored),
-        summarize(result),
-        result.key_shapes,
-    )
+def text_of(result: Result) -> str:
+    """Return what `print(trace)` shows."""
+    # The backend's Python objects are easily mistaken for its file.
+    rows = rows_of(result, backend_bytes_min=NOTICED_BYTES)
+    lines = layout.component_lines(rows, result.samples, result.marks)
+    lines += layout.wrapped(notes_of(result))
+    if result.key_rows:
+        lines += ["", *layout.key_lines(result.key_rows)]
+    lines += [*_estimate_note(result, rows), "", *layout.wrapped(summarize(result))]
+    return "\n".join(line.rstrip() for line in lines)
 
 
-def cells_of(
-    result: Result, *, is_ascii: bool = False
-) -> list[tuple[str, str, str, str]]:
-    """Return the header and the rows."""
+def rows_of(result: Result, backend_bytes_min: int = 0) -> list[Row]:
+    """Return the rows; a `backend` below this size counts as `smaller parts`."""
     grown, samples = result.by_component, result.samples
 
     def series(group: list[Component]) -> list[int]:
@@ -79,7 +71,7 @@ def cells_of(
         )
 
     weight = {c: max(abs(grown.get(c, 0)), rise(series([c]))) for c in Component}
-    noise_bytes = max(KIB, min(sum(weight.values()) // 100, _NOTICED_BYTES))
+    noise_bytes = max(KIB, min(sum(weight.values()) // 100, _ROW_BYTES))
     ordered = sorted(Component, key=weight.__getitem__, reverse=True)
     marked = {mark.component for mark in result.marks}
     shown = [
@@ -89,11 +81,13 @@ def cells_of(
         or weight[c] >= (KIB if c in marked else noise_bytes)
         or result.peak.is_estimate(c.label)
     ]
+    if Component.BACKEND in shown and weight[Component.BACKEND] < backend_bytes_min:
+        shown.remove(Component.BACKEND)
     others = [c for c in ordered if c not in shown and weight[c]]
     rows = [row(component.label, [component]) for component in shown]
     rows += [row("smaller parts", others)] if others else []
     rows.append(row(HEAP, ordered))
-    if _is_near_zero(result):
+    if is_near_zero(result):
         rows[-1] = replace(rows[-1], growth="near 0")
     for name, growth in result.backend_growth().items():
         if growth is None:
@@ -101,67 +95,38 @@ def cells_of(
         else:
             sizes = samples.series(name)
             rows.append(Row(name, signed_size(growth), signed_size(rise(sizes)), sizes))
-    if len(result.usage.key_count.points) > 1 and not result.is_one_shape_enough:
-        rows.append(_key_count_row(result))
-    return layout.cells(rows, samples, result.marks, is_ascii=is_ascii)
+    return rows
 
 
-def _key_count_row(result: Result) -> Row:
-    times_s, counts = zip(*result.key_counts(), strict=True)
-    growth, maximum = map(signed_count, (counts[-1], max(counts)))
-    return Row("live keys", growth, maximum, counts, times_s)
+def is_near_zero(result: Result) -> bool:
+    """Return whether the heap's growth includes an estimate that can outweigh it."""
+    total_bytes = sum(result.by_component.values())
+    return bool(result.estimated) and abs(total_bytes) < _UNCERTAIN_BYTES
 
 
-def _is_near_zero(result: Result) -> bool:
-    return (
-        bool(result.estimated)
-        and abs(sum(result.by_component.values())) < _UNCERTAIN_BYTES
-    )
-
-
-def notes_of(result: Result, *, is_from_python: bool = True) -> list[str]:
+def notes_of(result: Result) -> list[str]:
     """Return the lines below the table, without those of the marks."""
-    notes, points = [], result.samples.all
-    if contents := ", ".join(filter(None, (_contents(result, c) for c in Component))):
-        notes.append(f"Contents: {contents}.")
-    if any(name == Component.BACKEND.label for name, *_ in cells_of(result)):
-        notes.append("`backend` counts Python objects; `backend size` is the file.")
-    if result.start.sizes.counts.key_count and result.key_rows:
-        older = counted(result.start.sizes.counts.key_count, "key")
-        notes.append(
-            f"The store began with {older}; `Live` and `Live keys` count "
-            "only keys that were put during the trace, and `History` only values that "
-            "were replaced or deleted in it."
-        )
-        if deleted := older_keys_deleted(result):
-            notes[-1] += f" {deleted}"
-    notes += [
+    contents = ", ".join(filter(None, (_contents(result, c) for c in Component)))
+    notes = [f"Contents: {contents}."] if contents else []
+    return notes + [
         f"At {moment}, the member had not caught up with its leader or finished "
         "compacting, so it may hold memory that it frees later."
         for moment in result.lagged_at
     ]
-    if (count := sum(point.is_walked for point in points)) < len(points):
-        notes.append(
-            f"tracemalloc measured {count} of {len(points)} points; the server's "
-            "counts fill in the rest."
-        )
+
+
+def _estimate_note(result: Result, rows: list[Row]) -> list[str]:
+    """Return the line that explains each `~` of the text, if there is one."""
+    sizes = "".join(row.growth + row.maximum for row in rows)
+    keys = "".join(r.figures[c] for r in result.key_rows for c in (*SIZES, NEW_KEYS))
+    reasons = []
     if any(map(result.peak.is_estimate, (*HEAP_ROWS, HEAP))):
-        notes.append("~ Maximum: an estimate, because it fell between measurements.")
-        if (rise_bytes := result.peak.unattributed_bytes) >= _NOTICED_BYTES:
-            notes[-1] += f" Up to {size(rise_bytes)} of the process was not attributed."
-    notes += [
-        f"~ {each.component.label}: measured "
-        f"{signed_size(each.after_bytes - each.before_bytes)}, less about "
-        f"{size(each.untraced_freed_bytes)} of older memory that it freed."
-        for each in result.growth.components
-        if each.is_estimated
-    ]
-    if _is_near_zero(result):
-        total = signed_size(sum(result.by_component.values()))
-        notes.append(f"~ The rows' sum, {total}, is too small to estimate.")
-    if result.estimated:
-        notes.append(_ESTIMATE_NOTE + _ESTIMATE_HINT * is_from_python)
-    return notes
+        reasons.append("peaks between measurements")
+    if result.estimated and "~" in sizes:
+        reasons.append("frees of older memory")
+    if "~" in keys or "?" in keys:
+        reasons.append("sampled keys")
+    return [f"~ Estimated: {', '.join(reasons)}."] if reasons else []
 
 
 def _contents(result: Result, component: Component) -> str:

@@ -16,15 +16,11 @@ class Stored:
     live: list[tuple[Name, int]] = field(default_factory=list)
     history: list[tuple[Name, int]] = field(default_factory=list)
     is_estimate: bool = False
-    keys: list[tuple[Name, int]] = field(default_factory=list)
-    """The number of live keys."""
     older_keys: list[tuple[Name, int]] = field(default_factory=list)
-    """Those of them that were created before the trace."""
+    """The number of keys in `live` that were created before the trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
-    """The part of `history` and `older_deleted` that was live before the trace."""
-    older_deleted: list[tuple[Name, int]] = field(default_factory=list)
-    """More history, in bytes: the values that deleted keys had before the trace."""
+    """The part of `history` that was live before the trace."""
 
 
 @dataclass(slots=True)

@@ -56,6 +56,8 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     expect(page.locator("#chart")).to_be_in_viewport(ratio=0.8)
     expect(page.locator("#chart")).to_contain_text("new keys in /app/*+10")
     expect(page.locator("#track-notes table")).to_contain_text("/app/*")
+    summary = str(trace).rpartition("\n\n")[2]
+    expect(page.locator("#track-notes")).to_contain_text(summary, use_inner_text=True)
     expect(page.get_by_text("<b>loaded</b>").first).to_be_visible()
     expect(page.get_by_text("compaction").first).to_be_visible()
     page.locator("#chart").scroll_into_view_if_needed()

@@ -23,14 +23,14 @@ from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest, WatchCreateRequest
 from miniet.quantities import parse_size
 from miniet.units import MIB
-from tests.memory.key_loads import COLUMNS, KeyLoad, table_of, value_of
+from tests.memory.key_loads import COLUMNS, KeyLoad, page_notes_of, table_of, value_of
 from tests.memory.loads import TIMEOUT_S, Loads
 
 LAYOUTS = ("/%s/", "/registry/apps/%s/", "shop:prod:%s:", "s3.gateway.%s.", "app_%s-")
 ACCUSATIONS = (
     *("returned up to", "received up to", "fell behind", "an old rev"),
-    *("were open", "server held up to", "indexed keys", "It gained"),
-    *("not stored", "compared", "had no key", "No single cause"),
+    *("were open", "server held up to"),
+    *("not stored", "compared", "had no key", "tombstones"),
     *("free pages", "NOSPACE"),
 )
 """A summary may have one of these only if an expected sentence does."""
@@ -41,9 +41,10 @@ def about(amount, share=0.06):
     return pytest.approx(amount, rel=share)
 
 
-def row(name, keys=0, **cells):
+def row(name, keys=0, older=0, **cells):
     """Return a row of the table of keys. A cell that is left out must be 0."""
-    return {name: dict.fromkeys(COLUMNS, 0) | cells | {"Live keys": keys}}
+    counts = {"Live keys": keys, "New keys": keys - older}
+    return {name: dict.fromkeys(COLUMNS, 0) | cells | counts}
 
 
 class HiddenCauses(Loads):
@@ -128,25 +129,19 @@ class HiddenCauses(Loads):
         for _ in range(self.count):
             self.client.get(key)
             self.client.revoke(self.client.lease(60))
-        yield ("grew little",)
+        yield ("would grow by about 10 MiB or less",)
         yield row(key.decode(), Sent=self.count * self.size)
 
     def hot_key(self):
         self.start()
         yield self.write(f"{self.prefix}state")
-        yield "The raft log grew by {}.", about(self.count * self.size)
-        text = "{} old revisions remained without compaction, with about {}, mostly in "
-        yield (
-            f"{text}{self.prefix}state.",
-            self.count - 1,
-            about((self.count - 1) * self.size),
-        )
+        yield ("Compaction does not free the raft log",)
+        yield "{} old revisions remained without compaction.", self.count - 1
 
     def live_keys(self):
         self.start()
         yield self.write()
-        yield (f"mostly live data, in {self.prefix}*.",)
-        yield ("Compaction does not free live data",)
+        yield ("until it is deleted and compacted",)
 
     def live_keys_and_history(self):
         self.start()
@@ -167,6 +162,7 @@ class HiddenCauses(Loads):
         yield row(
             f"{self.prefix}*",
             self.count,
+            older=self.count,
             Writes=self.count,
             Written=total,
             Live=total,
@@ -177,14 +173,14 @@ class HiddenCauses(Loads):
         self.start()
         yield self.write(f"{self.prefix}state", History=0)
         self.client.compact(self.client.put("tick"))
-        yield "{} is free pages", about(self.count * self.size, 0.1)
+        yield "{} of free pages", about(self.count * self.size, 0.1)
 
     def full_backend(self):
         self.start()
         with suppress(ClientError):
             while True:
                 self.write()
-        yield ("NOSPACE alarm. Puts fail",)
+        yield ("After NOSPACE, puts fail",)
         count = self.client.range(self.prefix, prefix=True, count_only=True).count
         total = count * self.size
         yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
@@ -216,7 +212,7 @@ class HiddenCauses(Loads):
         for _ in range(self.count):
             self.client.txn(compare={key: bytes(self.size)}, success={"/done": ""})
         yield row(key, Written=self.count * self.size)
-        text = "It got {} of values that txns compared."
+        text = "The raft log got {} of values that txns compared."
         yield text, about(self.count * self.size)
 
     def late_large_values(self):
@@ -240,11 +236,8 @@ class HiddenCauses(Loads):
                 for n in range(110)
             ]
             self.client.put_together((self.key(p) + padding, b"") for p in prefixes)
-        yield (
-            "indexed keys rose by {}.",
-            about(110 * self.count, 0.01),
-        )
-        yield "Their mean length is {}.", about(len(self.key() + padding))
+        yield "entries, +{} keys", about(110 * self.count, 0.01)
+        yield "a mean length of {}.", about(len(self.key() + padding))
         count = self.count * prefixes.count(None)
         total = count * len(self.key() + padding)
         yield row(f"{self.prefix}*", count, Writes=count, Written=total, Live=total)
@@ -264,7 +257,7 @@ class HiddenCauses(Loads):
             self.noise()
         text = f"{{}} concurrent ranges of {key} returned up to {{}} each."
         yield text, pytest.approx(len(reads), abs=8), about(size)
-        yield "{} requests at once.", pytest.approx(len(reads), abs=8)
+        yield "{} requests, ", pytest.approx(len(reads), abs=8)
 
     def gets_beside_a_list(self):
         self.write()
@@ -302,7 +295,8 @@ class HiddenCauses(Loads):
         self.etcd.load({self.key(): "" for _ in range(count)})
         self.start()
         self.client.delete(self.prefix, prefix=True)
-        yield "It gained {} revisions, mostly from deletes.", about(count, 0.01)
+        yield "({} deleted keys not yet compacted)", count
+        yield "{} old revisions remained without compaction.", 2 * count
 
     def gateway_lists(self):
         self.write()
@@ -323,21 +317,14 @@ class HiddenCauses(Loads):
         self.start()
         watches = [*self.watches(self.count)]
         for _ in range(2):
-            self.client.put(self.key(), bytes(3 * self.size))
+            self.client.put(key := self.key(), bytes(size := 3 * self.size))
+            yield row(key.decode(), 1, Writes=1, Written=size, Live=size)
             for watch in watches:
                 next(watch)
         text = f"{{}} watchers of {self.prefix}* received up to {{}} each"
         yield text, self.count, about(3 * self.size)
-        total = 6 * self.size
-        yield row(
-            f"{self.prefix}*",
-            2,
-            Writes=2,
-            Written=total,
-            Sent=self.count * total,
-            Live=total,
-        )
-        yield "{} watchers at once.", self.count + 1
+        yield row(f"{self.prefix}* (rest)", Sent=2 * self.count * size)
+        yield "{} watchers, ", self.count + 1
 
     def previous_values(self):
         self.write()
@@ -367,7 +354,7 @@ class HiddenCauses(Loads):
         with self.slow_client() as slow, slow.watch(self.prefix, prefix=True):
             yield self.write(Sent=None)  # as much as the buffers take
         text = f"Watchers of {self.prefix}* fell behind: the server queued up to {{}}"
-        yield text + " of events. Events are freed", about(self.count * self.size, 0.15)
+        yield text + " of events. Watch events", about(self.count * self.size, 0.15)
 
     def leaked_watchers(self):
         self.start()
@@ -400,7 +387,7 @@ class HiddenCauses(Loads):
         self.start()
         compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
         self.client.txn(TxnRequest(compare=[compare]))
-        yield ("That was temporary. A request is freed when its response is sent.",)
+        yield ("A request is freed when its response is sent.",)
 
 
 CAUSES = (
@@ -435,21 +422,19 @@ def errors_of(seed):
         expected = [*getattr(load, cause)()]
     summary = str(load.trace).rpartition("\n\n")[2]
     text, errors = " ".join(summary.split()), []
-    table = table_of(load.trace)
+    table, page = table_of(load.trace), f"{text} {page_notes_of(load.trace)}"
     errors += load.key_load.errors(table) if load.key_load else []
     for each in expected:
         errors += row_errors(each, table) if isinstance(each, dict) else []
     expected = [each for each in expected if isinstance(each, tuple)]
     for sentence, *figures in expected:
-        found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), text)
+        found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), page)
         if (
             not found
             or [parse_size(n.replace(",", "")) for n in found.groups()] != figures
         ):
             errors.append(f"lacks: {sentence.format(*figures)}")
     allowed = load.also_true + " ".join(sentence for sentence, *_ in expected)
-    # The noise really adds keys, so the sentence on new keys may name it.
-    text = re.sub(r"new keys remained, .*?\. ", "", text)
     errors += [
         f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
     ]

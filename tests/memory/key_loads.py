@@ -8,9 +8,11 @@ from uuid import UUID
 
 from miniet.keys import key_text
 from miniet.quantities import parse_size
+from miniet.trace.memory_trace import result_of
+from miniet.trace.page import page_of
 from miniet.units import size
 
-COLUMNS = ("Writes", "Written", "Sent", "Live", "History", "Live keys")
+COLUMNS = ("Writes", "Written", "Sent", "Live", "History", "Live keys", "New keys")
 WORDS = (b"acl", b"audit", b"pods", b"policy", b"results", b"sched", b"tx", b"uploads")
 LAYOUTS = {
     "paths": (b"/%b/", b"/registry/apps/%b/", b"shop:%b:", b"s3.%b.", b"%b_"),
@@ -75,7 +77,8 @@ class KeyLoad:
     def replace(self, prefix, key, size):
         old, self.sizes[key] = self.sizes.get(key, 0), size
         self.truth[prefix].update(Live=size - old, History=old)
-        self.truth[prefix]["Live keys"] += bool(size) - bool(old)
+        for column in ("Live keys", "New keys"):
+            self.truth[prefix][column] += bool(size) - bool(old)
 
     def errors(self, table):
         """Yield what is wrong with a table, which maps names to cells by column."""
@@ -93,22 +96,34 @@ class KeyLoad:
 
 
 def value_of(cell):
-    return parse_size(cell.removeprefix("~ ").replace(",", ""))
+    return parse_size(cell.lstrip("~ +").replace(",", ""))
 
 
 def is_close(cell, truth):
     """An estimate may be off by 15%, and any other cell only by its rounding."""
     if cell.startswith("~"):
         return abs(value_of(cell) - truth) <= 0.15 * truth
-    return cell in (f"{truth:,}", size(truth))
+    return cell in (f"{truth:,}", f"{truth:+,}", size(truth))
 
 
 def table_of(trace):
-    """Parse the table of keys in a trace's text."""
-    found = re.search(r"(?s)\n\nKeys .*?\n(.*)\nWritten fills", str(trace))
-    lines = re.split(r"\n(?! )", found[1]) if found else []
-    return by_name(re.split(r"\s\s+", line) for line in lines)
+    """Return the page's table of keys, after checking that the text agrees with it."""
+    sheet, *_ = page_of(result_of(trace)).tracks[0].notes
+    table = {name: dict(zip(COLUMNS, row, strict=True)) for name, *row in sheet.rows}
+    found = re.search(r"(?s)\n\n(Keys .*?)\n(.*)\nWritten fills", str(trace))
+    printed = re.split(r"\n(?! )", found[2]) if found else []
+    for (name, cells), lines in zip(table.items(), printed, strict=True):
+        assert lines.startswith(name)
+        line = lines.replace(name, " " * len(name), 1).split("\n")[-1].ljust(80)
+        start = 0
+        for column in ("Written", "Sent", "Live", "History", "New keys"):
+            end = found[1].index(column) + len(column)
+            zero = "0" if column == "New keys" else "0 B"
+            assert (line[start:end].strip() or zero) == cells[column], found[0]
+            start = end
+    return table
 
 
-def by_name(rows):
-    return {name: dict(zip(COLUMNS, cells, strict=True)) for name, *cells in rows}
+def page_notes_of(trace):
+    _, *notes = page_of(result_of(trace)).folds[0].blocks
+    return " ".join(note.text for note in notes)

@@ -9,10 +9,14 @@ import pytest
 import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
+from miniet.memory.components import Component
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.trace.block import Block
+from miniet.trace.causes import Causes
+from miniet.trace.memory_trace import result_of
+from miniet.trace.page import page_of
 from miniet.units import KIB, MIB
-from tests.memory.key_loads import is_close, table_of
+from tests.memory.key_loads import is_close, page_notes_of, table_of
 from tests.memory.trace_clock import trace_clock
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
@@ -76,7 +80,7 @@ def test_healthy_program_gets_no_blame():
                 pass
 
     summary = summary_of(load)
-    assert "miniet's memory grew little" in summary
+    assert "watcher" not in summary
     assert "/jobs/" not in summary
 
 
@@ -109,7 +113,7 @@ def test_alarm_is_marked_and_leads_the_summary():
         while True:
             etcd.client().put("/blob", bytes(200 * KIB))
     assert "1: NOSPACE alarm (" in str(trace)
-    assert re.search(r"\n\nThe backend grew by .* the NOSPACE alarm", str(trace))
+    assert re.search(r"\n\nAfter NOSPACE, puts fail", str(trace))
 
 
 def test_alarm_is_not_blamed_on_the_last_few_writes():
@@ -118,7 +122,7 @@ def test_alarm_is_not_blamed_on_the_last_few_writes():
         with etcd.trace_memory() as trace, suppress(ClientError):
             fill(etcd.client(), "/new/")
     text = " ".join(str(trace).split())
-    assert "NOSPACE alarm. Most of the file is older than the trace." in text
+    assert "disarmed. Most of the backend is older than the trace." in text
 
 
 def test_many_causes_with_hostile_keys_still_fit():
@@ -178,11 +182,10 @@ def test_reset_leaves_no_history_of_earlier_puts():
     def load(etcd, client):
         hot_key(etcd, client)
         etcd.reset()
-        etcd.client().put("/new", bytes(KIB))
+        etcd.client().put("/new", bytes(MIB))
 
     summary = summary_of(load)
-    assert "/users/3/state 30 2.9 MiB 0 B 0 B 0 B" in summary
-    assert "/new 1 1.0 KiB 0 B 1.0 KiB 0 B" in summary
+    assert "/users/3/state 2.9 MiB /new 1.0 MiB 1.0 MiB +1" in summary
 
 
 def grown_values(client):
@@ -213,8 +216,8 @@ def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
             load(etcd.client())
     assert is_close(table_of(trace)["/old/*"]["Live"], 1000 * KIB)
     assert table_of(trace)["/old/*"]["Live keys"] == "10"
-    assert "The store began with 10 keys" in str(trace)
-    assert "New keys" not in str(trace)
+    assert "The store began with 10 keys" in page_notes_of(trace)
+    assert table_of(trace)["/old/*"]["New keys"] == "0"
 
 
 def test_sentence_names_the_common_prefix_of_many_rows():
@@ -236,9 +239,7 @@ def test_shape_ignores_rewritten_old_keys(prefix):
                 old = {f"/old/{m}": "value" for m in range(30 * n, 30 * n + 30)}
                 etcd.client().txn(success=old | {f"{prefix}{1000 + 37 * n}": ""})
             n += 90
-    text = " ".join(str(trace).split())
-    assert re.search(rf" s {prefix}\* \+30 [▁-▃][▁-▇]{{4,6}}█+ Compaction", text)
-    assert f"30 new keys remained, all in {prefix}*." in text
+    assert re.search(rf"\n{prefix}\* .* \+30 [▂-▇]{{1,2}}█{{8,9}}\n", str(trace))
     assert "live keys" not in trace.timeline
 
 
@@ -249,7 +250,7 @@ def test_rewriting_older_keys_grows_history_and_not_live_data():
             fill(etcd.client(), "/old/", 30)
     text = " ".join(str(trace).split())
     assert "30 old revisions remained" in text
-    assert "live data" not in text
+    assert "A key stays" not in text
 
 
 def text_of(trace):
@@ -261,8 +262,11 @@ def text_of(trace):
     [
         ({f"/net/{c}/": 55 for c in "ghij"}, "/net/*;"),
         ({f"/net/{c}/": 40 + n for n, c in enumerate("ghijk")}, "/net/*;"),
-        ({"/net/x/": 140} | {f"/net/{c}/": 20 for c in "ghij"}, "/net/x/;"),
-        ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and 5 more keys or prefixes;"),
+        (
+            {"/net/x/": 140} | {f"/net/{c}/": 20 for c in "ghij"},
+            "/net/x/ and /net/* (rest);",
+        ),
+        ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and other keys;"),
     ],
 )
 def test_mostly_names_all_or_none_of_similar_rows(counts, names):
@@ -279,9 +283,9 @@ def test_old_revisions_are_those_that_remained_and_not_their_growth():
         with etcd.trace_memory() as trace:
             etcd.compact(revisions[20])
             for _ in range(6):
-                etcd.client().put("/doc")
+                etcd.client().put("/doc", bytes(50_000))
     assert "15 old revisions remained after 1 compaction" in text_of(trace)
-    assert "The store began with 30 old revisions." in text_of(trace)
+    assert "began with 1 key and 30 old revisions." in page_notes_of(trace)
 
 
 def test_kept_tombstones_are_freed_as_the_summary_says():
@@ -311,7 +315,7 @@ def test_new_keys_follow_resets_failed_txns_and_leases():
                 client.put(f"/jobs/{n}", lease=client.lease(100 * n + 50))
             client.txn(failure={"/jobs/never": ""})
             etcd.advance(300)
-    assert "7 new keys remained, all in /jobs/*. 50 older keys" in text_of(trace)
+    assert table_of(trace)["/jobs/*"]["New keys"] == "+7"
 
 
 @pytest.mark.parametrize(("deleted_count", "is_live"), [(30, False), (3, True)])
@@ -324,8 +328,8 @@ def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
             fill(etcd.client(), "/v2/", 30)
             for n in range(deleted_count):
                 etcd.delete(f"/v1/{n}")
-    assert ("mostly live data" in text_of(trace)) == is_live
-    assert f"{deleted_count} older keys were deleted, all in /v1/*." in text_of(trace)
+    assert ("A key stays" in text_of(trace)) == is_live
+    assert table_of(trace)["/v1/*"]["New keys"] == f"0 (net -{deleted_count})"
     assert is_close(table_of(trace)["/v1/*"]["History"], deleted_count * 100 * KIB)
     assert table_of(trace)["/v2/*"]["Live"] == "2.9 MiB"
 
@@ -369,15 +373,14 @@ def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
     assert is_close(table_of(trace)["/app/videos/*"]["History"], 150 * 20_000)
 
 
-def test_deleted_older_keys_are_named_although_they_have_no_row():
+def test_deleted_older_keys_get_a_row_although_they_are_compacted():
     with miniet.Server() as etcd:
         etcd.load({f"/jobs/{n}": "" for n in range(40)})
         with etcd.trace_memory() as trace:
             etcd.delete("/jobs/", prefix=True)
             etcd.load({f"/new/{n}": "" for n in range(100)})
             etcd.compact()
-    assert "/jobs/*" not in table_of(trace)
-    assert "40 older keys were deleted, all in /jobs/*." in text_of(trace)
+    assert table_of(trace)["/jobs/*"]["New keys"] == "0 (net -40)"
 
 
 def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatch):
@@ -394,4 +397,27 @@ def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatc
             etcd.delete("/jobs/", prefix=True)
             etcd.load({f"/jobs/{n}": "" for n in range(12)})
     assert "+12 (net +3)" in text_of(trace)
-    assert "9 older keys were deleted, all in /jobs/*." in text_of(trace)
+    assert result_of(trace).usage.key_count.final == 3
+
+
+def test_small_remains_are_only_on_the_page():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/jobs/{n}": "" for n in range(2000)})
+        etcd.delete("/jobs/0")
+        etcd.compact()  # its scan gives the backend's Python objects a maximum
+        etcd.client().put("/jobs/1")
+    assert not re.search("tombstone|defrag|At most|tracemalloc|live keys", str(trace))
+    assert not re.search(r"(?m)^backend  ", str(trace))
+    assert re.search(r"(?m)^~ Estimated: .*sampled keys\.$", str(trace))
+    assert "2 old revisions, including 1 tombstone" in page_notes_of(trace)
+    rows = {r[0]: r[1:] for r in page_of(result_of(trace)).folds[0].blocks[0].rows}
+    assert rows["live keys"] == ("+1,999", "+2,000")
+    assert "backend" in rows
+
+
+def test_log_of_lease_grants_is_not_blamed_on_keys():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().grant_all(600, range(1, 51))
+        etcd.client().put("key")
+    text = Causes(result_of(trace)).remedy(Component.RAFT)
+    assert text.startswith("50 raft entries had no key")

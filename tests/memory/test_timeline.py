@@ -15,6 +15,7 @@ from miniet.trace.sampler import Sampler
 from miniet.trace.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.units import MIB
 from tests.memory.histories import block_of
+from tests.memory.key_loads import page_notes_of
 from tests.support.served import wait_until
 
 pytestmark = pytest.mark.traced
@@ -62,7 +63,8 @@ def test_rise_that_no_walk_has_seen_is_reported(monkeypatch):
         etcd.client().put("key", bytes(MIB))
     assert re.search(r"(?m)^connections, requests +\S+ \S+ +~", str(trace))
     assert re.search(r"(?m)^raft log +\+1.0 MiB +\+1.0 MiB", str(trace))
-    assert "was not attributed" in " ".join(str(trace).split())
+    assert "~ Estimated: peaks between measurements" in str(trace)
+    assert re.search(r"[KM]iB of the process was not attributed", page_notes_of(trace))
 
 
 @pytest.mark.extended

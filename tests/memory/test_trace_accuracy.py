@@ -26,6 +26,7 @@ from miniet.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 from miniet.units import KIB, MIB, signed_size
+from tests.memory.key_loads import page_notes_of
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
 
@@ -359,7 +360,8 @@ def test_small_estimated_total_is_printed_without_a_sign():
                 client.revoke(lease)
     assert trace[Component.LEASE] < 0
     assert "Python heap near 0" in " ".join(str(trace).split())
-    assert f"~ The rows' sum, {signed_size(trace['Python heap'])}," in str(trace)
+    assert "frees of older memory" in str(trace)
+    assert f"rows' sum, {signed_size(trace['Python heap'])}," in page_notes_of(trace)
 
 
 @pytest.mark.extended

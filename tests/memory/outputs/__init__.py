@@ -16,8 +16,8 @@ from tests.memory.trace_clock import measured_peaks, trace_clock
 
 _SIZE = r"(?:~ )?[\d.]+ (?:[KMG]i)?B"
 _VARYING = (
-    # Traced sizes depend on Python, and the file's size on the timing of its commits.
-    rf"(grew by|by up to|most:|by more than|then removed|At the end,|it holds) {_SIZE}",
+    # The file's size depends on the timing of its commits.
+    rf"(The backend has) {_SIZE}",
     # These depend on the sockets' buffers and on the resident pages.
     rf"(queued up to|would grow by about) {_SIZE}(?! or less)",
 )
@@ -48,9 +48,11 @@ def trace_of(name):
 def output_of(name):
     text = str(trace_of(name))
     assert max(map(len, text.splitlines())) <= 80
+    assert len(text.splitlines()) <= 40
+    # Whether a component's figure is an estimate varies from run to run.
+    text = re.sub(r"\n~ Estimated: .*", "", text)
     components, *keys, summary = text.split("\n\n")
-    counts = re.findall(r"(?m)^(?:live keys|The store began) .*(?:\n  .*)*", components)
-    counts += re.findall(r"\([\d,]+ deleted key.*?\)", " ".join(components.split()))
+    counts = re.findall(r"\([\d,]+ deleted key.*?\)", " ".join(components.split()))
     paragraphs = map(_masked, re.split(r"\n(?! )", summary))
     parts = f"# {LOADS[name][0].__doc__}", *counts, *keys, "\n".join(paragraphs)
     return "\n\n".join(parts) + "\n"

@@ -8,6 +8,11 @@ _summary = partial(Mutation, tests=("tests/memory/test_hidden_causes.py",))
 _table = partial(Mutation, tests=("tests/unit/trace/test_key_table.py",))
 _output = partial(Mutation, tests=("tests/memory/test_outputs.py",))
 _count = partial(Mutation, tests=("tests/unit/trace/test_key_shapes.py",))
+_rows = partial(
+    Mutation,
+    file="miniet/trace/key_rows.py",
+    tests=("tests/unit/trace/test_key_rows.py",),
+)
 _sampler = partial(
     Mutation,
     file="miniet/trace/sampler.py",
@@ -25,22 +30,52 @@ MUTATIONS = (
         name="trace/summary-half",
         breaks="a cause wins by default",
         file="miniet/trace/summary.py",
-        old="if cause.rows.get(row, 0) < MOST_SHARE * rises[row]:",
-        new="if False:",
+        old="2 * cause.rows.get(row, 0) >= rises[row]",
+        new="True",
     ),
     _summary(
         name="trace/summary-levels",
-        breaks='the line "At most" is missing',
-        file="miniet/trace/summary.py",
-        old="_levels(result), estimate)",
-        new="estimate)",
+        breaks="the page lacks the highest counts",
+        file="miniet/trace/page.py",
+        old=", *count_notes(result)",
+        new="",
     ),
-    _summary(
-        name="trace/summary-grew-most",
-        breaks='a row "grew most" below a larger backend',
+    _output(
+        name="trace/summary-small-history",
+        breaks="a few bytes of history get advice",
         file="miniet/trace/summary.py",
-        old="rises[row] > rises[FILE]",
-        new="True",
+        old="if history_bytes >= least_bytes:",
+        new="if history_bytes:",
+    ),
+    _rows(
+        name="trace/rows-siblings",
+        breaks="similar siblings get a row each",
+        old="_MEDIAN_FACTOR * median_low(amounts)",
+        new="0",
+    ),
+    _rows(
+        name="trace/rows-leak",
+        breaks="a leak of small keys does not stand out",
+        old=" or sums[_MEAN_KEYS] >= key_count",
+        new="",
+    ),
+    _rows(
+        name="trace/rows-batches",
+        breaks="the newest batches of a queue get rows",
+        old="[*sizes, key_counts, mean_counts]",
+        new="[*sizes, key_counts, key_counts]",
+    ),
+    _rows(
+        name="trace/rows-tiny-column",
+        breaks="a tiny column earns a row",
+        old="max(total, least_bytes)",
+        new="max(total, 1)",
+    ),
+    _rows(
+        name="trace/rows-limit",
+        breaks="the table has too many rows",
+        old="names[: _ROWS_MAX - 1]",
+        new="names",
     ),
     _summary(
         name="trace/summary-sequential",
@@ -88,8 +123,8 @@ MUTATIONS = (
         name="trace/table-any-column",
         breaks="only the written bytes earn a row",
         file="miniet/trace/key_rows.py",
-        old="max(self._shares(self._sums(entries)))",
-        new="self._shares(self._sums(entries))[1]",
+        old="max(map(truediv, sums, scales))",
+        new="sums[0] / scales[0]",
     ),
     _table(
         name="trace/table-groups",
@@ -123,8 +158,8 @@ MUTATIONS = (
         name="trace/table-repeats",
         breaks="a prefix has one row for reads and one for writes",
         file="miniet/trace/key_rows.py",
-        old="not _repeats(node, child)",
-        new="True",
+        old="_repeats(*path[-2:])",
+        new="False",
     ),
     _table(
         name="trace/table-long-names",
@@ -269,15 +304,15 @@ MUTATIONS = (
         name="trace/shapes-table",
         breaks="the table contradicts the shape",
         file="miniet/trace/key_table.py",
-        old="if not counted.is_uncertain:",
-        new="if False:",
+        old="live_count = new.total + ",
+        new="live_count = ",
     ),
     _count(
         name="trace/shapes-few",
         breaks="four keys get a shape",
-        file="miniet/trace/key_shapes.py",
-        old="_KEYS_MIN = 5",
-        new="_KEYS_MIN = 4",
+        file="miniet/trace/key_rows.py",
+        old="KEYS_MIN = 5",
+        new="KEYS_MIN = 4",
     ),
     _count(
         name="trace/shapes-wide",
@@ -304,15 +339,15 @@ MUTATIONS = (
         name="trace/keys-few",
         breaks="each of a few keys gets a row",
         file="miniet/trace/key_rows.py",
-        old="_COUNT_TOTAL_MIN = 100",
-        new="_COUNT_TOTAL_MIN = 1",
+        old="keys_left / 2), KEYS_MIN)",
+        new="keys_left / 2), 1)",
     ),
     _table(
         name="trace/keys-width",
         breaks="a combining mark takes a column",
         file="miniet/trace/layout.py",
-        old="room - cell_len(name)",
-        new="room - len(name)",
+        old="line[cell_len(name) :]",
+        new="line[len(name) :]",
     ),
     Mutation(
         name="trace/keys-logged",

@@ -11,8 +11,6 @@ from rich.cells import cell_len
 from miniet.mvcc.key_index import KeyIndex
 from miniet.trace import layout
 from miniet.trace.key_count import KeyCount
-from miniet.trace.key_shapes import key_shapes
-from miniet.trace.key_table import table_rows
 from miniet.trace.new_keys import NewKeys
 from tests.memory.key_loads import IDS, LAYOUTS, WORDS
 from tests.unit.trace.test_key_table import Recorder, series
@@ -21,8 +19,7 @@ ROUNDS = 200
 
 
 def shapes_of(recorder, end_s=1):
-    recorder.table()
-    return key_shapes(table_rows(recorder.usage), recorder.usage.new_keys, end_s)
+    return [row for row in recorder.rows(end_s) if row.points]
 
 
 def run_load(seed, key_count, has_older):
@@ -82,11 +79,13 @@ def run_load(seed, key_count, has_older):
 def errors_of(seed, key_count, has_older):
     """Yield what is wrong; a shape with `~` may be off by less than one of its bars."""
     recorder, truth, leak = run_load(seed, key_count, has_older)
-    shapes, end_s = shapes_of(recorder, max(truth)), max(truth)
-    names = {shape.label.partition("*")[0].encode(): shape for shape in shapes}
-    rows = {row.name[0] for row in table_rows(recorder.usage).values() if row.name}
-
-    prefixes = sorted(rows | {*names}, key=len, reverse=True)
+    end_s = max(truth)
+    rows = {
+        None if row.label == "other" else row.label.partition("*")[0].encode(): row
+        for row in recorder.rows(end_s)
+    }
+    names = {name: row for name, row in rows.items() if row.points}
+    prefixes = sorted(filter(None, rows), key=len, reverse=True)
     totals, counts = Counter(), {}
     for time_s, changes in truth.items():
         for key, change in changes.items():
@@ -95,12 +94,9 @@ def errors_of(seed, key_count, has_older):
     for name in {leak, *(row for row in rows if totals[row] >= 5)} - {*names}:
         yield f"{name} has no shape among {[*names]}"
     for name, shape in names.items():
-        own = [name if "*" in shape.label else None]
-        if "few keys" in shape.label:
-            own = [row for row, total in totals.items() if 0 < total < 5]
-        expected = [sum(counts[t][row] for row in own) for t, _ in shape.points]
+        expected = [counts[t][name] for t, _ in shape.points]
         found = [number for _, number in shape.points]
-        error = max(expected) / 8 * shape.is_estimate
+        error = max(expected) / 8 * shape.figures["New keys"].startswith("~")
         if found != pytest.approx(expected, abs=error):
             yield f"{shape.label}: {found} instead of {expected}"
         for time_s in truth:
@@ -137,16 +133,19 @@ def test_net_count_tells_replaced_keys_from_added_ones(older_count):
         recorder.delete(pod, prefix=True)
         recorder.put_each([pod, b"/logs/%d" % n])
     recorder.delete(b"/jobs/", prefix=True)
-    recorder.put_each(series(b"/jobs/b%d", older_count - 7))
-    remarks = {shape.label[:5]: shape.net_remark for shape in shapes_of(recorder)}
-    assert remarks == {"/pods": " (net 0)", "/jobs": " (net -7)", "/logs": ""}
+    recorder.put_each(series(b"/jobs/a%d", 2 * older_count - 7)[older_count:])
+    assert {row.label[:5]: row.figures["New keys"] for row in recorder.rows()} == {
+        "/pods": f"+{older_count:,} (net 0)",
+        "/jobs": f"+{older_count - 7:,} (net -7)",
+        "/logs": f"+{older_count:,}",
+    }
 
 
 def test_table_and_shape_agree_although_the_puts_are_sampled():
     recorder = Recorder().put_each(keys := series(b"/jobs/%d;", 3000))
     for key in Random(0).sample(keys, 2983):
         recorder.delete(key, prefix=True)
-    assert [shape.growth for shape in shapes_of(recorder)] == ["+17"]
+    assert [shape.figures["New keys"] for shape in shapes_of(recorder)] == ["+17"]
     assert recorder.table()["/jobs/*"]["Live keys"] == "17"
 
 
@@ -180,8 +179,16 @@ def test_long_names_differ_and_the_shapes_stay_in_their_columns(filler, length):
     recorder, part = Recorder(), (filler * length).encode()[:99]
     for word in (b"orders", b"users"):
         recorder.put_each(series(b"/%b/%b/%b/%%d" % (part, word, part), 20))
-    text = layout.write([], [], [], [], shapes_of(recorder))
-    lines = text.splitlines()
+    lines = layout.key_lines(recorder.rows())
+    text = "".join(lines)
     assert all(word in "".join(text.split()) for word in ("orders", "users"))
     assert all(cell_len(line) <= 80 and line.isprintable() for line in lines)
-    assert [cell_len(line) for line in lines if line.endswith("█" * 30)] == [80, 80]
+    first, second = (cell_len(line) for line in lines if line.endswith("█" * 10))
+    assert first == second
+
+
+def test_wide_figures_shorten_the_shape():
+    (row,) = Recorder().put_each(series(b"/jobs/%d")).rows()
+    row.figures.update(dict.fromkeys(row.figures, "~ 160 KiB"))
+    row.figures["New keys"] = "~ +100,000 (net ~ -100,000)"
+    assert max(map(len, layout.key_lines([row]))) == 80

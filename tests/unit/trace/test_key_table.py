@@ -1,6 +1,7 @@
 """The table of keys, from the tracer's tallies and a keyIndex, without a server."""
 
 import pickle
+from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
 
@@ -9,11 +10,11 @@ import pytest
 from miniet.keys import prefix_range
 from miniet.mvcc import TreeIndex
 from miniet.trace import layout
-from miniet.trace.key_table import key_cells, labels, table_rows
+from miniet.trace.key_table import key_table, labels
 from miniet.trace.key_tally import range_name
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
-from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, by_name, is_close
+from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, is_close
 
 
 class Recorder:
@@ -50,8 +51,9 @@ class Recorder:
     def delete(self, key, prefix):
         self.stored.confirm()
         self.current_revision += 1
-        self.usage.written.add(range_name(*prefix_range(key)), 2 * len(key))
-        live = [e for e in self.index.walk(*prefix_range(key)) if e.revisions]
+        interval = prefix_range(key) if prefix else (key, key + b"\0")
+        self.usage.written.add(range_name(*interval), 2 * len(key))
+        live = [e for e in self.index.walk(*interval) if e.revisions]
         self.usage.new_keys.on_delete(live)
         self.stored.on_delete(live)
         self.index.tombstone_all(live, self.current_revision, 0)
@@ -64,10 +66,13 @@ class Recorder:
         self.usage.sent.add(range_name(*prefix_range(prefix)), 5000)
         return 5000
 
-    def table(self):
+    def rows(self, end_s=1):
         self.usage.stored = self.stored.split()
         self.usage.new_keys.finish()
-        return by_name(key_cells(table_rows(self.usage), self.usage.stored))
+        return key_table(self.usage, end_s)
+
+    def table(self):
+        return {row.label: row.figures for row in self.rows()}
 
 
 def errors_of(seed):
@@ -106,8 +111,8 @@ def random_keys(prefix, count=300):
         (random_keys(b"", 2000) + series(b"job%d"), ["job*", "other"]),
         (random_keys(b""), ["various keys"]),
         (
-            [k for tag in b"ABCDEFGHIJ" for k in random_keys(bytes([tag]))],
-            [f"{tag}*" for tag in "ABCDEFGHIJ"],
+            [k for tag in b"AAAAABCDEFGHIJ" for k in random_keys(bytes([tag]))],
+            ["A*", "other"],
         ),
         (series("/用户/名%d".encode()), ["/用户/名*"]),
         ([f"/用户{chr(0x4E00 + n)}".encode() for n in range(60)], ["/用户*"]),
@@ -138,7 +143,7 @@ def test_key_that_becomes_hot_late_is_found_among_many(new_id):
     recorder.put_each(each for key in keys[4000:] for each in (key, hot))
     table = recorder.table()
     assert is_close(table.pop("/jobs/* (rest)")["Writes"], 6000)
-    assert is_close(table.pop(*labels([range_name(hot)]))["Writes"], 2000)
+    assert is_close(table.pop(labels([name := range_name(hot)])[name])["Writes"], 2000)
     assert table == {}
 
 
@@ -173,7 +178,7 @@ def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
 
 def test_large_live_key_stands_out_from_its_series():
     recorder = Recorder().put_each(series(b"/nodes/%d", 30) * 20)
-    assert "/nodes/7" in recorder.put_each([b"/nodes/7"], size=3000).table()
+    assert "/nodes/7" in recorder.put_each([b"/nodes/7"], size=6000).table()
 
 
 @pytest.mark.extended
@@ -186,16 +191,14 @@ def test_memory_is_bounded_for_100_000_random_keys(alphabet):
         assert len(pickle.dumps(kept)) < 120_000
         assert len(pickle.dumps(recorder.usage.new_keys)) < 160_000
     assert recorder.usage.written.total == 100_000 * 132
-    assert len(recorder.table()) <= 20
+    assert len(recorder.table()) <= 6
 
 
 @pytest.mark.parametrize("place", [0, 25, 31, 100, 165, 200])
 def test_long_names_keep_the_part_that_differs(place):
     words = b"orders", b"users"
     keys = [b"/" * place + word + b"/" * (200 - place) for word in words]
-    text = layout.write(
-        [], [], [[n, *"123456"] for n in Recorder().put_each(keys).table()], []
-    )
+    text = "\n".join(layout.key_lines(Recorder().put_each(keys).rows()))
     assert text.count("/") < 2 * 64
     assert all(word.decode() in text for word in words)
     assert max(map(len, text.splitlines())) <= 80
@@ -218,10 +221,9 @@ def test_number_of_keys_earns_a_row_unless_it_is_tiny():
 
 def test_combining_and_wide_characters_keep_the_columns_aligned():
     names = "/cafe", "/cafe\u0301", "/用户"  # five cells each
-    rows = layout.write([], [], [[name, *"123456"] for name in names], []).split("\n")
-    assert (
-        len({row.removeprefix(n) for n, row in zip(names, rows[2:5], strict=True)}) == 1
-    )
+    (row,) = Recorder().put_each([b"key"]).rows()
+    lines = layout.key_lines([replace(row, label=name) for name in names])[1:4]
+    assert len({*map(str.removeprefix, lines, names)}) == 1
 
 
 @pytest.mark.parametrize("digit_count", [0, 2, 4])

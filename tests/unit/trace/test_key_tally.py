@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from miniet.trace.key_rows import key_rows
+from miniet.trace.key_rows import choose_names, divide
 from miniet.trace.key_tally import KeyTally, Kind, range_name
 
 LAYOUTS = (
@@ -26,16 +26,15 @@ def test_each_amount_is_in_one_row_which_is_exact_or_marked(seed):
     added.append((layouts[0] % 0, 10**7 if seed % 2 else 1))  # hot only at the end
     for key, amount in added:
         tally.add(range_name(key), amount)
-    rows, truth = key_rows([tally.amounts()]), Counter()
-    names = [row.name for row in rows if row.name]
+    names, truth = choose_names([tally.amounts()]), Counter()
     for key, amount in added:
         prefixes = [n for n in names if n[1] == Kind.PREFIX and key.startswith(n[0])]
         own = key, Kind.KEY
         truth[own if own in names else max(prefixes, default=None)] += amount
-    assert sum(row.amounts[0] for row in rows) == truth.total()
-    for row in rows:
-        error = 0.15 if row.uncertain else 0
-        assert row.amounts == [pytest.approx(truth[row.name], rel=error)]
+    cells = divide(names, tally.amounts())
+    assert sum(cell.total for cell in cells.values()) == truth.total()
+    for name, cell in cells.items():
+        assert cell.total == pytest.approx(truth[name], rel=0.15 * cell.is_uncertain)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,76 @@
+"""Similar siblings share one row, and a sibling that differs gets its own."""
+
+from random import Random
+
+import pytest
+
+from miniet.trace.key_rows import choose_names
+from miniet.trace.key_tally import Kind
+from miniet.units import KIB, MIB
+from tests.unit.trace.test_key_table import Recorder, series
+
+TEAMS = b"auth batch ci docs etl mail ops pay render search video web".split()
+
+
+def tenants_load(seed, difference):
+    """Tenants create and delete jobs; return the rows and the one that may differ."""
+    rng, recorder = Random(seed), Recorder()
+    pool = rng.choice([TEAMS, series(b"%d", 40)])
+    tenants = [b"/t/%b/" % n for n in rng.sample(pool, rng.randint(4, len(pool)))]
+    all_leak, interval = rng.random() < 0.5, rng.choice([70, 190, 1000])
+    for n in range(400):
+        recorder.usage.new_keys.advance(n)
+        tenant = rng.choice(tenants)
+        recorder.put_each([tenant + b"jobs/%d" % n], rng.randrange(8000))
+        recorder.delete(tenant + b"jobs/%d" % n, prefix=False)
+        recorder.put_each([tenant + b"secrets/%d" % n] * all_leak, rng.randrange(2000))
+        if difference == "hot key":
+            recorder.put_each([tenants[0] + b"state"], 6000)
+        elif difference == "leak" and (all_leak or n % 10 == 0):
+            recorder.put_each([tenants[0] + b"marks/%d" % n], 0)
+        if n % interval == 0:
+            recorder.compact_all()
+    return [*recorder.table()], tenants[0].decode()
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_similar_tenants_share_a_row(seed):
+    assert tenants_load(seed, None)[0] == ["/t/*"]
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(("kind", "name"), [("hot key", "state"), ("leak", "marks/*")])
+def test_tenant_that_differs_gets_a_row(seed, kind, name):
+    rows, tenant = tenants_load(seed, kind)
+    assert sorted(rows) == ["/t/* (rest)", tenant + name]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_newest_batches_of_a_queue_get_no_row(seed):
+    rng, recorder = Random(seed), Recorder()
+    length, waiting = rng.choice([1, 8, 30]), rng.randint(1, 4)
+    for n in range(rng.randint(12, 60)):
+        recorder.usage.new_keys.advance(n)
+        recorder.put_each(series(b"/queue/%d/%%d" % (n + waiting), length))
+        recorder.delete(b"/queue/%d/" % n, prefix=True)
+    assert [*recorder.table()] == ["/queue/*"]
+
+
+def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
+    recorder = Recorder()
+    for n, team in enumerate(TEAMS[:6]):
+        recorder.put_each(series(b"/%b/%%d" % team, 30 - n), 100 + 20 * n)
+    names = [f"/{team.decode()}/*" for team in reversed(TEAMS[:6])]
+    assert [*recorder.table()] == names
+    table = recorder.put_each([b"/hot"] * 35, 500).table()
+    assert (len(table), [*table][::5]) == (6, ["/hot", "other"])
+    assert sum(int(row["Writes"]) for row in table.values()) == 200
+
+
+@pytest.mark.parametrize(
+    ("large", "small", "count"),
+    [(MIB, KIB, 1), (MIB, 20 * KIB, 2), (999 * MIB, 3 * MIB, 2)],
+)
+def test_only_a_tiny_column_promotes_nothing(large, small, count):
+    columns = [((b"/read", Kind.KEY), large)], [((b"/written", Kind.KEY), small)]
+    assert len(choose_names(columns)) == count
