@@ -70,6 +70,14 @@ ETCD_BUGS = (
         tests=(f"{_FOLDER}/test_crashes.py",),
     ),
     _bug(
+        name="backend/defragment-drops-empty-values",
+        breaks="an alarm is gone after a defragmentation and a restart",
+        file="miniet/backend/defragment.py",
+        old="batch.append(pair)",
+        new="batch += [pair] if pair[1] else []",
+        tests=(f"{_FOLDER}/test_defragmentation.py",),
+    ),
+    _bug(
         name="engine/physical-responds-early",
         breaks="a physical compaction responds before it has deleted anything",
         file="miniet/engine/apply.py",

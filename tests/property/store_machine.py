@@ -35,7 +35,7 @@ from miniet.testing.model import Model
 from tests.property.engine_target import check_retained
 from tests.property.reports import TRACE
 from tests.support.invariants import check_invariants
-from tests.support.invariants.messages import check_count
+from tests.support.invariants.messages import changed_fields, check_count
 from tests.support.invariants.mvcc import check_key_logs
 from tests.support.memory_backend import MemoryBackend
 from tests.support.model_bridge import outcome, plain, query
@@ -290,7 +290,9 @@ class StoreMachine(RuleBasedStateMachine):
         after = store.statistics()
         deleted = after.compaction_deleted_total - counts.compaction_deleted_total
         if is_blocked:
-            assert (after, is_index_step) == (counts, False)
+            problem = f"the compaction at {revision} did not wait for an older read"
+            assert not is_index_step, f"{problem}: it ran a step on the keyIndex"
+            assert after == counts, f"{problem}: {changed_fields(counts, after)}"
         elif is_index_step:
             assert not deleted
             self.check_index_step(index, revision)

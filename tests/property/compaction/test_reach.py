@@ -20,6 +20,7 @@ RESUMES = "compaction_resumes_after_a_crash_at_any_step_with_the_same_result"
 INTERLEAVED = "any_interleaving_matches_the_model"
 LEFTOVERS = "ended_work_leaves_nothing_behind"
 REPEATED = "interrupted_defragmentation_can_be_repeated"
+BUCKETS = "defragmentation_keeps_every_bucket"
 REACH = {
     # Each RPC that reads revisions, or requests, refuses or follows a compaction.
     "KV/Range": [ENGINE, SERVER, VIEWS, LONG_READS],
@@ -35,7 +36,7 @@ REACH = {
     "Lease/LeaseLeases": [VIEWS],
     "Maintenance/Alarm": ["only_the_corrupt_alarm_stops_a_compaction"],
     "Maintenance/Status": [VIEWS, "defragmented_file_follows_the_live_data"],
-    "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED, REPEATED],
+    "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED, REPEATED, BUCKETS],
     "Maintenance/Hash": [VIEWS],
     "Maintenance/HashKV": [ENGINE, SERVER, MEMBER, VIEWS, LONG_READS],
     "Maintenance/Snapshot": [VIEWS],

@@ -1,6 +1,7 @@
 """Failure messages that the checks of several structures share."""
 
 from collections import Counter
+from dataclasses import asdict
 
 from miniet.errors import InvariantError
 
@@ -22,6 +23,13 @@ def difference(found, expected) -> str:
     parts = {"lacks": expected - found, "wrongly has": found - expected}
     text = " and ".join(f"{verb} {some(each)}" for verb, each in parts.items() if each)
     return text or f"is out of order, or refers to stale objects: {some(found)}"
+
+
+def changed_fields(before, after) -> str:
+    """Describe two unequal dataclasses, as in `key_count went from 2 to 1`."""
+    old, new = asdict(before), asdict(after)
+    changed = (name for name in old if old[name] != new[name])
+    return ", ".join(f"{name} went from {old[name]} to {new[name]}" for name in changed)
 
 
 def some(items) -> str:
