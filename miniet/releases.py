@@ -524,6 +524,7 @@ _CHANGES = (
             "names_sockets_freely": True,
             "alarm_answers_have_header": True,
             "logs_json": True,
+            "sends_snapshots_of_learners": True,
         },
     ),
     _Change(
@@ -576,7 +577,6 @@ _CHANGES = (
             "checks_txn_in_order": True,
             "writes_v2_facts": False,
             "counts_wal_bytes_twice": False,
-            "sends_snapshots_of_learners": True,
             "lowers_cluster_version": False,
             "has_storage_version": True,
             "reads_protojson": True,

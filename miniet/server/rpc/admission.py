@@ -1,6 +1,6 @@
 """`admit`: which calls a member of a larger cluster refuses before they begin.
 
-- A learner serves only its status, serializable ranges and, from 3.6 on, snapshots.
+- A learner serves only its status, serializable ranges and, from 3.5 on, snapshots.
 - A call with the metadata `hasleader` needs a leader; a stream ends when there has been
   none for three election timeouts.
 
@@ -18,11 +18,13 @@ from miniet.engine import Engine
 from miniet.engine.errors import NoLeaderError, NotSupportedForLearnerError
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.method import Call, Stream, StreamMethod, UnaryMethod
+from miniet.server.rpc.rpc_errors import CallError, Code
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 _SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
-_PREFIX: Final = "/etcdserverpb."
+_HEALTH_WATCH: Final = "/grpc.health.v1.Health/Watch"
+_OWN_PREFIX: Final = "/miniet."
 _TIMEOUTS: Final = 3
 
 
@@ -30,7 +32,7 @@ def admit(calls: Mapping[str, MethodCalls], engine: Engine) -> None:
     """Let the methods of etcd's services check each call first."""
     for path, each in calls.items():
         method = each.method
-        if not path.startswith(_PREFIX):
+        if path.startswith(_OWN_PREFIX):  # a member reports its memory in any state
             continue
         if isinstance(method, UnaryMethod):
             each.method = replace(method, handler=_unary(method, engine))
@@ -70,16 +72,16 @@ def _streaming(
         elif not engine.leader_id:
             raise NoLeaderError
         else:
-            await _while_led(handler(stream), engine)
+            await _while_led(handler(stream), engine, method.path)
 
     return handle
 
 
-async def _while_led(handling: Awaitable[None], engine: Engine) -> None:
+async def _while_led(handling: Awaitable[None], engine: Engine, path: str) -> None:
     """Wait for a stream; end it if there is no leader for long.
 
     Raises:
-        NoLeaderError
+        NoLeaderError, CallError
     """
     serving = asyncio.ensure_future(handling)
     missed = 0
@@ -92,6 +94,8 @@ async def _while_led(handling: Awaitable[None], engine: Engine) -> None:
             serving.cancel()
             await asyncio.wait([serving])
     if serving.cancelled():
+        if path == _HEALTH_WATCH:  # grpc-go's handler does not report the cause
+            raise CallError(Code.CANCELED, "Stream has ended.")
         raise NoLeaderError
     serving.result()
 

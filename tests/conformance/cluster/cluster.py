@@ -139,7 +139,7 @@ class Cluster:
 
     # ---- membership
 
-    def add(self, kind: Kind) -> Node:
+    def add(self, kind: Kind, *, is_promoted: bool = True) -> Node:
         """Take in a new member: a learner, which is promoted once it is in sync.
 
         It may take 6 seconds more to answer: an etcd that is sent the database while it
@@ -158,7 +158,8 @@ class Cluster:
             node.configure(self.nodes, "existing", *self._flags)
             node.server.spawn()
             node.member_id = added.member.ID
-            retried(client, "MemberPromote", ID=node.member_id)
+            if is_promoted:
+                retried(client, "MemberPromote", ID=node.member_id)
         return node
 
     def remove(self, node: Node) -> None:
