@@ -98,12 +98,13 @@ demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
 
 # The linters run beside pytest. If they pass, the output ends with its summary.
+# They are part of a pipeline, because a background job would ignore Ctrl-C.
 test: $(INSTALLED)
 	@echo "running ruff and mypy beside the tests; any errors follow at the end"
-	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; \
-	{ $(LINT); } >"$$log" 2>&1 & linting=$$!; \
-	$(BIN)/$(PYTEST) -m '$(QUICK)' $(PYTEST_ARGS); status=$$?; \
-	wait $$linting || { cat "$$log"; status=1; }; \
+	@log=$$(mktemp) || exit; trap 'rm -f "$$log"' EXIT; trap 'exit 130' INT; exec 3<&0; \
+	{ ($(LINT)) >"$$log" 2>&1 && rm "$$log"; } | \
+	$(BIN)/$(PYTEST) -m '$(QUICK)' $(PYTEST_ARGS) <&3; status=$$?; \
+	if [ -e "$$log" ]; then cat "$$log"; status=1; fi; \
 	exit $$status
 
 test-all: test
@@ -159,7 +160,7 @@ oracle: $(INSTALLED)
 	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
 		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl tests/conformance/etcd \
 		tests/conformance/gateway tests/conformance/cluster/test_allowed_cn.py \
-		tests/property/test_steps.py
+		tests/conformance/cluster/test_admission.py tests/property/test_steps.py
 	@$(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 

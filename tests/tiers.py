@@ -6,6 +6,8 @@ Each entry is the beginning of a pytest node ID.
 QUICK = "not (slow or extended or etcd)"
 """The marker expression of `make test`."""
 
+LAST_RELEASE = "357c5355"
+"""Its directory in `compatibility/releases`."""
 LAWS = "tests/property/compaction/test_memory_laws.py"
 """Its markers are set here, so that a copy of the file runs in any project."""
 BOUNDARIES = (
@@ -59,7 +61,6 @@ EXTENDED_SUITES = (
 NEWEST_PYTHON_SUITES = (
     f"{BOUNDARIES}[leases]",
     f"{BOUNDARIES}[new_keys]",
-    f"{LAWS}::test_raft_log_stays_within_its_settings",
     "tests/conformance/client/test_evidence.py",
     "tests/embedded/test_closing.py",
     "tests/memory/test_outputs.py",
@@ -69,6 +70,10 @@ NEWEST_PYTHON_SUITES = (
 """Also `extended`. They depend on Python's version, so they are marked `newest`."""
 QUICK_TESTS = (
     f"{LAWS}::test_compaction_",
+    f"{LAWS}::test_raft_log_stays_within_its_settings",
+    "tests/compatibility/test_data.py"
+    f"::test_data_directory_opens_and_accepts_changes[{LAST_RELEASE}-",
+    "tests/property/compaction/test_histories.py::test_engine_keeps_every_property",
     "tests/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
     "tests/unit/testing/test_check_cache.py::test_history_without_writes",
 )

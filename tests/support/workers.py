@@ -9,6 +9,8 @@ from miniet.memory.available import available_memory_bytes
 
 WORKER_BYTES = 512 * 2**20
 """A worker takes over 300 MiB, and starts servers."""
+MYPY_BYTES = 500 * 2**20
+"""`make test` runs mypy beside the workers."""
 
 
 def worker_count(root=Path("/")):
@@ -19,7 +21,7 @@ def worker_count(root=Path("/")):
     # One more than CPUs, because many tests wait for a server.
     count = min([cpus, *_cpu_quotas(root)]) + 1
     if (memory_bytes := available_memory_bytes(root)) is not None:
-        count = min(count, memory_bytes // WORKER_BYTES)
+        count = min(count, (memory_bytes - MYPY_BYTES) // WORKER_BYTES)
     return max(1, count)
 
 

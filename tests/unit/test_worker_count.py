@@ -28,7 +28,8 @@ def test_without_proc_only_the_affinity_counts(tmp_path):
         (V2, {"pod/app/cpu.max": "max 100000", "pod/cpu.max": "150000 100000"}, 3),
         (V1, PERIOD | {"cpu,cpuacct/cpu.cfs_quota_us": -1}, 9),
         (V1, PERIOD | {"cpu,cpuacct/cpu.cfs_quota_us": 100000}, 2),
-        (V2, EMPTY | {"memory.max": 2**30}, 2),
+        (V2, EMPTY | {"memory.max": 2**31}, 3),
+        (V2, EMPTY | {"memory.max": 2**30}, 1),
         (V2, EMPTY | {"memory.max": 2**28}, 1),
     ],
 )
