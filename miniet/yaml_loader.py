@@ -1,4 +1,4 @@
-"""Parses etcd's configuration file, for the server and for the doctor."""
+"""Parses etcd's configuration file and manifests, for the server and the doctor."""
 
 from typing import IO, Any
 
@@ -16,6 +16,23 @@ def load_config(source: str | IO[bytes]) -> Any:
         return yaml.load(source, _Loader if yaml.__with_libyaml__ else yaml.SafeLoader)
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         raise ValueError(" ".join(str(error).split())) from error
+
+
+class StringLoader(yaml.BaseLoader):
+    """Keeps scalars as strings, null as the empty one, and applies merge keys."""
+
+    def construct_scalar(self, node: Any) -> Any:
+        value = super().construct_scalar(node)
+        return (
+            "" if not node.style and value in ("null", "Null", "NULL", "~") else value
+        )
+
+    def construct_mapping(self, node: Any, deep: bool = False) -> Any:
+        own = super().construct_mapping(node, deep)
+        shared = own.pop("<<", [])
+        for each in shared if isinstance(shared, list) else [shared]:
+            own = each | own if isinstance(each, dict) else own
+        return own
 
 
 if yaml.__with_libyaml__:

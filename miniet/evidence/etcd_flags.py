@@ -22,7 +22,6 @@ from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Configuration, Form, Setting
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
-from miniet.yaml_loader import load_config
 
 CATCH_UP = "snapshot-catchup-entries"
 """Name of this flag in a capture, for all releases."""
@@ -110,6 +109,9 @@ class Settings:
     @classmethod
     def of_file(cls, text: str | None) -> Self:
         """Read a configuration file; nothing is known if it is missing or invalid."""
+        # Imported here, so that a test's trace or capture does not load PyYAML.
+        from miniet.yaml_loader import load_config
+
         try:
             document = load_config(text or "")
         except ValueError:

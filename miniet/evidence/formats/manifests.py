@@ -9,8 +9,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-import yaml
-
 from miniet.deprecated import keep_old_names
 from miniet.evidence.deployment import of_labels
 from miniet.evidence.etcd_flags import DISTINCTIVE, Settings
@@ -46,29 +44,17 @@ _HELM_UNREAD = (
 )  # fmt: skip
 
 
-class _Loader(yaml.BaseLoader):
-    """Keeps scalars as strings, null as the empty one, and applies merge keys."""
-
-    def construct_scalar(self, node: Any) -> Any:
-        value = super().construct_scalar(node)
-        return (
-            "" if not node.style and value in ("null", "Null", "NULL", "~") else value
-        )
-
-    def construct_mapping(self, node: Any, deep: bool = False) -> Any:
-        own = super().construct_mapping(node, deep)
-        shared = own.pop("<<", [])
-        for each in shared if isinstance(shared, list) else [shared]:
-            own = each | own if isinstance(each, dict) else own
-        return own
-
-
 def load_yaml(text: str) -> list[Any]:
     """Return the YAML documents in a text, scalars as strings; none if it is not YAML.
 
     Raises:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
+    # Imported here, so that a test's trace or capture does not load PyYAML.
+    import yaml
+
+    from miniet.yaml_loader import StringLoader
+
     keys = "|".join(["image", "containers", "etcd", *_HELM_KEYS, *DISTINCTIVE])
     if not re.search(rf"(?m)^[ \t-]*[\"']?(?:{keys})[\"']?[ \t]*:", text):
         return []
@@ -79,7 +65,7 @@ def load_yaml(text: str) -> list[Any]:
         )
     try:
         lines = "\n".join(map(str.rstrip, text.expandtabs(2).splitlines()))
-        return list(yaml.load_all(lines, _Loader))
+        return list(yaml.load_all(lines, StringLoader))
     except yaml.YAMLError as error:
         if FLAG_LINE.search(text) and "containers:" not in text:
             return []  # an excerpt of a manifest: `parse_commands` reads its flags
