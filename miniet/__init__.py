@@ -27,8 +27,7 @@ program has imported this package before it calls `pytest.main`.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from miniet.compiled import heed_environment
-from miniet.deprecated import keep_old_modules
+from miniet.importing import PackagePath, listed_names
 from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
@@ -53,9 +52,7 @@ if TYPE_CHECKING:
     from miniet.server.settings.config import Config
     from miniet.trace.memory_trace import MemoryTrace
 
-heed_environment()
-keep_old_modules()
-
+__path__ = PackagePath(__path__)
 __version__ = MINIET_VERSION
 
 __all__ = [
@@ -116,4 +113,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__, *_SUBPACKAGES})
+    return listed_names(globals(), [*__all__, *_SUBPACKAGES])

@@ -2,13 +2,11 @@
 
 import os
 import sys
-from collections.abc import Sequence
 from importlib.machinery import (
     EXTENSION_SUFFIXES,
     SOURCE_SUFFIXES,
     FileFinder,
     ModuleSpec,
-    PathFinder,
     SourceFileLoader,
 )
 from importlib.util import find_spec
@@ -17,49 +15,18 @@ INTERPRETED_VARIABLE = "MINIET_INTERPRETED"
 """If this variable is set to any text, a compiled miniet runs its Python sources."""
 SET_BY_RESTART = "restarted"
 """The variable's value if `restart_interpreted` has set it, and not the user."""
+_WANTS_SOURCES = bool(os.environ.get(INTERPRETED_VARIABLE))
 
 
 class CompiledError(RuntimeError):
     """miniet runs compiled and cannot be traced; see `INTERPRETED_VARIABLE`."""
 
 
-class _SourceFinder:
-    """Finds the Python sources of miniet's modules, even if they were compiled."""
-
-    @staticmethod
-    def find_spec(
-        name: str, path: Sequence[str] | None = None, target: object = None
-    ) -> ModuleSpec | None:
-        for directory in path or () if name.startswith("miniet.") else ():
-            finder = FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES))
-            if (spec := finder.find_spec(name)) is not None:
-                return spec
+def source_spec(name: str, directory: str) -> ModuleSpec | None:
+    """Find a module's Python source, if `INTERPRETED_VARIABLE` asks for the sources."""
+    if not _WANTS_SOURCES:
         return None
-
-
-class _DefaultFinder:
-    """Finds miniet's modules as Python does without import hooks."""
-
-    @staticmethod
-    def find_spec(
-        name: str, path: Sequence[str] | None = None, target: object = None
-    ) -> ModuleSpec | None:
-        return PathFinder.find_spec(name, path) if name.startswith("miniet.") else None
-
-
-def skip_import_hooks() -> None:
-    """Keep the import hooks that are already installed away from miniet's modules."""
-    is_interpreted = _SourceFinder in sys.meta_path
-    sys.meta_path.insert(0, _SourceFinder if is_interpreted else _DefaultFinder)
-
-
-def heed_environment() -> None:
-    """Run the Python sources if `INTERPRETED_VARIABLE` is set.
-
-    Call this before any compiled module is imported.
-    """
-    if os.environ.get(INTERPRETED_VARIABLE):
-        sys.meta_path.insert(0, _SourceFinder)
+    return FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES)).find_spec(name)
 
 
 def is_compiled() -> bool:
@@ -75,8 +42,8 @@ def restart_interpreted() -> None:
     Interpreting only its servers is not enough: compiled code cannot unpickle their
     objects. Never call it in a library function, which would restart its caller.
     """
-    # With the finder in place, a module is still compiled only if it has no source.
-    if is_compiled() and _SourceFinder not in sys.meta_path:
+    # With the variable set, a module is still compiled only if it has no source.
+    if is_compiled() and not _WANTS_SOURCES:
         os.environ[INTERPRETED_VARIABLE] = SET_BY_RESTART
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 

@@ -286,22 +286,16 @@ def keep_old_names(namespace: dict[str, Any]) -> None:
     namespace["__getattr__"] = resolve
 
 
-def keep_old_modules() -> None:
-    """Make the paths in `MOVED_MODULES` importable."""
-    sys.meta_path.append(_MovedModuleImporter())
+def moved_module_spec(name: str) -> ModuleSpec | None:
+    """Return the spec that makes a path in `MOVED_MODULES` importable."""
+    if name not in MOVED_MODULES:
+        return None
+    # importlib.abc.Loader is slow to import, and not required as a base class.
+    return ModuleSpec(name, _MovedModuleLoader())  # type: ignore[arg-type]
 
 
-class _MovedModuleImporter:
+class _MovedModuleLoader:
     """Builds a removed module from the modules that replaced it."""
-
-    def find_spec(
-        self, name: str, path: object = None, target: object = None
-    ) -> ModuleSpec | None:
-        if name not in MOVED_MODULES:
-            return None
-        is_package = any(old.startswith(f"{name}.") for old in MOVED_MODULES)
-        # importlib.abc.Loader is slow to import, and not required as a base class.
-        return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None

@@ -26,11 +26,15 @@ from typing import Any
 import pytest
 
 import miniet
-from miniet.compiled import skip_import_hooks
 
 # pytest rewrites the assertions in every module of a plugin's distribution. It would
 # ignore pip's bytecode, and compile the whole server again in each new environment.
-skip_import_hooks()
+# There is no public way to undo that mark; without this attribute, it is only slower.
+for _hook in sys.meta_path:
+    getattr(_hook, "_must_rewrite", set()).discard("miniet")
+
+# Imported now, so that no mock can unload it with the modules that it remembers.
+from miniet.embedded.preload import preload_factories, restore_unloaded  # noqa: E402
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
 _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object
@@ -201,8 +205,6 @@ def _prepare_factory(
     request: pytest.FixtureRequest,
 ) -> list[miniet.Server | miniet.Cluster]:
     """Return the list of what a test's factories have started."""
-    from miniet.embedded.preload import preload_factories
-
     _check_pytest()
     preload_factories()  # the test may call its factory under a mock
     stash: pytest.Stash = request.node.stash
@@ -210,6 +212,7 @@ def _prepare_factory(
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
+    restore_unloaded()  # or this test's own import of protobuf could crash
     if not item.get_closest_marker("etcd_memory"):
         return
     _check_pytest()

@@ -30,6 +30,8 @@ def run() -> None:
     # No command uses gRPC in a forked child. With this setting, an embedded server can
     # fork to read its memory traces without blocking its clients.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+    # gRPC would log failed handshakes; miniet's error reports them more clearly.
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     group.main(prog_name="miniet")
 
 

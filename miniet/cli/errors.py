@@ -1,15 +1,11 @@
 """End a command with an error."""
 
-import os
 from typing import NoReturn
 
 import click
 
 from miniet.client import ClientError
 from miniet.terminal import escape
-
-# gRPC would log failed handshakes; miniet's error reports them more clearly.
-os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 _NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from miniet.client.errors import ClientError, CompactedError
 from miniet.deprecated import keep_old_names
+from miniet.importing import listed_names
 
 if TYPE_CHECKING:
     from miniet.client.credentials import NO_CREDENTIALS, Credentials
@@ -51,7 +52,7 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *_MODULES})
+    return listed_names(globals(), _MODULES)
 
 
 keep_old_names(globals())

@@ -21,7 +21,7 @@ from miniet.directories import TemporaryDirectory
 from miniet.embedded.gate import UNNAMED
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
-from miniet.embedded.hosting.process import ProcessGroup, pause
+from miniet.embedded.hosting.process import ProcessGroup, check_can_start, pause
 from miniet.embedded.options import is_frozen_clock
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.preload import preload_controls
@@ -168,6 +168,7 @@ class Cluster:
         """
         if self._gates or any(member.is_running for member in self.members):
             raise StartError("the cluster is already running")
+        check_can_start("the cluster")
         preload_controls()
         try:
             self._prepare()
@@ -189,6 +190,7 @@ class Cluster:
         Raises:
             StartError: a member failed to start; the others keep running.
         """
+        check_can_start("the cluster")
         self._end_members(Member.stop)
         self._start_members()
 
@@ -213,6 +215,7 @@ class Cluster:
                     f"cannot reset the cluster in {self.data_dir}: {error}; "
                     "use a new data_dir"
                 ) from error
+            check_can_start("the cluster")
             self.stop()
             self.start()
 

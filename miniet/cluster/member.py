@@ -16,9 +16,9 @@ from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import STOP_S_MAX, Process
+from miniet.embedded.hosting.process import STOP_S_MAX, Process, check_can_start
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import is_test_run
+from miniet.embedded.preload import is_test_run, restore_unloaded
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError, StartError
@@ -185,6 +185,7 @@ class Member(Controls):
     def _spawn(self) -> None:
         if self.is_running:
             raise StartError(f"{self.name} is already running")
+        check_can_start(self.name)
         if not self.log_path.parent.is_dir():
             raise StartError(
                 f"the cluster of {self.name} was stopped or replaced by reset(); take "
@@ -246,6 +247,7 @@ class Member(Controls):
 
     def restart(self) -> None:
         """Stop the member gracefully, and start it again with its data."""
+        check_can_start(self.name)
         self.stop()
         self.start()
 
@@ -309,6 +311,7 @@ class Member(Controls):
             yield
 
     def _link(self) -> Link:
+        restore_unloaded()
         if (run := self._run) is None:  # read once: another thread may stop the member
             raise NotRunningError(f"{self.name} is stopped; call start() first")
         return run

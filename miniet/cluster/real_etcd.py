@@ -17,7 +17,7 @@ from miniet.directories import TemporaryDirectory
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.link import Listeners, ServerLink
-from miniet.embedded.hosting.process import ProcessGroup
+from miniet.embedded.hosting.process import ProcessGroup, check_can_start
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.server import Server
@@ -34,6 +34,7 @@ _ANY_PORT = "http://127.0.0.1:0"
 @cache
 def release_of_binary(path: str) -> Release:
     """Return the release of an etcd binary; raise `StartError` if it is none."""
+    check_can_start("etcd")
     try:
         done = subprocess.run([path, "--version"], capture_output=True, timeout=60)
     except (OSError, subprocess.TimeoutExpired) as error:
@@ -105,6 +106,7 @@ class RealEtcd(Server):
             raise StartError(
                 f"only a memory-only server can be reset; {data_dir} is unchanged"
             )
+        check_can_start("etcd")
         self.stop()
         self.start()
         self._clients.wait_out_backoff(self.client_urls[0])

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniet.embedded.preload import restore_unloaded
 from miniet.embedded.security import Certificates, Users
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class OwnClients:
     def __init__(self, users: Users, certificates: Certificates | None) -> None:
         self._users = users
         self._certificates = certificates
-        self._clients: dict[tuple[str, tuple[str, str]], SharedClient] = {}
+        self._clients: dict[tuple[str, tuple[str, str], type], SharedClient] = {}
         self._proxied: list[OwnClients] = []
         self._detached: list[Callable[[], None]] = []  # each closes a connection
         self.had_outage = self.is_silenced = False
@@ -48,12 +49,14 @@ class OwnClients:
 
     def get(self, url: str, user: str | None, password: str | None) -> "SharedClient":
         """Return the client of a user; see `Server.client`."""
+        restore_unloaded()
         # Imported here because it brings grpcio along.
         from miniet.client.credentials import Credentials
         from miniet.client.etcd import SharedClient
 
         login = self._users.login(user, password)
-        if (url, login) not in self._clients:
+        key = url, login, SharedClient  # a new class, if a mock has unloaded the last
+        if key not in self._clients:
             own = self._certificates
             credentials = Credentials(
                 cacert=own.ca if own else "",
@@ -64,8 +67,8 @@ class OwnClients:
                 user=login[0],
                 password=login[1],
             )
-            self._clients[url, login] = SharedClient(url, credentials=credentials)
-        return self._clients[url, login]
+            self._clients[key] = SharedClient(url, credentials=credentials)
+        return self._clients[key]
 
     def disconnect(self, is_outage: bool = False) -> None:
         """Make the clients reconnect without waiting for gRPC's backoff."""

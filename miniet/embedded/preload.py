@@ -1,41 +1,33 @@
-"""Imports modules before a test needs them.
+"""Imports modules before a test needs them, instead of on first use.
 
-miniet normally imports them on first use, which keeps its startup short and its
-memory small. In a test run on a busy machine, that delay can exceed a client's timeout.
-And pyfakefs and `patch.dict(sys.modules)` unload what was imported while they were
-active. A second import duplicates classes, and crashes protobuf's native module.
+On a busy machine, an import can exceed a client's timeout. And pyfakefs and
+`patch.dict(sys.modules)` unload what was imported while they were active. A second
+import duplicates classes, and crashes protobuf's native module.
 """
 
 import sys
 from contextlib import suppress
 from importlib import import_module
-from importlib.abc import Loader
-from importlib.machinery import ModuleSpec
 from types import ModuleType
+
+from miniet.embedded.mocks import has_fake_files, is_stubbed, may_use_mocks
 
 _HTTP_MODULES = (
     "miniet.server.http.metrics_page",
     "miniet.server.transport.websocket",
     "miniet.server.web",
 )
-_CONTROL_MODULES = (
-    "grpc._channel",  # grpcio imports it for its first channel
+# After these two groups, a test can still choose protobuf's implementation.
+_CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
+_SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
+_PROTOBUF_CHOICE = "google.protobuf.internal.api_implementation"
+_PROTOBUF_USERS = (
     "miniet.client.slow",  # and the rest of the client
-    "miniet.inspection.layout",
     "miniet.server.rpc.statistics",
     "miniet.trace.memory_trace",
-    "yaml",  # for a trace's report
 )
-_FACTORY_MODULES = (
-    *_HTTP_MODULES,
-    "miniet.cluster.cluster",
-    "miniet.embedded.hosting.hosted",
-    "miniet.embedded.hosting.thread_link",
-    "miniet.embedded.server",
-    "trustme",
-)
-_libraries: dict[str, ModuleType] = {}
-"""The modules outside miniet that a preload has imported."""
+_imported: dict[str, dict[str, ModuleType]] = {}
+"""The modules that each preload has added, by the first one that it asked for."""
 
 
 def is_test_run() -> bool:
@@ -50,49 +42,45 @@ def preload_http() -> None:
 
 
 def preload_controls() -> None:
-    """In a test run, import the client and the results of a server's controls."""
-    if is_test_run() or "unittest" in sys.modules:
-        _import_available(_CONTROL_MODULES)
+    """Import what the client and the results of a server's controls need."""
+    _preload("miniet.client.channel", "miniet.inspection.layout", *_CONTROL_LIBRARIES)
+    if _PROTOBUF_CHOICE in sys.modules:
+        _preload(*_PROTOBUF_USERS)
 
 
 def preload_factories() -> None:
-    """Import what it takes to start any server or cluster, and to control it."""
-    _import_available(_FACTORY_MODULES + _CONTROL_MODULES)
+    """Import what servers and clusters need, wherever they will run."""
+    _preload("miniet.cluster.real_etcd", *_SERVER_LIBRARIES)  # with Server and Cluster
+    preload_controls()
+    if _PROTOBUF_CHOICE in sys.modules:
+        preload_thread()
 
 
-class _LibraryImporter(Loader):
-    """Puts the libraries back if the preload itself ran under a mock that has ended."""
-
-    def find_spec(
-        self, name: str, path: object = None, target: object = None
-    ) -> ModuleSpec | None:
-        is_lost = name in _libraries and name not in sys.modules
-        return ModuleSpec(name, self) if is_lost else None
-
-    def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = _libraries[module.__name__]
+def preload_thread() -> None:
+    """Import a server that runs in this process."""
+    _preload("miniet.embedded.hosting.hosted", "miniet.embedded.hosting.thread_link")
+    _preload(*_PROTOBUF_USERS, *(_HTTP_MODULES if is_test_run() else ()))
 
 
-_IMPORTER = _LibraryImporter()
+def restore_unloaded() -> None:
+    """Put back what was preloaded under a mock that has ended."""
+    for name, modules in [*_imported.items()]:
+        if name not in sys.modules:
+            sys.modules.update(modules | sys.modules)
 
 
-def _is_stubbed(name: str) -> bool:
-    spec = getattr(sys.modules.get(name), "__spec__", None)
-    return name in sys.modules and not isinstance(spec, ModuleSpec)
-
-
-def _import_available(names: tuple[str, ...]) -> None:
-    if any(map(_is_stubbed, ("grpc", "google", "google.protobuf"))):
-        return  # the client would keep the stub after the test
-    if _IMPORTER not in sys.meta_path:
-        sys.meta_path.insert(0, _IMPORTER)
+def _preload(*names: str) -> None:
+    if not may_use_mocks():
+        return
+    if has_fake_files() or any(map(is_stubbed, ("grpc", "google", "google.protobuf"))):
+        return  # the modules would keep the fakes after the test
+    restore_unloaded()
     before = set(sys.modules)
     for name in names:
         # A test may have hidden a library. Only using it may fail then.
         with suppress(Exception):
             import_module(name)
-    _libraries.update(
-        (name, module)
-        for name, module in sys.modules.copy().items()
-        if name not in before and not name.startswith("miniet.")
-    )
+    loaded = sys.modules.copy()
+    new = {name: loaded[name] for name in loaded.keys() - before}
+    if added := [name for name in names if name in new]:
+        _imported[added[0]] = new

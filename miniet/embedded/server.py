@@ -13,6 +13,7 @@ from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.link import Link, Listeners, ServerLink
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.preload import preload_thread, restore_unloaded
 from miniet.embedded.security import Certificates
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.settings.config import Config
@@ -253,6 +254,7 @@ class Server(Controls):
             self._clients.wait_out_backoff(self.client_urls[0])
 
     def _link(self) -> Link:
+        restore_unloaded()
         run = self._run
         if run is None or not (self._has_started and run.is_open):
             raise NotRunningError("the server is not running; call start() first")
@@ -279,6 +281,7 @@ class Server(Controls):
                 f"{library} has replaced this process's threads, so the server cannot "
                 "run on one; use process=True"
             )
+        preload_thread()
         from miniet.embedded.hosting.thread_link import ThreadLink
 
         return ThreadLink(self._server)

@@ -17,7 +17,7 @@ LEAVES = {
     "keys", "quantities", "system", "yaml_loader",
     "steps", "dict_like",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
-    "checksum", "deprecated", "commands", "terminal", "units",
+    "checksum", "deprecated", "commands", "terminal", "units", "importing",
 }  # fmt: skip
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
@@ -27,6 +27,7 @@ COMMANDS = {"__init__", "__main__", "cli", "demo", "pytest_plugin"}
 # module. A package that is not here may import nothing.
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
+    "importing": {"compiled", "deprecated"},
     "directories": {"system"},
     "retired": LEAVES | {"memory", "predict", "raft", "report"},
     "pb": set(),

@@ -3,7 +3,7 @@
 import sys
 from dataclasses import replace
 from importlib import import_module
-from pkgutil import resolve_name
+from pkgutil import iter_modules, resolve_name
 
 import pytest
 
@@ -27,6 +27,19 @@ def test_every_moved_name_is_its_replacement():
     for old, new in MOVED_NAMES.items():
         with pytest.warns(DeprecationWarning, match="is deprecated"):
             assert resolve_name(old) is resolve_name(new)
+
+
+def test_moved_module_is_found_after_the_finders_were_cleared(monkeypatch):
+    monkeypatch.setattr(sys, "path_importer_cache", {})
+    sys.modules.pop("miniet.report.units", None)
+    with pytest.deprecated_call():
+        import_module("miniet.report.units")
+
+
+def test_pkgutil_lists_only_the_current_modules():
+    names = {each.name for each in iter_modules(miniet.__path__)}
+    assert "node" in names
+    assert "records" not in names
 
 
 def test_unknown_names_still_fail():

@@ -8,6 +8,7 @@ import pytest
 
 from miniet.embedded import preload
 from miniet.embedded.controls import Controls
+from tests.support.real_etcd import ETCD
 
 USES = """
 etcd.load({"a": "1"}), etcd.dump(), etcd.delete("a"), etcd.compact(), etcd.save("db")
@@ -129,3 +130,84 @@ def test_preload_skips_a_missing_library(monkeypatch):
     monkeypatch.setitem(sys.modules, "trustme", None)
     preload.preload_factories()
     assert sys.modules["trustme"] is None
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("mock", "implementation"),
+    [
+        ("Patcher()", "upb"),
+        pytest.param("Patcher()", "python", marks=pytest.mark.slow),
+        pytest.param("patch.dict(sys.modules)", "upb", marks=pytest.mark.slow),
+        pytest.param("patch.dict(sys.modules)", "python", marks=pytest.mark.slow),
+    ],
+)
+def test_first_use_under_a_mock_breaks_no_later_use(
+    tmp_path, monkeypatch, mock, implementation
+):
+    source = f"""
+import sys
+from unittest.mock import patch
+
+from pyfakefs.fake_filesystem_unittest import Patcher
+
+def use(etcd):
+    with etcd.recording("Put") as calls:
+        etcd.client().put("a", "1")
+    assert calls.wait(1).request.key == b"a"
+    assert etcd.statistics().store.key_count == 1
+    return calls.wait(1).request
+
+def test_under_the_mock(etcd):
+    for _ in range(2):
+        with {mock}:
+            use(etcd)
+
+def test_own_import():
+    from google.protobuf import json_format, struct_pb2
+    assert json_format.ParseDict(dict(a=1), struct_pb2.Struct())["a"] == 1
+
+def test_later(etcd, etcd_factory, tmp_path):
+    from miniet.client import EtcdClient
+    from miniet.pb.rpc_pb2 import PutRequest
+    for server in etcd, etcd_factory(tmp_path, process=False):
+        assert use(server) == PutRequest(key=b"a", value=b"1")
+        assert isinstance(server.client(), EtcdClient)
+"""
+    monkeypatch.setenv("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", implementation)
+    run_pytest(tmp_path, source, is_child=True)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("server", "calls"),
+    [
+        ("Cluster(1)", "etcd.restart, etcd.leader.restart, Cluster(1).start"),
+        ("Server(process=True)", "Server(process=True).start"),
+        pytest.param(
+            "RealEtcd(sys.argv[1])",
+            "etcd.restart, etcd.reset",
+            marks=[pytest.mark.etcd, pytest.mark.skipif(not ETCD, reason="needs etcd")],
+        ),
+    ],
+)
+def test_start_under_pyfakefs_names_it_and_stops_nothing(server, calls):
+    script = f"""
+import sys, pytest
+from pyfakefs.fake_filesystem_unittest import Patcher
+from miniet import Cluster, Server, StartError
+from miniet.cluster.real_etcd import RealEtcd
+
+with {server} as etcd:
+    etcd.load(dict(a="1"))
+    calls = [{calls}]
+    with Patcher() as patcher:
+        for call in calls:
+            with pytest.raises(StartError, match="pyfakefs is active"):
+                call()
+            assert etcd.dump() == dict(a="1")
+        patcher.fs.pause()
+        etcd.restart()
+        patcher.fs.resume()
+"""
+    subprocess.run([sys.executable, "-c", script, str(ETCD)], check=True, timeout=100)

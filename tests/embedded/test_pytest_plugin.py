@@ -174,8 +174,10 @@ def test_a_run_that_asks_for_no_server_does_not_import_one(
             assert heavy.isdisjoint(sys.modules)
         """
     )
-    # These two plugins import asyncio themselves; pdb does from Python 3.14 on.
-    result = pytester.runpytest_subprocess("-p", "no:asyncio", "-p", "no:debugging")
+    # These plugins import asyncio themselves; pdb does from Python 3.14 on.
+    result = pytester.runpytest_subprocess(
+        "-pno:asyncio", "-pno:debugging", "-pno:fakefs"
+    )
     result.assert_outcomes(passed=1)
 
 
@@ -199,7 +201,7 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
                 assert len(etcd.dump()) == 2
             ours = [name for name in sys.modules if name.startswith("miniet.")]
             assert {name.split(".")[1] for name in ours if is_rewritten(name)} == {
-                "compiled", "deprecated", "pytest_plugin", "version"
+                "compiled", "deprecated", "importing", "pytest_plugin", "version"
             }
             with pytest.deprecated_call():
                 __import__(min(MOVED_MODULES))

@@ -14,7 +14,7 @@ import miniet
 from miniet.compiled import INTERPRETED_VARIABLE
 
 COMPILED = f"protowire{EXTENSION_SUFFIXES[0]}"
-MODULES = ("__init__", "compiled", "deprecated", "protowire", "version")
+MODULES = ("__init__", "compiled", "deprecated", "importing", "protowire", "version")
 IS_COMPILED = "from miniet.compiled import is_compiled; print(is_compiled())"
 IMPORT = "import miniet.protowire; print(miniet.protowire.varint(300))"
 
@@ -103,22 +103,8 @@ def test_compiled_program_without_sources_restarts_at_most_once(compiled):
     assert run(compiled, RESTART, MINIET_INTERPRETED="1") == (0, "start\nTrue\n", "")
 
 
-HOOKED = f"""
-import sys
-from miniet.compiled import skip_import_hooks
-
-class Hook:
-    def find_spec(name, path, target=None):
-        print("hook:", name)
-
-sys.meta_path.insert(0, Hook)
-skip_import_hooks()
-import colorsys
-{IS_COMPILED}
-"""
-
-
 @pytest.mark.parametrize(("variable", "is_compiled"), [("", True), ("1", False)])
-def test_skipping_import_hooks_keeps_the_build(compiled, variable, is_compiled):
-    result = run(compiled, HOOKED, MINIET_INTERPRETED=variable)
-    assert result == (0, f"hook: colorsys\n{is_compiled}\n", "")
+def test_clearing_the_finders_keeps_the_build(compiled, variable, is_compiled):
+    code = f"import miniet, sys; sys.path_importer_cache.clear(); {IS_COMPILED}"
+    result = run(compiled, code, MINIET_INTERPRETED=variable)
+    assert result == (0, f"{is_compiled}\n", "")

@@ -11,6 +11,7 @@ from typing import IO
 
 from miniet.clock import monotonic
 from miniet.embedded.hosting.pipe import Pipe
+from miniet.embedded.mocks import has_fake_files
 from miniet.server.errors import StartError
 from miniet.system import keep_from_forks
 
@@ -24,6 +25,15 @@ def pause(seconds: float) -> None:
     # Not `Event.wait`, which can turn a signal's exception into a RuntimeError.
     with (held := threading.Lock()):
         held.acquire(timeout=max(0.0, seconds))
+
+
+def check_can_start(name: str) -> None:
+    """Raise `StartError` if no process can start. A restart checks before it stops."""
+    if has_fake_files():
+        raise StartError(
+            f"cannot start or restart {name} while pyfakefs is active; "
+            "do it between fs.pause() and fs.resume()"
+        )
 
 
 class Process:
@@ -43,6 +53,7 @@ class Process:
         environment: Mapping[str, str] | None = None,
     ) -> None:
         """Start the process; raise `StartError` if the program cannot run."""
+        check_can_start("a server's process")
         self._owner_pid = os.getpid()
         self.is_paused = False
         # The user's ETCD_ variables are meant for another server.

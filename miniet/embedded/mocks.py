@@ -1,0 +1,26 @@
+"""Detects the mocks of a test that affect imports and child processes."""
+
+import os
+import sys
+from importlib.machinery import ModuleSpec
+from traceback import walk_stack
+
+
+def may_use_mocks() -> bool:
+    """Return whether this program runs tests, or has imported a mock library."""
+    if any(map(sys.modules.get, ("pytest", "unittest.mock", "mock", "pyfakefs"))):
+        return True
+    # An imported `unittest` proves nothing: matplotlib imports it.
+    callers = (frame.f_globals for frame, _ in walk_stack(sys._getframe()))
+    return any(str(each.get("__name__")).startswith("unittest.") for each in callers)
+
+
+def has_fake_files() -> bool:
+    """Return whether pyfakefs is active."""
+    return type(os).__module__.startswith("pyfakefs.")
+
+
+def is_stubbed(name: str) -> bool:
+    """Return whether a test has replaced or hidden a module in `sys.modules`."""
+    spec = getattr(sys.modules.get(name), "__spec__", None)
+    return name in sys.modules and not isinstance(spec, ModuleSpec)
