@@ -83,6 +83,7 @@ COMPILED_SUITES := \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
+	tests/compatibility/test_deprecated.py::test_every_moved_module_imports_with_a_warning \
 	tests/node tests/property tests/simulation
 
 LAB_TESTS := $(wildcard tests/embedded/test_lab*.py)

@@ -15,7 +15,10 @@ from miniet.deprecated import moved_module_spec
 
 
 class PackagePath(list[str]):
-    """A package's `__path__`, whose directories are searched by a `_Finder`."""
+    """A package's `__path__`, whose directories are searched by a `_Finder`.
+
+    Subpackages inherit it, except compiled ones: mypyc gives those a plain list.
+    """
 
     def __iter__(self) -> Iterator[str]:
         # Check on each search, because any program may clear the cache.

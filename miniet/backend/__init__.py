@@ -74,6 +74,9 @@ from miniet.backend.hash import hash_buckets
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
 from miniet.backend.tree_file import TreeFile, is_database, open_tree_file
+from miniet.importing import PackagePath
+
+__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "Backend",

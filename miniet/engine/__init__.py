@@ -55,6 +55,9 @@ from miniet.deprecated import keep_old_names
 from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
 from miniet.engine.statistics import EngineStatistics
+from miniet.importing import PackagePath
+
+__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "VERSION",  # deprecated

@@ -83,6 +83,7 @@ Differences from etcd's library (v3.7.0)
 """
 
 from miniet.deprecated import keep_old_names
+from miniet.importing import PackagePath
 from miniet.raft.codec import (
     decode_conf_change,
     decode_conf_change_v2,
@@ -125,6 +126,8 @@ from miniet.raft.progress import Progress, ProgressState
 from miniet.raft.raw_node import RawNode
 from miniet.raft.ready import RaftStatistics, Ready, Status
 from miniet.raft.sizes import NO_LIMIT
+
+__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "NO_LIMIT",

@@ -50,6 +50,7 @@ Differences from etcd
   got; etcd 3.4.9 starts again at their start revision.
 """
 
+from miniet.importing import PackagePath
 from miniet.watch.errors import WatcherStateError, WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.interval_tree import IntervalTree
@@ -64,6 +65,8 @@ from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watchable_store import WatchableStore
 from miniet.watch.watcher import TRANSITIONS, Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup
+
+__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 
 __all__ = [
     "STREAM_WATCH_ID",

@@ -12,6 +12,8 @@ from miniet.deprecated import MOVED_MODULES, MOVED_NAMES
 from miniet.engine import EngineConfig
 from miniet.lab import Setup
 from miniet.server.settings.command_line import read_config, split_arguments
+from tests.architecture.rules import COMPILED_PACKAGES
+from tests.architecture.sources import ROOT
 from tests.compatibility.member import connect
 
 
@@ -34,6 +36,12 @@ def test_moved_module_is_found_after_the_finders_were_cleared(monkeypatch):
     sys.modules.pop("miniet.report.units", None)
     with pytest.deprecated_call():
         import_module("miniet.report.units")
+
+
+def test_compiled_package_with_a_moved_module_sets_its_own_path():
+    for package in {old.split(".")[1] for old in MOVED_MODULES} & {*COMPILED_PACKAGES}:
+        source = (ROOT / "miniet" / package / "__init__.py").read_text("utf-8")
+        assert "__path__ = PackagePath(__path__)" in source, package
 
 
 def test_pkgutil_lists_only_the_current_modules():

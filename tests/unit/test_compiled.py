@@ -105,6 +105,6 @@ def test_compiled_program_without_sources_restarts_at_most_once(compiled):
 
 @pytest.mark.parametrize(("variable", "is_compiled"), [("", True), ("1", False)])
 def test_clearing_the_finders_keeps_the_build(compiled, variable, is_compiled):
-    code = f"import miniet, sys; sys.path_importer_cache.clear(); {IS_COMPILED}"
+    code = f"{IS_COMPILED}; import sys; sys.path_importer_cache.clear(); {IS_COMPILED}"
     result = run(compiled, code, MINIET_INTERPRETED=variable)
-    assert result == (0, f"{is_compiled}\n", "")
+    assert result == (0, f"{is_compiled}\n" * 2, "")
