@@ -124,10 +124,11 @@ def _largest_child(node: Node, scales: list[float]) -> Node | None:
 
 
 def _stands_out(sums: list[float], siblings: list[list[float]]) -> bool:
-    """Compare the bytes of all columns together, and the mean number of keys.
+    """Compare the bytes of all columns together, and the number of keys.
 
-    The state at the end would single out whichever sibling came last, such as the
-    newest batch of a queue, or a tenant that wrote after the last compaction.
+    A single column would favor whichever sibling came last, such as a tenant that wrote
+    after the last compaction, or the newest batch of a queue. So if most siblings end
+    without keys, only their mean number over time counts.
     """
 
     def needed(amounts: list[float]) -> float:
@@ -135,9 +136,11 @@ def _stands_out(sums: list[float], siblings: list[list[float]]) -> bool:
             return _MEDIAN_FACTOR * median_low(amounts)
         return _FEW_SIBLINGS_SHARE * sum(amounts)
 
-    size_bytes = max(needed([sum(each[_BYTES]) for each in siblings]), 1)
-    key_count = max(needed([each[_MEAN_KEYS] for each in siblings]), 1)
-    return sum(sums[_BYTES]) >= size_bytes or sums[_MEAN_KEYS] >= key_count
+    return (
+        sum(sums[_BYTES]) >= max(needed([sum(each[_BYTES]) for each in siblings]), 1)
+        or sums[_KEYS] >= needed([each[_KEYS] for each in siblings]) >= KEYS_MIN
+        or sums[_MEAN_KEYS] >= max(needed([each[_MEAN_KEYS] for each in siblings]), 1)
+    )
 
 
 def _sums(entries: Iterable[Entry], width: int) -> list[float]:

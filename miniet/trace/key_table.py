@@ -51,7 +51,7 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
     names = choose_names(
         [columns[column] for column in SIZES],
         key_counts=[*columns["created"], *columns["deleted"]],
-        mean_counts=[*usage.new_keys.mean_counts(), *columns["deleted"]],
+        mean_counts=usage.new_keys.mean_counts(),
     )
     divided = {column: divide(names, amounts) for column, amounts in columns.items()}
     names.sort(key=lambda name: -sum(divided[column][name].total for column in SIZES))

@@ -99,7 +99,7 @@ class HiddenCauses(Loads):
 
     def two_causes(self, shape="paths"):
         """Without noise, so that the truth of every cell is known."""
-        self.also_true = "free pages returned up to"
+        self.also_true = "free pages returned up to tombstones"
         self.trace = self.stack.enter_context(self.etcd.trace_memory())
         self.put_together, self.delete = self.client.put_together, self.client.delete
         self.compact_all = self.etcd.compact

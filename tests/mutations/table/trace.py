@@ -56,8 +56,8 @@ MUTATIONS = (
     _rows(
         name="trace/rows-leak",
         breaks="a leak of small keys does not stand out",
-        old=" or sums[_MEAN_KEYS] >= key_count",
-        new="",
+        old="or sums[_MEAN_KEYS] >=",
+        new="or 0 >=",
     ),
     _rows(
         name="trace/rows-batches",

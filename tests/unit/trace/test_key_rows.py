@@ -56,6 +56,16 @@ def test_newest_batches_of_a_queue_get_no_row(seed):
     assert [*recorder.table()] == ["/queue/*"]
 
 
+def test_leak_that_begins_late_stands_out_from_older_siblings():
+    recorder = Recorder()
+    for team in TEAMS[:4]:
+        recorder.put_each(series(b"/app/%b/%%d" % team, 20))
+    for n in range(100):
+        recorder.usage.new_keys.advance(n)
+        recorder.put_each([b"/app/leak/%d" % n] * (n >= 30), 0)
+    assert [*recorder.table()] == ["/app/* (rest)", "/app/leak/*"]
+
+
 def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
     recorder = Recorder()
     for n, team in enumerate(TEAMS[:6]):
