@@ -13,7 +13,6 @@ from contextlib import (
 )
 from datetime import timedelta
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, overload
 
@@ -27,7 +26,7 @@ from miniet.embedded.holds import AsyncHold
 from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.preload import preload_http
+from miniet.embedded.preload import preload_http, preload_tracer
 from miniet.embedded.recorder import AsyncRecording, Recorder
 from miniet.embedded.results import Failure
 from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
@@ -75,10 +74,7 @@ class AsyncServer(Node):
         if options.preloads_http:
             preload_http()
         if clients.are_local:
-            # The program may start tracemalloc before its first trace. With 25 frames,
-            # these imports would then take a hundred times as long.
-            import_module("miniet.server.member.memory")
-            import_module("miniet.trace.block")
+            preload_tracer()
         self.certificates = options.certificates
         self._users = options.users
         self._clients = clients

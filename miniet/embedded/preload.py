@@ -17,6 +17,7 @@ _HTTP_MODULES = (
     "miniet.server.transport.websocket",
     "miniet.server.web",
 )
+_TRACER_MODULES = ("miniet.server.member.memory", "miniet.trace.block")
 # After these two groups, a test can still choose protobuf's implementation.
 _CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
 _SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
@@ -41,6 +42,12 @@ def preload_http() -> None:
         import_module(name)
 
 
+def preload_tracer() -> None:
+    """Import the tracer; after `tracemalloc.start(25)`, that would take 10 seconds."""
+    for name in _TRACER_MODULES:
+        import_module(name)
+
+
 def preload_controls() -> None:
     """Import what the client and the results of a server's controls need."""
     _preload("miniet.client.channel", "miniet.inspection.layout", *_CONTROL_LIBRARIES)
@@ -60,6 +67,7 @@ def preload_thread() -> None:
     """Import a server that runs in this process."""
     _preload("miniet.embedded.hosting.hosted", "miniet.embedded.hosting.thread_link")
     _preload(*_PROTOBUF_USERS, *(_HTTP_MODULES if is_test_run() else ()))
+    _preload(*_TRACER_MODULES)
 
 
 def restore_unloaded() -> None:
