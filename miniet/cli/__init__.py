@@ -23,6 +23,11 @@ def overview() -> str:
     )
 
 
+def silence_grpc() -> None:
+    """Stop gRPC from logging failed handshakes, which miniet reports more clearly."""
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
+
 def run() -> None:
     """Run the program `miniet`."""
     if _TRACING_COMMANDS.intersection(sys.argv[1:2]):
@@ -30,8 +35,7 @@ def run() -> None:
     # No command uses gRPC in a forked child. With this setting, an embedded server can
     # fork to read its memory traces without blocking its clients.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-    # gRPC would log failed handshakes; miniet's error reports them more clearly.
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+    silence_grpc()
     group.main(prog_name="miniet")
 
 

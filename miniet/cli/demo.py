@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from miniet.cli import silence_grpc
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option
 from miniet.cli.signals import exit_on_signals
@@ -73,4 +74,5 @@ main = command  # its name in earlier releases
 
 if __name__ == "__main__":
     restart_interpreted()
+    silence_grpc()
     command(prog_name="make demo")
