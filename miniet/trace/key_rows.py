@@ -98,7 +98,7 @@ def covers(row: Name, name: Name) -> bool:
 
 
 def _take(root: Node, scales: list[float]) -> Name | None:
-    """Remove the next row's node; a share is an amount over its column's scale."""
+    """Empty the next row's node; a share is an amount over its column's scale."""
     path = [root]
     while child := _largest_child(path[-1], scales):
         path.append(child)
@@ -106,8 +106,9 @@ def _take(root: Node, scales: list[float]) -> Name | None:
         return None
     if _repeats(*path[-2:]):
         path.pop()
-    path[-2].children.remove(path[-1])
-    return path[-1].name
+    node = path[-1]
+    node.own, node.children = [], []
+    return node.name
 
 
 def _largest_child(node: Node, scales: list[float]) -> Node | None:

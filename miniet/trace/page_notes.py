@@ -26,11 +26,11 @@ def count_notes(result: Result) -> Iterator[str]:
         )
     if end.index_key_count:
         yield (
-            f"The store ended with {counted(after, 'old revision')}, including "
-            f"{counted(result.kept_tombstone_count, 'tombstone')} that the last "
-            "compaction kept. Its keys had a mean length of "
-            f"{size(end.index_key_bytes / end.index_key_count)}."
+            f"The store ended with {counted(after, 'old revision')}. Its keys had a "
+            f"mean length of {size(end.index_key_bytes / end.index_key_count)}."
         )
+    if kept := result.kept_tombstone_count:
+        yield f"The last compaction kept {counted(kept, 'tombstone')} at its revision."
 
 
 def method_notes(result: Result, *, is_from_python: bool) -> Iterator[str]:

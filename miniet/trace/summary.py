@@ -75,7 +75,9 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     history_bytes = sum(n for _, n in stored.history)
     history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
     compactions = result.event_count(COMPACTION)
-    if history_bytes >= least_bytes:
+    # The size of older history is unknown, but it may be what fills the quota.
+    is_suspect = result.event_count(NOSPACE) and before and revisions
+    if history_bytes >= least_bytes or is_suspect:
         yield history_bytes, _history(revisions, compactions)
 
     freed_key_count = result.highest["keys"] - end.index_key_count

@@ -125,7 +125,9 @@ def _estimate_note(result: Result, rows: list[Row]) -> list[str]:
     if result.estimated and "~" in sizes:
         reasons.append("frees of older memory")
     if "~" in keys or "?" in keys:
-        reasons.append("sampled keys")
+        stored = result.usage.stored
+        is_older = stored.older_bytes and not stored.is_estimate
+        reasons.append("older values" if is_older else "sampled keys")
     return [f"~ Estimated: {', '.join(reasons)}."] if reasons else []
 
 

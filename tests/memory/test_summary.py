@@ -123,6 +123,7 @@ def test_alarm_is_not_blamed_on_the_last_few_writes():
             fill(etcd.client(), "/new/")
     text = " ".join(str(trace).split())
     assert "disarmed. Most of the backend is older than the trace." in text
+    assert "29 old revisions remained" in text
 
 
 def test_many_causes_with_hostile_keys_still_fit():
@@ -251,6 +252,7 @@ def test_rewriting_older_keys_grows_history_and_not_live_data():
     text = " ".join(str(trace).split())
     assert "30 old revisions remained" in text
     assert "A key stays" not in text
+    assert re.search(r"(?m)^~ Estimated: .*older values\.$", str(trace))
 
 
 def text_of(trace):
@@ -409,7 +411,7 @@ def test_small_remains_are_only_on_the_page():
     assert not re.search("tombstone|defrag|At most|tracemalloc|live keys", str(trace))
     assert not re.search(r"(?m)^backend  ", str(trace))
     assert re.search(r"(?m)^~ Estimated: .*sampled keys\.$", str(trace))
-    assert "2 old revisions, including 1 tombstone" in page_notes_of(trace)
+    assert re.search("2 old revisions.*kept 1 tombstone", page_notes_of(trace))
     rows = {r[0]: r[1:] for r in page_of(result_of(trace)).folds[0].blocks[0].rows}
     assert rows["live keys"] == ("+1,999", "+2,000")
     assert "backend" in rows

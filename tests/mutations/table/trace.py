@@ -44,8 +44,8 @@ MUTATIONS = (
         name="trace/summary-small-history",
         breaks="a few bytes of history get advice",
         file="miniet/trace/summary.py",
-        old="if history_bytes >= least_bytes:",
-        new="if history_bytes:",
+        old="if history_bytes >= least_bytes",
+        new="if history_bytes",
     ),
     _rows(
         name="trace/rows-siblings",

@@ -107,6 +107,10 @@ def random_keys(prefix, count=300):
         (series(b"/t/%d/x") + series(b"/t/7/%d"), ["/t/* (rest)", "/t/7/*"]),
         (series(b"/jobs/%d") + [b"/jobs/1"] * 300, ["/jobs/* (rest)", "/jobs/1"]),
         (series(b"/app/%d") + [b"/app/"] * 300, ["/app/* (rest)", "/app/"]),
+        (
+            series(b"/app/job-%d", 20) + series(b"/app/rules/%d"),
+            ["/app/job-*", "/app/rules/*"],
+        ),
         (random_keys(b"\1") + random_keys(b"\2"), [r"\x01*", r"\x02*"]),
         (random_keys(b"", 2000) + series(b"job%d"), ["job*", "other"]),
         (random_keys(b""), ["various keys"]),
