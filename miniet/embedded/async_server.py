@@ -23,6 +23,7 @@ from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
 from miniet.embedded.held_calls import AsyncHeldCalls
 from miniet.embedded.holds import AsyncHold
+from miniet.embedded.hosting.process import check_can_start
 from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
@@ -111,6 +112,7 @@ class AsyncServer(Node):
             raise StartError(
                 f"only a memory-only server can be reset; {self.data_dir} is unchanged"
             )
+        check_can_start("the server")
         self._movable_clock.reset()
         if not await self._reset_in_place():
             self._recorder.clear()
@@ -122,6 +124,7 @@ class AsyncServer(Node):
     async def restart(self) -> None:
         """Stop and start with the same data and ports; see `Server.restart`."""
         self._check_running()
+        check_can_start("the server")
         await self._restart()
         await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
 
@@ -380,6 +383,7 @@ class AsyncServer(Node):
     # ---- lifecycle
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
+        check_can_start("the server")
         library, loop = green_library(), asyncio.get_running_loop()
         if library and not isinstance(loop, asyncio.BaseEventLoop):
             raise StartError(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from miniet.clock import to_seconds
 from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.link import Link, Listeners, ServerLink
+from miniet.embedded.hosting.process import check_can_start
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.preload import preload_thread, restore_unloaded
@@ -281,6 +282,7 @@ class Server(Controls):
                 f"{library} has replaced this process's threads, so the server cannot "
                 "run on one; use process=True"
             )
+        check_can_start("the server")
         preload_thread()
         from miniet.embedded.hosting.thread_link import ThreadLink
 

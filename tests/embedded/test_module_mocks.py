@@ -183,6 +183,8 @@ def test_later(etcd, etcd_factory, tmp_path):
     ("server", "calls"),
     [
         ("Cluster(1)", "etcd.restart, etcd.leader.restart, Cluster(1).start"),
+        ("Server()", "etcd.restart, etcd.reset, Server().start"),
+        ("Server()", "lambda etcd=AsyncServer(): asyncio.run(etcd.start())"),
         ("Server(process=True)", "Server(process=True).start"),
         pytest.param(
             "RealEtcd(sys.argv[1])",
@@ -193,9 +195,9 @@ def test_later(etcd, etcd_factory, tmp_path):
 )
 def test_start_under_pyfakefs_names_it_and_stops_nothing(server, calls):
     script = f"""
-import sys, pytest
+import asyncio, sys, pytest
 from pyfakefs.fake_filesystem_unittest import Patcher
-from miniet import Cluster, Server, StartError
+from miniet import AsyncServer, Cluster, Server, StartError
 from miniet.cluster.real_etcd import RealEtcd
 
 with {server} as etcd:

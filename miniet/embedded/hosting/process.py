@@ -28,10 +28,10 @@ def pause(seconds: float) -> None:
 
 
 def check_can_start(name: str) -> None:
-    """Raise `StartError` if no process can start. A restart checks before it stops."""
+    """Raise `StartError` if no server can start. A restart checks before it stops."""
     if has_fake_files():
         raise StartError(
-            f"cannot start or restart {name} while pyfakefs is active; "
+            f"cannot start, restart or reset {name} while pyfakefs is active; "
             "do it between fs.pause() and fs.resume()"
         )
 
