@@ -23,7 +23,7 @@ TRANSPARENT = [
     (f"{HOME}/protowire.py", 1),
     (f"{HOME}/raftish/log.py", 1),
     ("<string>", 1),
-    ("<frozen importlib._bootstrap>", 1),
+    ("<frozen abc>", 1),
 ]
 
 
@@ -52,3 +52,10 @@ def test_every_component_is_a_package(component: Component) -> None:
 
 def test_a_file_is_shown_as_it_lies_in_the_project() -> None:
     assert shown_path(RAFT[0]) == "miniet/raft/log.py"
+
+
+def test_imported_code_does_not_count_for_its_importer():
+    importer = "<frozen importlib._bootstrap>", 1
+    assert owner_of([importer, MVCC]) is None
+    # A user's module may fill a store while it is being imported.
+    assert owner_of([MVCC, importer]) == (Component.MVCC, MVCC)
