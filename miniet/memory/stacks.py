@@ -111,7 +111,7 @@ def function_at(text: Sequence[str], number: int) -> str:
 
 
 def interned(traces: Sequence[Trace]) -> list[Trace]:
-    """Return the traces with one object for all equal ones, to keep them cheaply."""
+    """Return a list in which equal traces share one tuple, to save memory."""
     return [*map(dict[Trace, Trace]().setdefault, traces, traces)]
 
 

@@ -63,7 +63,7 @@ def choose_names(
     root = key_tree([entry for entry in entries if entry[0] != _ALL_KEYS])
     root.children.append(Node(_ALL_KEYS, [e for e in entries if e[0] == _ALL_KEYS]))
     *totals, key_count, _ = _sums(entries, len(columns))
-    # A tiny column of bytes promotes nothing.
+    # A large share of a nearly empty column must not earn a row.
     least_bytes = min(max(totals) / 10, NOTICED_BYTES) or 1
     scales = [max(total, least_bytes) for total in totals]
     names: list[Name] = []

@@ -99,7 +99,7 @@ def rows_of(result: Result, backend_bytes_min: int = 0) -> list[Row]:
 
 
 def is_near_zero(result: Result) -> bool:
-    """Return whether the heap's growth includes an estimate that can outweigh it."""
+    """Return whether the heap's growth is within the error of its estimated frees."""
     total_bytes = sum(result.by_component.values())
     return bool(result.estimated) and abs(total_bytes) < _UNCERTAIN_BYTES
 
