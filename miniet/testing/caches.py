@@ -1,4 +1,19 @@
-"""`check_cache`: compares a user's cache with the server, across compactions."""
+"""`check_cache`: compares a user's cache with the server, across compactions.
+
+It writes during these outages:
+
+- A reconnection: the connection drops, and nothing is compacted. Sometimes it drops
+  again between the `created` response and the first event. This catches a cache that
+  loses keys, or resumes from the revision in `created`.
+- `cannot_resume`: the client is cut off until after a compaction. Sometimes the next
+  Range fails too. This catches a cache that skips compacted events, or keeps deleted
+  keys when it lists again.
+- `compacted_before_watch`: the connection drops, and the client's next Watch is held
+  until after a compaction. So is the Watch after the notice. This catches a cache that
+  ignores a notice right after a list, or does not watch from the list's revision.
+- A backlog: the connection drops between two responses of a backlog, which etcd splits
+  every 1,000 revisions. This catches a cache that resumes from a header's revision.
+"""
 
 import asyncio
 from collections import defaultdict, deque
@@ -73,7 +88,11 @@ def check_cache(
     and `v1`. A key is deleted only if the history deletes it, and ends with the value
     and the lease that the history leaves it. For every outage to have a change to lose,
     a history needs two keys and a second value or a delete, or else four keys, each in
-    its own request. The leases of its keys do not expire before the last outage.
+    its own request.
+
+    The key `-` is not compared. The expiry of leases on the history's keys is postponed
+    until the last outage. A txn that reads an old revision fails if the check has
+    compacted that revision.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 

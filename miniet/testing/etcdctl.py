@@ -2,6 +2,10 @@
 
 The commands delete keys and compact. So they call a shell function that needs a
 variable, and never reach the cluster that the user's etcdctl would connect to.
+
+A counterexample shows the responses of only the last command, or of the first wrong
+watcher. Open watchers are fed to `etcdctl watch --interactive`, which always ends with
+an EOF error.
 """
 
 import re

@@ -1,4 +1,20 @@
-"""The properties of compaction, and `play`, which checks them on one history."""
+"""The properties of compaction, and `play`, which checks them on one history.
+
+An error must have etcd's text and its gRPC code. An open watcher violates `delivery` if
+it waits 5 s for an event while reads succeed, or if a compaction cancels it although it
+was up to date and has never had an event.
+
+These are not violations:
+
+- HashKV at or below the compact revision fails or returns a remembered hash, depending
+  on the release. If no key exists at its revision, the hash may change while a
+  compaction runs.
+- If the txn at the compact revision changed a key twice, a watch may get only the
+  second change.
+- An event may lack its previous value if that was compacted.
+- A server may reject a txn that deletes from a key onward and also puts a key in that
+  range.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator

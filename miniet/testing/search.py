@@ -1,4 +1,13 @@
-"""`Search`: plays histories on new servers, and shrinks those that fail."""
+"""`Search`: plays histories on new servers, and shrinks those that fail.
+
+A history has puts, deletes, txns, leases, logical and physical compactions, reads and
+watches at old revisions, HashKV, defragmentation, restarts and kills, on four keys.
+Meanwhile, open watchers idle, fill their stream, request progress, are canceled, and
+resume after restarts.
+
+The tenth history, and every 50th after it, is a `wide_history`, whose compactions need
+several batches. It is skipped if the server rejects it or takes over 5 s for a request.
+"""
 
 import itertools
 from collections import Counter, defaultdict

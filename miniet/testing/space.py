@@ -1,4 +1,12 @@
-"""How large a defragmented database may be after a compaction."""
+"""How large a defragmented database may be after a compaction.
+
+Half the histories end with keys and values of 125 kB. After compaction and
+defragmentation, `dbSize` may exceed the retained records by about 24 pages. With 4 KiB
+pages, one leaked record exceeds that. A logical compaction has 10 s to free the space.
+
+These records fill whole pages, so the property misses a defragmentation that leaves
+pages mostly empty.
+"""
 
 from collections.abc import Iterable
 from mmap import PAGESIZE

@@ -33,7 +33,7 @@ def histories(
         watchers: include watchers that stay open, and values that fill their stream.
         prefix: of every key that is written.
         double_writes: include txns that write one key twice. Their two events have the
-            same revision.
+            same revision. Turn them off if their bugs hide others.
         all_fields: also use the other fields of the requests, such as sorting, filters,
             `ignore_value`, every kind of comparison, and nested txns.
         keys: a strategy for the keys after `prefix`. A history uses up to four.

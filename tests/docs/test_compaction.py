@@ -9,9 +9,10 @@ from hypothesis import settings
 from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.properties import Property
 from tests.docs.examples import ROOT, blocks
+from tests.docs.test_examples import run as run_command
 
 PAGE = ROOT / "docs/compaction.md"
-[RECIPE] = (block.text for block in blocks(PAGE) if block.language == "python")
+PROPERTY, RECIPE = (block.text for block in blocks(PAGE) if block.language == "python")
 RELIST = "self.revision = 0  # list the keys again"
 [BUG] = re.findall(r"`(self\.revision = error[^`]*)`", PAGE.read_text())
 SKIPPING = RECIPE.replace(RELIST, BUG)
@@ -22,6 +23,19 @@ def run(source, etcd, **options):
     exec(source, names)
     names["settings"] = lambda **given: settings(**given | options)
     names["test_cache_survives_a_compaction"](etcd)
+
+
+@pytest.mark.extended
+def test_opening_property_passes_and_its_variant_fails_as_shown(tmp_path):
+    file = tmp_path / "test_records.py"
+    command = ["python", "-m", "pytest", file.name]
+    file.write_text(PROPERTY)
+    assert "1 passed" in run_command(command, tmp_path)
+
+    file.write_text(PROPERTY.replace("compact(revision)", "compact(revision - 1)"))
+    printed = run_command(command, tmp_path, exit_code=1)
+    for excerpt in blocks(PAGE)[1].text.split("[...]"):
+        assert excerpt.strip() in printed
 
 
 @pytest.mark.extended

@@ -10,6 +10,7 @@ Each law plays the same ten histories in every run. Add `--hypothesis-seed=N` fo
 others, or `--hypothesis-profile=thorough` for 200 new ones.
 
 This file uses only miniet's public API, so you can copy it and add your own laws.
+In your copy, set the number of histories with `max_examples` in `law`.
 """
 
 import gc
