@@ -3,6 +3,9 @@
 The estimate covers the memory that writes retain. It is the same on every run, within a
 few database pages. Connections and requests in flight depend on timing and are left
 out.
+
+It sums the raft log, keyIndex and leases, doubles that for Go's garbage collector, and
+adds the backend's growth, resident or not.
 """
 
 from miniet.datadir.log import writes_of

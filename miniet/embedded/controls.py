@@ -164,6 +164,9 @@ class Controls(ABC):
         The arguments select calls as in `failing`. On a stream, even an open one, each
         new watcher or lease renewal counts as a call, and later requests wait behind
         it. A call whose client gives up never runs.
+
+        A gateway client gives up by closing its connection, or its sending side. A
+        restart or reset discards the held calls.
         """
         link, options = self._link(), {"key": key, "prefix": prefix, "times": times}
         with link.block("holding_calls", method, **options) as block:
@@ -202,6 +205,9 @@ class Controls(ABC):
 
         A new watcher or lease renewal is a call even on an open stream, and its failure
         ends that stream. With `as failure`, `failure.count` is the number of failures.
+
+        Any other stream is one call. Without `key`, a new stream ends before its first
+        request. Without `method` and `key`, gRPC health checks are selected too.
 
         Args:
             method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`; by default,
@@ -348,6 +354,14 @@ class Controls(ABC):
             print(trace)
 
         tracemalloc slows down the server's process and covers all servers in it.
+
+        At both ends and at each mark, the trace waits up to 60 s for the member to
+        catch up and finish compacting. It then commits the backend, except under
+        `hold("commit")`, and collects garbage.
+
+        Traces may overlap. A block that raises keeps its trace, unless the server has
+        stopped, paused or restarted. After `reset` or a snapshot from the leader, the
+        counts of new keys restart at zero.
 
         Raises:
             RequestError: miniet is compiled, so tracemalloc cannot attribute memory.

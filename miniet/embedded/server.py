@@ -50,6 +50,13 @@ class Server(Controls):
     It listens on a free port of 127.0.0.1, and stops at the latest when Python exits.
     Methods that need a running server raise `NotRunningError` without one.
 
+    Set protobuf's environment variables before miniet imports it: for a server on a
+    thread, `etcd_cluster`, `client()`, or a control that returns calls, statistics or
+    memory. With a real etcd, `tls`, `users` and methods such as `load` import it too.
+
+    If pyfakefs prevents a start, restart or reset, that call raises `StartError` and
+    stops nothing.
+
     Args:
         data_dir: where to keep the data. By default it is discarded on `stop`.
         emulate: the etcd release to behave as, such as `"3.5"`.
@@ -219,6 +226,10 @@ class Server(Controls):
         Clients lose their connections and streams, and may fail until their reconnect
         backoff ends. As in etcd, leases start over, and simple auth tokens become
         invalid. Faults, holds and tracing end; recordings continue.
+
+        During the restart, other threads' controls raise `NotRunningError`. Like
+        `reset`, this waits for grpcio's reconnect backoff to end, but only for
+        plaintext clients with default options.
 
         Raises:
             StartError: the server could not start again; it is stopped then.

@@ -6,6 +6,9 @@ keys. Live values are grouped apart from history, so no busy key can displace a 
 
 A value from before the trace becomes history when its key is overwritten or deleted.
 Its size is read from the backend at the end, so deleted keys are sampled by count.
+
+A sampled size can be off twofold. `History` can be worse if it is far below `Live`, or
+if only a few of many deleted older keys were large.
 """
 
 from bisect import bisect_right
