@@ -5,6 +5,14 @@
 `log_bytes_max`, which etcd lacks, adds two rules. A snapshot is saved after half that
 many bytes, because a restart loads all entries since the last one. And whenever the log
 exceeds the limit, its oldest entries are dropped, even catch-up entries.
+
+The limit counts the entries' data, and the log exceeds it in three cases:
+
+- Entries that are not yet applied always stay.
+- During a snapshot send and for 30 s afterwards, the leader keeps the entries after
+  that snapshot until the follower has them. Otherwise a follower could never catch up
+  under load.
+- The first startup with a new or lower limit loads the log that was written without it.
 """
 
 from miniet.clock import Clock

@@ -18,4 +18,9 @@ projector  the process in which that runs
 
 The page only draws these values; `report/html/assets/write_path.js` draws an
 `Inspection`. No action takes an address or a path, so actions reach only the sandbox.
+
+A put action takes a key of up to 128 bytes and up to 200 values of at most 1 MiB, 16
+MiB in total. The page opens up to four watchers and four slow ranges, keeps 24 rows of
+history, and draws up to 16 items of each structure. `inspect`, `memory` and `predict
+--server` report the page's sizes for its endpoint.
 """

@@ -1,4 +1,9 @@
-"""`Explorer`: what the page shows, and the actions that change it."""
+"""`Explorer`: what the page shows, and the actions that change it.
+
+Most reads keep the user's place in a lesson. After other actions, Resume replays the
+lesson up to the same step. Going to another lesson, or to a step that has not run yet,
+starts a new server.
+"""
 
 import gc
 import threading

@@ -2,6 +2,11 @@
 
 One client overwrites one key, and then compacts and defragments, as in `make demo`.
 The graph of the sliders ends with a restart, which a limit must also allow.
+
+Each put takes 5 ms, plus 8 ms per MiB. The printed command has a larger quota if the
+load needs one. Lowering the catch-up slider also lowers `--snapshot-count`, so that a
+restart loads fewer entries. The verdict also covers a restart just before a snapshot,
+and calls a result close if it is within a factor of 1.25 of the limit.
 """
 
 from collections.abc import Iterator, Mapping

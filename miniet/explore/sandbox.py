@@ -1,4 +1,10 @@
-"""`Sandbox`: the throwaway server or cluster of the explorer, and its clients."""
+"""`Sandbox`: the throwaway server or cluster of the explorer, and its clients.
+
+The members of the lesson Followers have an election timeout of 4 s, so that a busy
+machine causes no election. Pausing a member also drops its peer connections, which
+would otherwise buffer messages until they time out. A member can be killed during a
+paused put; while it is down, only its files are drawn.
+"""
 
 import shutil
 import time

@@ -14,6 +14,11 @@ A *scenario* answers one question. A *variant* is the scenario's load under cert
 flags; it has a new server if the target can start one. A *stage* is a named moment of a
 variant, at which the lab takes a capture.
 
+A report draws RSS above the idle server. On Linux it includes the peaks that the kernel
+recorded between readings. A peak's size is exact; its time and split are approximate.
+On a real etcd, the lab derives the log's length from the flags and the WAL, and
+measures a structure by the live heap from 700 kB on.
+
 To write a scenario, add a module to `scenarios/` with
 
     NAME = "raft-log"                        what `miniet lab run` takes

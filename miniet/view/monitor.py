@@ -1,4 +1,11 @@
-"""`Monitor`: read each member at its own pace, and know how old each reading is."""
+"""`Monitor`: read each member at its own pace, and know how old each reading is.
+
+A reading is stale once the next one fails or takes more than 10 seconds. The page then
+shows a banner, as it does while updates are paused or `view` itself does not respond.
+
+If the backend's size changes by a fifth, the largest prefixes are hidden until a new
+key scan, which follows within a minute. Only one member is scanned at a time.
+"""
 
 import threading
 import time

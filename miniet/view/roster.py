@@ -1,4 +1,9 @@
-"""`Roster`: which members `view` shows, and where it reads them."""
+"""`Roster`: which members `view` shows, and where it reads them.
+
+A member that the user did not name is read only at a URL where it has responded with
+its own ID. A member leaves the page when the others no longer list it, or when its
+whole cluster is silent and a new one responds at the named endpoint.
+"""
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
