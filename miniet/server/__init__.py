@@ -44,4 +44,15 @@ Memory: a `ClientProtocol` for each gRPC connection; an `OpenCall` and its
 running handler for each open call; the unfinished request and the unsent response for
 each HTTP/1.1 connection; the last capture while memory is traced. Other packages own
 all other memory.
+
+Long operations, beyond what that page describes:
+
+- A long read restarts if a leader's snapshot replaces the store. A backup in progress
+  finishes on the old backend file, which keeps its disk space until then.
+- When a watch stream has 64 queued responses and its client has room for them, writes
+  wait for at most three event loop iterations.
+- After watchers have caught up, a new watcher with a past revision waits up to 100 ms,
+  as it does on etcd.
+- A count at a past revision scans the keys after a restart, or once many keys have been
+  created or deleted since; see `miniet.mvcc.key_log`.
 """

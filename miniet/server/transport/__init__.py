@@ -16,5 +16,22 @@
     arriving_body    the body of a request whose handler runs while it arrives
     descriptors      the limit of open files, and so of connections
 
+The server closes a connection that breaks its protocol or one of these limits:
+
+    all        as many connections per port as the open files limit, minus 150
+               30 s for the TLS handshake, and for a partial HTTP/2 preface
+    HTTP/1.1   30 s to finish a request, or to send another 16 KiB of it
+               16 KiB of headers
+               64 KiB of further requests during a watch or another endless call
+               a pause of 5 minutes in reading a backup, or 30 s in a raft stream
+    WebSocket  one JSON request's size per message; twice that in unprocessed messages
+    gRPC       64 KiB of headers; the `--grpc-keepalive-*` flags, as in etcd
+               100,000 calls that arrive with their cancellation, plus 1,000 per second
+               10,000 frames that carry no request, plus 1,000 per second and 4 per
+               call or response
+
+Each port logs the client and the reason for 20 closures in a row, then for one per
+second, with a count of the rest. TCP keepalive probes start after 30 s.
+
 Imports `settings`, `rpc` and `http`.
 """
