@@ -45,7 +45,7 @@ running handler for each open call; the unfinished request and the unsent respon
 each HTTP/1.1 connection; the last capture while memory is traced. Other packages own
 all other memory.
 
-Long operations, beyond what that page describes:
+Long operations, beyond what docs/compatibility.md describes:
 
 - A long read restarts if a leader's snapshot replaces the store. A backup in progress
   finishes on the old backend file, which keeps its disk space until then.
