@@ -3,6 +3,13 @@
     cd tests && RELEASE_VENV/bin/python -m compatibility.record NAME
 
 It needs GNU tar and cp, to store the 64 MB WAL segments as sparse files.
+
+Three steps remain afterwards:
+
+- Create `check.json` with the release's `miniet check compaction --replay
+  PREVIOUS/check.json --json -- miniet serve --emulate=3.4`.
+- Add the release to `test_result_of_a_release_replays`.
+- Set `LAST_RELEASE` in `tests/tiers.py`, so that `make test` opens its data.
 """
 
 import json

@@ -1,4 +1,10 @@
-"""The table of etcd's metrics, and the statistics that their values come from."""
+"""The table of etcd's metrics, and the statistics that their values come from.
+
+The metrics for commits and WAL writes differ from etcd's, because miniet commits large
+values sooner, batches differently and counts WAL bytes once (3.4 and 3.5 count most of
+them twice). `etcd_mvcc_db_open_read_transactions` is 0 when idle, and
+`etcd_mvcc_range_total` leaves out some internal reads.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
