@@ -32,6 +32,7 @@ _SHARED = {
     "Prometheus": "prometheus since until selector prometheus-token-file "
     "prometheus-header prometheus-cacert prometheus-cert prometheus-key",
     "source": "endpoints pid wal-dir",
+    "output": "json html",
 }
 """Groups of the doctor's options that other commands have too."""
 _SERVE_NOTE = """\
