@@ -50,9 +50,9 @@ class Server(Controls):
     It listens on a free port of 127.0.0.1, and stops at the latest when Python exits.
     Methods that need a running server raise `NotRunningError` without one.
 
-    Set protobuf's environment variables before miniet imports it: for a server on a
-    thread, `etcd_cluster`, `client()`, or a control that returns calls, statistics or
-    memory. With a real etcd, `tls`, `users` and methods such as `load` import it too.
+    Set protobuf's environment variables before you use a server on a thread,
+    `etcd_cluster`, `client()`, or a control that returns calls, statistics or memory.
+    With a real etcd, `tls`, `users` and methods such as `load` also import protobuf.
 
     If pyfakefs prevents a start, restart or reset, that call raises `StartError` and
     stops nothing.
