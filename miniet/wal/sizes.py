@@ -10,11 +10,13 @@ from pathlib import Path
 from typing import Final
 
 from miniet.protowire import read_varint
+from miniet.raft import EntryType
 from miniet.wal.record import LENGTH_BYTES, RecordType, split_length
 from miniet.wal.segment import list_segments, segments_from
 
 _HEAD_BYTES: Final = 64
 """The fields before an entry's data are never longer than this."""
+_TYPE_TAG: Final = 0x08
 _INDEX_TAG: Final = 0x18
 _DATA_TAG: Final = 0x22
 
@@ -40,6 +42,7 @@ def entry_heads(
 ) -> Iterator[tuple[int, int, bytes]]:
     """Yield (index, data size, first `data_bytes` of the data) in the order written.
 
+    The data is empty for a membership change, which is not a request.
     Errors are those of `entry_sizes`. Consume the iterator, so that it closes its file.
     """
     path = Path(directory)
@@ -84,4 +87,6 @@ def _entry(head: bytes, data_bytes: int) -> tuple[int, int, bytes]:
             return index, value, head[position : position + min(value, data_bytes)]
         if tag == _INDEX_TAG:
             index = value
+        elif tag == _TYPE_TAG and value != EntryType.NORMAL:
+            data_bytes = 0
     return index, 0, b""
