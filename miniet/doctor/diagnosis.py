@@ -136,6 +136,8 @@ class Diagnosis:
     """Whether a finding or a note is about the growth of the raft log."""
     may_cover_old_wal: bool = False
     """Whether `limits` may still reflect the raft log flags before the last restart."""
+    same_traffic_limit: MemoryLimit | None = None
+    """`limits` if the raft log fills with the present mix of writes and probes."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -156,6 +158,7 @@ class Diagnosis:
             "ledger": to_json(self.ledger),
             "memory_limits": to_json(self.limits),
             "memory_limit_for_observed_workload": to_json(self.observed_limit),
+            "memory_limit_for_same_traffic": to_json(self.same_traffic_limit),
             "memory_limit_during_fixes": to_json(self.limit_during_fixes),
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
             "memory_limit_for_startup_bytes": self.startup_limit_bytes,
@@ -212,6 +215,7 @@ def diagnose(
         largest_prefix=storage.largest_prefix(case),
         limits=advice.worst_case,
         observed_limit=advice.observed,
+        same_traffic_limit=advice.same_traffic,
         limit_after_remedies=advice.after_remedies,
         limit_during_fixes=advice.with_fixes,
         startup_limit_bytes=advice.startup_bytes,

@@ -185,6 +185,18 @@ class Sizing:
         held = self.case.ledger.size(Part.RAFT_LOG)
         return self._for_entries(mean_entry_bytes(self.case, held))
 
+    def same_traffic(self) -> MemoryLimit:
+        """Return the worst case, but with the present mix of writes and probes."""
+        facts, observed = self.case.facts, self._measurements()
+        means = facts.traffic_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
+        each = max(
+            mean_entry_bytes(self.case, self.case.ledger.size(Part.RAFT_LOG)),
+            facts.log_heap_bytes(max(*means, facts.mean_entry_bytes), 1),
+            self.full_log_bytes // facts.full_log_count,
+        )
+        mixed = replace(observed, entry_bytes=min(each, observed.entry_bytes))
+        return self._limit(self._capture(facts.log_length), mixed, self.listing_clients)
+
     def without_forecast(self) -> MemoryLimit:
         """Return the same, but let the raft log grow only as this process has shown.
 
@@ -331,6 +343,7 @@ class Advice:
     """Why there is no limit."""
     startup_bytes: int | None = None
     with_fixes: MemoryLimit | None = None
+    same_traffic: MemoryLimit | None = None
 
     def leaves_open(self, limit_bytes: int) -> bool:
         """Return whether a limit may be too low, although no finding reports that."""
@@ -367,7 +380,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     least = max(least, steps, *(each.later_bytes() for each in sizings))
     limits = replace(sizing, least_bytes=least).worst_case()
     observed = max((each.observed_workload() for each in sizings), key=_size)
-    raised = (replace(each, least_bytes=least) for each in sizings)
+    raised = [replace(each, least_bytes=least) for each in sizings]
     needed = max((each.observed_workload() for each in raised), key=_size)
     findings = _in_agreement(case, findings, needed, sizings)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
@@ -380,7 +393,9 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     # With new flags, the raft log never reaches the length of the worst case.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
-    return Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+    same = max((each.same_traffic() for each in raised), key=_size)
+    advice = Advice(findings, limits, observed, reduced, is_recent)
+    return replace(advice, with_fixes=advised, same_traffic=same)
 
 
 def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
@@ -554,6 +569,8 @@ def _unmeasured_writes(case: Case) -> Unknown | None:
     if not case.is_running:
         is_short = _has_wal(case) and not knows_entry_bytes(case)
         return _SHORT_WAL if is_short else None
+    if facts.has_unread_load:
+        return _UNREAD_WAL
     retry = f"try again after {LEARNT_ENTRIES} writes of the usual load"
     if not knows_entry_bytes(case):
         wal_may_help = facts.is_restarted and not facts.is_log_read
@@ -563,7 +580,7 @@ def _unmeasured_writes(case: Case) -> Unknown | None:
             asks_for_source=wal_may_help,
         )
     is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
-    if is_new and facts.write_count_min < LEARNT_ENTRIES and not facts.was_oom_killed:
+    if is_new and facts.load_count < LEARNT_ENTRIES and not facts.was_oom_killed:
         return Unknown(
             f"the clients, which may not have resumed since the restart; {retry}"
         )

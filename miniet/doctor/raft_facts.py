@@ -5,8 +5,8 @@ Three things are counted, and none stands in for another:
     entry  One request in the raft log. A health probe, a lease grant, a login, a
            compaction and a failed txn are entries too. etcd truncates the log by
            entries, so they give its length and what a follower misses.
-    write  An entry that puts at least one key. Only writes show how large the entries
-           of the usual load are. A delete has no value, so it is not a write.
+    write  An entry that puts at least one key. In the WAL, every entry that is larger
+           than a probe counts too, even if it failed: it fills the log all the same.
     key    One put or delete within an entry; a txn can have many. etcd's mvcc metrics
            count keys, which give the revisions in the backend and the watch events.
 
@@ -22,11 +22,8 @@ from math import ceil
 
 from miniet.doctor import rates
 from miniet.doctor.member_facts import MemberFacts
-from miniet.doctor.thresholds import (
-    CONTINUING_SHARE,
-    NOISE_BYTES,
-)
-from miniet.evidence.entry_sizes import CHUNK_ENTRIES, RECENT_ENTRIES
+from miniet.doctor.thresholds import CONTINUING_SHARE, NOISE_BYTES
+from miniet.evidence.entry_sizes import CHUNK_ENTRIES, PROBE_BYTES_MAX, RECENT_ENTRIES
 from miniet.evidence.key_sizes import TOP_COUNT
 from miniet.evidence.model import WalWrites
 from miniet.evidence.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED
@@ -37,8 +34,6 @@ from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
-_KEYLESS_ENTRY_BYTES = 256
-"""The most that a probe or a lease grant adds to the WAL, with raft's own records."""
 _PROFILE_ERROR = 2
 """How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
 
@@ -221,9 +216,9 @@ class RaftFacts(MemberFacts):
     @property
     def recent_count(self) -> int:
         """How many entries show the present load, which a restart may have changed."""
-        if self.write_count_max < CHUNK_ENTRIES:
+        if max(self.write_count_max, self.load_count) < CHUNK_ENTRIES:
             return RECENT_ENTRIES
-        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.write_count_min))
+        return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.load_count))
 
     @cached_property
     def recent_entry_bytes(self) -> int:
@@ -236,6 +231,12 @@ class RaftFacts(MemberFacts):
         """The same for the present load, apart from a few large entries."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
         return self._of_present_load(means) if means else 0
+
+    @property
+    def traffic_entry_bytes(self) -> int:
+        """The same, or without the WAL the highest possible mean since startup."""
+        mean_max = self.written_bytes // max(1, self.applied_count_min)
+        return self.sustained_entry_bytes or mean_max
 
     @property
     def has_burst_ended(self) -> bool:
@@ -307,9 +308,34 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def write_count_min(self) -> int:
-        """The fewest: failed txns beside large ones look like txns of one key."""
-        bounds = self._writes_by_keys, self._writes_by_revisions, self._writes_by_size
-        return min(self.write_count_max, max(bounds) + self.v2_write_count)
+        """The fewest: failed txns beside large ones look like txns of one key.
+
+        It can be too high after a restart, if failed txns have several reads, and
+        without the WAL, if as many leases were revoked as txns put several keys.
+        """
+        count = max(self._writes_by_keys, self._writes_by_revisions)
+        v2_count = self.v2_write_count
+        if (
+            self.is_restarted
+        ):  # the metric includes the writes that the startup replayed
+            v2_count -= min(v2_count, self.snapshot_count)
+        return min(self.write_count_max, count + v2_count)
+
+    @property
+    def load_count(self) -> int:
+        """`write_count_min`, or the WAL's large entries since startup if more."""
+        ages = self._wal_writes.large_ages[1:] if self._wal_writes else ()
+        large = CHUNK_ENTRIES * sum(age < self.applied_count for age in ages)
+        return max(self.write_count_min, self.is_running * large)
+
+    @property
+    def has_unread_load(self) -> bool:
+        """Whether large entries that put no key are the load, and the WAL is unread."""
+        if self.is_log_read or self.knows_mean_write:
+            return False
+        count = self.applied_count
+        size = self.written_bytes - PROBE_BYTES_MAX * count
+        return size > 2 * self.counts.put_bytes_total and is_learnt(count, size)
 
     @property
     def _writes_by_keys(self) -> int:
@@ -342,20 +368,9 @@ class RaftFacts(MemberFacts):
         if wal and wal.writes and wal.writes.count and changes:
             # The WAL shows how many of the txns only delete.
             requests = sum(s.count for s in wal.by_type if s.name in ("put", "txn"))
-            deletes = self._since_startup(requests - wal.writes.count)
+            deletes = self._since_startup(max(0, requests - wal.writes.count))
             count = max(count, changes - deletes)
         return max(0, count)
-
-    @property
-    def _writes_by_size(self) -> int:
-        """A lower bound on the writes: bytes put / largest WAL entry; 0 if unknown."""
-        wal = self.evidence.wal
-        if not (wal and wal.entry_bytes_max):
-            return 0
-        count = ceil(self.put_bytes / wal.entry_bytes_max)
-        # The bound is invalid if the largest writes were truncated from the raft log.
-        # That must have happened if it exceeds the most writes that are possible.
-        return count if count <= self.write_count_max else 0
 
     @property
     def _changing_request_count(self) -> int | None:
@@ -419,7 +434,7 @@ class RaftFacts(MemberFacts):
 
     def _bytes_of(self, count: int) -> int:
         """Return the size of `count` entries, if no other entry has a value."""
-        others = _KEYLESS_ENTRY_BYTES * max(0, self.applied_count - count)
+        others = PROBE_BYTES_MAX * max(0, self.applied_count - count)
         return min(max(0, self.written_bytes - others), count * self.request_bytes_max)
 
     @property
@@ -462,7 +477,9 @@ class RaftFacts(MemberFacts):
             failed = max(0, self._attempt_count - self.write_count_min)
             count, others = writes.count, min(failed, writes.conditional_count)
             others += self._rejected("Put") + self._rejected("Txn")
-        return self._within_revisions(max(0, count - self.is_running * others))
+        count -= self.is_running * others
+        count = min(count, self._within_revisions(count) + self.v2_write_count)
+        return max(count, writes.large_count if writes else 0)
 
     @property
     def _log_write_count_min(self) -> int:
@@ -500,22 +517,29 @@ class RaftFacts(MemberFacts):
             return 0
         return max(self._of_present_load(writes.recent_bytes), writes.recent_bytes[-1])
 
+    @property
+    def diluted_bytes(self) -> int:
+        """Mean entry size while the newest 100 large entries arrived; else 0."""
+        writes = self._wal_writes
+        if writes is None or len(writes.large_ages) < 2:
+            return 0
+        share = CHUNK_ENTRIES / (writes.large_ages[1] - writes.large_ages[0] + 1)
+        return round(share * writes.size_bytes / writes.large_count)
+
     def undiluted_bytes(self, log_bytes: int) -> int:
         """Return a write's mean size, whatever else the raft log has; 0 if unknown.
 
         Args:
             log_bytes: the raft log's data, for when the WAL was not read.
         """
-        wal, writes, means = self.evidence.wal, self._typical_writes, [0]
-        if wal and writes:
-            log_bytes = writes.size_bytes
-            means.append(log_bytes // max(1, writes.count))
-            if not self.knows_mean_write:  # the failed txns may be the small ones
-                each = log_bytes // self._log_write_count
-                means.append(min(each, wal.entry_bytes_max))
-        if self.knows_mean_write:
-            means.append(self._remaining_write_bytes(log_bytes))
-        return max(means)
+        wal, writes = self.evidence.wal, self._typical_writes
+        if not (wal and writes):
+            return self.knows_mean_write * self._remaining_write_bytes(log_bytes)
+        if self.knows_mean_write and not self.v2_write_count:
+            each = self._remaining_write_bytes(writes.size_bytes)
+        else:  # the failed txns may be the small ones
+            each = writes.size_bytes // max(1, self._log_write_count)
+        return max(writes.size_bytes // writes.count, min(each, wal.entry_bytes_max))
 
     def _remaining_write_bytes(self, log_bytes: int) -> int:
         """Return `mean_write_bytes`, unless the larger writes have left the log."""

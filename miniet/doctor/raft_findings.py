@@ -36,14 +36,13 @@ _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 RAISE_FOR_LOG = Step(
     How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
 )
-_MORE_WRITES = f"{LEARNT_ENTRIES} writes"
 _NOT_BY_COMPACTION = "Compaction and defragmentation do not shrink the raft log."
 
 
 def large_or_filling_log(case: Case) -> Finding | None:
     """Find a raft log that is large now, or will outgrow a known memory limit."""
     finding = raft_log(case) or _filling_log(case)
-    if finding is None and _may_be_large(case):
+    if finding is None and (_may_be_large(case) or case.facts.has_unread_load):
         raise NotKnownError("the WAL")
     return finding
 
@@ -115,11 +114,12 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
     facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
         return 0
-    if facts.is_restarted and not knows_entry_bytes(case):
-        raise NotKnownError(_MORE_WRITES)
-    mean_max = facts.written_bytes // max(1, facts.applied_count_min)
-    each = facts.log_heap_bytes(facts.sustained_entry_bytes or mean_max, 1)
-    if _outgrows(case, each * facts.full_log_count, limit):
+    each = facts.log_heap_bytes(facts.traffic_entry_bytes, 1)
+    outgrows = _outgrows(case, each * facts.full_log_count, limit)
+    knows_load = knows_entry_bytes(case) or facts.has_unread_load
+    if not knows_load and (outgrows or facts.is_restarted):
+        raise NotKnownError(f"{LEARNT_ENTRIES} writes")
+    if outgrows:
         _require_growth_facts(case, each * facts.full_log_count, limit)
         return each
     # Only the WAL shows whether the other entries accompany the writes.
@@ -201,10 +201,9 @@ def _outgrows(case: Case, log_bytes: int, limit: int) -> bool:
 def _require_growth_facts(case: Case, full_bytes: int, limit: int) -> None:
     """Raise `NotKnownError` if an unknown fact could keep the log within the limit."""
     facts = case.facts
-    if not knows_entry_bytes(case):
-        raise NotKnownError(_MORE_WRITES)
     if not facts.sustained_entry_bytes:  # a few large writes may explain the mean
-        outliers = outlier_count(facts.write_count_max) * facts.request_bytes_max
+        count = facts.applied_count if facts.has_unread_load else facts.write_count_max
+        outliers = outlier_count(count) * facts.request_bytes_max
         if facts.written_bytes <= outliers or facts.may_overcount_entries:
             raise NotKnownError("the WAL")
     if not (
@@ -376,7 +375,7 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
 def _is_rate_premature(case: Case) -> bool:
     """Return whether a cluster's write rate rests on the moments after a restart."""
     facts = case.facts
-    is_early = facts.write_count_min < LEARNT_ENTRIES
+    is_early = facts.load_count < LEARNT_ENTRIES
     is_new = facts.is_just_restarted or facts.has_new_log_flags
     return facts.has_peers and is_early and is_new
 

@@ -75,8 +75,8 @@ def history(case: Case) -> Finding | None:
         "history",
         f"Uncompacted history {verb} {usage.amount} of the backend",
         evidence=(
-            f"The backend keeps {counted(old, 'old revision')} of "
-            f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
+            f"The backend keeps {counted(old, 'old revision')} and "
+            f"{counted(case.counts.key_count, 'live key')} in {size(in_use)}.",
             _last_compaction(case),
             _resident_part(case, held),
             hottest_keys(case),
@@ -241,6 +241,8 @@ def v2_store(case: Case) -> Finding | None:
     """Find data in the v2 store, which etcd keeps entirely in memory."""
     usage, writes = usage_of(case, Part.V2_STORE), case.facts.v2_write_count
     if usage is None:
+        if writes and not case.facts.profiled:
+            raise NotKnownError("a heap profile")
         return None
     return usage.finding(
         "v2-store",

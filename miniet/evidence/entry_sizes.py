@@ -9,6 +9,9 @@ CHUNK_ENTRIES = 100
 RECENT_ENTRIES = 500
 """How many of the newest raft entries represent the present load. This many average out
 single large writes, but are only a tenth of the 5,000 that etcd keeps by default."""
+WINDOWS = range(CHUNK_ENTRIES, RECENT_ENTRIES + 1, CHUNK_ENTRIES)
+PROBE_BYTES_MAX = 256
+"""The most that a probe or a lease grant adds to the WAL, with raft's own records."""
 _OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 50
 
 
@@ -51,5 +54,4 @@ def while_writing(sizes: Sequence[int], writes: Sequence[int]) -> Sequence[int]:
 
 def recent_means(sizes: Sequence[int]) -> tuple[int, ...]:
     """Return the mean of the first 100, 200, ... 500 sizes; empty without any."""
-    counts = range(CHUNK_ENTRIES, RECENT_ENTRIES + 1, CHUNK_ENTRIES)
-    return tuple(round(fmean(sizes[:count])) for count in counts) if sizes else ()
+    return tuple(round(fmean(sizes[:count])) for count in WINDOWS) if sizes else ()

@@ -301,14 +301,18 @@ class Share:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalWrites:
-    """The entries of `WalFacts` that contain a put, whether or not it was applied."""
+    """The entries of `WalFacts` that contain a put, or are larger than a probe."""
 
     count: int
     size_bytes: int
     conditional_count: int
-    """Txns among them that have a comparison, and so may have written nothing."""
+    """Small txns among them, which are part of the load only if they succeeded."""
     recent_bytes: Sequence[int]
     """Mean size of the newest 100, 200, ... 500 of these entries."""
+    large_count: int = 0
+    """Those larger than a probe. 0 in evidence that a release before 0.14 saved."""
+    large_ages: Sequence[int] = ()
+    """How many entries follow the 1st, 100th, 200th, ... 500th newest large one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,7 +1,7 @@
 """Present the diagnoses of several members side by side."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
@@ -9,7 +9,6 @@ from miniet.doctor.finding import Finding
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import (
-    assumed_flags,
     diagnose_again,
     finding_blocks,
     folded,
@@ -17,9 +16,10 @@ from miniet.report.doctor_page import (
     not_checked,
     numbered_title,
     one_limit,
+    two_limits,
 )
 from miniet.report.document import Block, Document, Heading, Paragraph
-from miniet.report.limit import limit_verdict, missing_terms, terms_sheet
+from miniet.report.limit import missing_terms
 from miniet.report.sheet import Column, Sheet
 from miniet.units import MIB, counted, size
 
@@ -284,7 +284,10 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
 def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
     """Yield one limit for each cluster: its highest, because leadership can move."""
     for cluster in clusters_of(members):
-        limits = [one_limit(m.evidence.capture, m.diagnosis) for m in cluster]
+        limits = [
+            one_limit(m.evidence.capture, _with_highest_traffic(m, cluster))
+            for m in cluster
+        ]
         named = (m.name for m, limit in zip(cluster, limits, strict=True) if limit[0])
         if text := max(limits)[1]:
             yield Paragraph(f"For {', '.join(named)}: {text}")
@@ -296,23 +299,24 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
         return
     most = max(limited, key=lambda member: member.diagnosis.limits[0].limit_bytes)
     limit = most.diagnosis.limits[0]
-    text = limit_verdict(
-        limit,
-        listing_clients=most.diagnosis.listing_clients,
-        observed=most.diagnosis.observed_limit,
-    )
+    text, sheet = two_limits(_with_highest_traffic(most, cluster))
     if others := ", ".join(member.name for member in limited if member is not most):
         text += (
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."
         )
-    more = [
-        assumed_flags(most.diagnosis, limit),
-        *missing_terms(limit),
-        diagnose_again(most.diagnosis),
-    ]
+    more = [*missing_terms(limit), diagnose_again(most.diagnosis)]
     yield Paragraph(" ".join([f"On {most.name}: {text}", *filter(None, more)]))
-    yield terms_sheet(limit, most.diagnosis.observed_limit)
+    yield sheet
+
+
+def _with_highest_traffic(
+    member: MemberReport, cluster: Sequence[MemberReport]
+) -> Diagnosis:
+    """Return a member's diagnosis with the cluster's highest limit for its traffic."""
+    limits = filter(None, (each.diagnosis.same_traffic_limit for each in cluster))
+    highest = max(limits, key=lambda limit: limit.limit_bytes, default=None)
+    return replace(member.diagnosis, same_traffic_limit=highest)
 
 
 def member_notes(

@@ -22,7 +22,7 @@ from miniet.report.limit import (
 )
 from miniet.report.process import container_blocks
 from miniet.report.steps import step_blocks
-from miniet.units import MIB, rough_size, size
+from miniet.units import MIB, counted, rough_size, size
 
 WHOLE_COUNT = 3
 """Findings that a brief page shows in full; the others get one line each."""
@@ -30,6 +30,8 @@ _SMALL_SHARE = 0.01
 _WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
 """Smaller parts of the ledger share one bar."""
+_LOWER_SHARE = 0.9
+"""Two limits are both worth printing if one is below this share of the other."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
 """Findings that only the container's usage shows."""
 _DIAGNOSE_AGAIN = (
@@ -46,10 +48,9 @@ _MOSTLY_MAPPED = (
     "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
 )
-_FULL_LOG = "The worst case assumes that writes like the recent ones fill the raft log."
 _FULL_LOG_OF_MEAN = (
-    "The limit assumes a full raft log of entries of the present mean size, and "
-    "is too low if later writes are larger."
+    "The limit rests on the mean size of the writes, and is too low if later writes "
+    "are larger."
 )
 _NO_BYTE_LIMIT = (
     "etcd has no --max-raft-log-bytes, so its raft log would outgrow this server's."
@@ -59,8 +60,8 @@ _FILLED_LOG = (
     "snapshot count."
 )
 _NO_GROWTH = (
-    "This is a minimum for the present data and clients. If you set a limit, add room "
-    "for their growth to it and to any GOMEMLIMIT."
+    "If you expect more data or clients, add room for them to the limit and to any "
+    "GOMEMLIMIT."
 )
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
@@ -272,9 +273,10 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
     sentences = (
         f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
+        _worst_case_basis(diagnosis) * (scope == _WORST_CASE),
         assumed_flags(diagnosis, limit),
+        _second_limit(diagnosis, limit),
         _present_limit(diagnosis, limit),
-        _load_so_far(limit, observed),
         *missing_terms(limit),
         _FULL_LOG_OF_MEAN
         * (
@@ -324,38 +326,89 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
             blocks.append(Paragraph(f"Startup needs {startup // MIB} MiB."))
         return blocks
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    verdict_text, sheet = two_limits(diagnosis)
     first = [
         "These limits are for a real etcd with the same load."
         * capture.product.startswith("miniet"),
         _NO_BYTE_LIMIT * ("max-raft-log-bytes" in capture.flags),
-        limit_verdict(
-            limit, listing_clients=diagnosis.listing_clients, observed=observed
-        ),
-        assumed_flags(diagnosis, limit),
-        _during_fixes(diagnosis),
+        verdict_text,
         _present_limit(diagnosis, limit),
         *missing_terms(limit),
     ]
     last = [
-        (_FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN)
-        * _adds_log(limit, observed),
+        _FULL_LOG_OF_MEAN
+        * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
         _largest_term(diagnosis),
         diagnose_again(diagnosis),
         _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
     ]
-    return [
-        Heading("Memory limit"),
-        *_paragraph(first),
-        terms_sheet(limit, observed),
-        *_paragraph(last),
-    ]
+    return [Heading("Memory limit"), *_paragraph(first), sheet, *_paragraph(last)]
 
 
-def _load_so_far(limit: MemoryLimit, observed: MemoryLimit | None) -> str:
-    """Explain a limit that is many times what the member has ever needed."""
-    if not observed or limit.limit_bytes < 10 * observed.limit_bytes:
+def two_limits(diagnosis: Diagnosis) -> tuple[str, Block]:
+    """Return the worst case and at most one lower limit, as text and as a table."""
+    limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    lower, column, sentence = observed, "observed", ""
+    if diagnosis.limit_during_fixes not in (None, observed):
+        lower, column = diagnosis.limit_during_fixes, "with fixes"
+        sentence = _during_fixes(diagnosis)
+    elif _has_lighter_traffic(diagnosis) and not diagnosis.limit_during_fixes:
+        lower, column = diagnosis.same_traffic_limit, "same traffic"
+        sentence = _second_limit(diagnosis, limit)
+    is_worst_case = bool(observed and observed.limit_bytes < limit.limit_bytes)
+    sentences = (
+        limit_verdict(
+            limit,
+            listing_clients=diagnosis.listing_clients,
+            observed=None if sentence else observed,
+            is_worst_case=is_worst_case,
+        ),
+        _worst_case_basis(diagnosis) * is_worst_case,
+        assumed_flags(diagnosis, limit),
+        sentence,
+    )
+    return " ".join(filter(None, sentences)), terms_sheet(limit, lower, column)
+
+
+def _worst_case_basis(diagnosis: Diagnosis) -> str:
+    """Say what the worst case assumes."""
+    text = "That case assumes a raft log full of writes like those so far"
+    if _has_lighter_traffic(diagnosis):
+        text += ", with no health probes or other small entries between them"
+    if count := diagnosis.listing_clients:
+        text += f", while {counted(count, 'client lists', 'clients list')} all keys"
+    return f"{text}."
+
+
+def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
+    """Return whether the entries between the writes make a lower limit suffice."""
+    limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
+    return bool(same and same.limit_bytes < _LOWER_SHARE * limit.limit_bytes)
+
+
+def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
+    """Give the limit for the same traffic, or else explain a very high `first`."""
+    same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
+    if not (same and observed):
         return ""
-    return f"The load so far needs only {observed.limit_bytes // MIB} MiB."
+    if first is diagnosis.limit_during_fixes and any(
+        f.flags for f in diagnosis.findings
+    ):
+        return ""  # the new flags shorten the raft log
+    sizes = same.limit_bytes, first.limit_bytes
+    if min(sizes) < _LOWER_SHARE * max(sizes):
+        traffic, caveat = "the same traffic", ""
+        if not diagnosis.knows_recent_writes:
+            traffic = "the average traffic since startup"
+            caveat = " That is too low if the writes began only recently."
+        least = "at least " * bool(same.unknown or same.lacks_write_rate)
+        return (
+            f"If {traffic} continues and fills the raft log, the member needs "
+            f"{least}{limit_text(same.limit_bytes, same.go_limit_bytes)}.{caveat}"
+        )
+    if first.limit_bytes < 10 * observed.limit_bytes:
+        return ""
+    return f"So far, {observed.limit_bytes // MIB} MiB would have been enough."
 
 
 def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
@@ -387,7 +440,7 @@ def _raft_log_fix(diagnosis: Diagnosis) -> str:
 
 def _during_fixes(diagnosis: Diagnosis) -> str:
     needed = diagnosis.limit_during_fixes
-    if needed is None or needed == diagnosis.observed_limit:
+    if needed is None:
         return ""
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
     return (
@@ -404,13 +457,29 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
         return ""
     if advised is diagnosis.limit_during_fixes:
         return f"The present limit is only {size(present)}."
-    if present >= observed.limit_bytes:
-        return (
-            f"The present limit of {size(present)} covers the observed workload only."
+    subject = f"The present limit of {size(present)}"
+    same = diagnosis.same_traffic_limit or advised
+    if needed := diagnosis.limit_during_fixes:
+        is_enough = present >= needed.limit_bytes
+        return f"{subject} is {'enough' if is_enough else 'too low'} for the fixes."
+    if present >= same.limit_bytes and _has_lighter_traffic(diagnosis):
+        if not diagnosis.knows_recent_writes:
+            return (
+                "Run `miniet doctor` on the member's host to see whether the present "
+                f"limit of {size(present)} is enough."
+            )
+        go = " if you set the lower GOMEMLIMIT" * (
+            present < same.without_go_limit_bytes
         )
+        return f"{subject} covers that, so you can keep it{go}."
+    if present >= observed.limit_bytes:
+        event = "more of the same writes"
+        if not _adds_log(same, observed):
+            event = "the worst case"
+        return f"{subject} is enough for now; raise it if you expect {event}."
     if present >= observed.unreclaimable_bytes:
-        return f"The present limit of {size(present)} leaves little reserve."
-    return ""
+        return f"{subject} leaves little reserve, so raise it."
+    return f"{subject} may be too low, so raise it."
 
 
 def diagnose_again(diagnosis: Diagnosis) -> str:

@@ -69,11 +69,13 @@ def limit_page(
     return Document(title, blocks)
 
 
-def terms_sheet(limit: MemoryLimit, observed: MemoryLimit | None = None) -> Sheet:
-    """Return a table of the terms that add up to a limit."""
+def terms_sheet(
+    limit: MemoryLimit, observed: MemoryLimit | None = None, name: str = "observed"
+) -> Sheet:
+    """Return a table of the terms that add up to a limit; `name` labels `observed`."""
     columns = {"limit": limit}
     if observed and observed.limit_bytes < limit.limit_bytes:
-        columns = {"observed": observed, "worst case": limit}
+        columns = {name: observed, "worst case": limit}
     scale = _scale([limit.limit_bytes]).whole()
     rows: dict[tuple[Term, str], dict[str, int]] = {}
     for term in Term:
@@ -186,14 +188,18 @@ def _saving(limit: MemoryLimit, saving: Saving) -> str:
 
 
 def limit_verdict(
-    limit: MemoryLimit, *, listing_clients: int, observed: MemoryLimit | None = None
+    limit: MemoryLimit,
+    *,
+    listing_clients: int,
+    observed: MemoryLimit | None = None,
+    is_worst_case: bool = False,
 ) -> str:
     """Say which limit the member needs, and which situation decides it."""
     peak = f" Usage peaks {_name(limit.largest.situation, listing_clients)}."
     if limit.terms.get(Term.OPERATION, 0) < _PEAK_SHARE * limit.largest.live_bytes:
         peak = ""
     least = "at least " if limit.unknown or limit.lacks_write_rate else ""
-    subject = "The member"
+    subject = "In the worst case, the member" if is_worst_case else "The member"
     if observed and observed.limit_bytes < limit.limit_bytes:
         is_filling = observed.log_entry_count < limit.log_entry_count
         subject = (

@@ -15,6 +15,7 @@ from tests.support.ablation.members import (
     MIXED_SEED,
     SHAPES,
     TXN_SEED,
+    UNSTORED_SEED,
     filled_etcd,
     record,
     restart,
@@ -34,6 +35,7 @@ LOG_SEEDS = range(LOG_SEED, LOG_SEED + 8)
 TXN_SEEDS = range(TXN_SEED + 3, TXN_SEED + 11)
 BACKGROUND_SEEDS = range(BACKGROUND_SEED, BACKGROUND_SEED + 12)
 SEEDS = [*range(700, 714), *MIXED_SEEDS, *LOG_SEEDS, *TXN_SEEDS, *BACKGROUND_SEEDS]
+SEEDS += range(UNSTORED_SEED, UNSTORED_SEED + 12)
 
 
 def slow(seeds):

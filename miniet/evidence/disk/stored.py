@@ -5,7 +5,6 @@ This module needs the storage packages, which are Unix-only: import it where it 
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from enum import Enum, auto
 from pathlib import Path
 
 from miniet import datadir
@@ -17,6 +16,8 @@ from miniet.errors import MinietError
 from miniet.evidence.endpoint.raft_log import list_snapshots
 from miniet.evidence.entry_sizes import (
     CHUNK_ENTRIES,
+    PROBE_BYTES_MAX,
+    WINDOWS,
     recent_means,
     sustained_entry_bytes,
     while_writing,
@@ -66,16 +67,9 @@ _KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
 _TXN = 6
 _COMPARE = 1
 """A field of TxnRequest. Each of the others is a RequestOp."""
-_REQUEST_PUT, _REQUEST_TXN = 2, 4
+_PUT_OR_TXN = 2, 4
 """Fields of RequestOp."""
-
-
-class _Puts(Enum):
-    """Whether an entry puts a key, unless etcd rejects it."""
-
-    NEVER = auto()
-    CONDITIONALLY = auto()
-    ALWAYS = auto()
+_V2_PATH, _V2_VALUE = (3,), (4,)
 
 
 def read_data(path: Path, options: Options) -> Evidence:
@@ -157,15 +151,16 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     """Summarize the entries from `first_index` on; None if they cannot be read."""
     types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
-    puts: list[_Puts] = []
+    write_kinds: list[bytes | None] = []
     try:
         oldest = list_segments(directory)[0].first_index
         after = max(first_index - 1, oldest)
         for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
             kind, key, own = _request(head)
+            is_write = size > PROBE_BYTES_MAX or _has_put(kind, head)
             # A new leader may overwrite entries.
             sizes[index - after - 1 :] = [size]
-            puts[index - after - 1 :] = [_puts(kind, head)]
+            write_kinds[index - after - 1 :] = [kind if is_write else None]
             types.add(kind, size)
             if key and size - own > max(own, _ENVELOPE_BYTES):
                 batches.add(key, size)
@@ -181,8 +176,10 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     except (OSError, MinietError):
         return None
     sizes.reverse()
-    puts.reverse()
-    writes = [n for n, each in enumerate(puts) if each is not _Puts.NEVER]
+    write_kinds.reverse()
+    writes = [n for n, kind in enumerate(write_kinds) if kind]
+    large = [n for n in writes if sizes[n] > PROBE_BYTES_MAX]
+    small_kinds = [write_kinds[n] for n in writes if sizes[n] <= PROBE_BYTES_MAX]
     step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
     return WalFacts(
         first_index=after + 1,
@@ -202,28 +199,23 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         writes=WalWrites(
             count=len(writes),
             size_bytes=sum(sizes[n] for n in writes),
-            conditional_count=puts.count(_Puts.CONDITIONALLY),
+            conditional_count=small_kinds.count(b"txn"),
             recent_bytes=recent_means([sizes[n] for n in writes]),
+            large_count=len(large),
+            large_ages=tuple(large[n - 1] for n in (1, *WINDOWS) if n <= len(large)),
         ),
     )
 
 
-def _puts(kind: bytes, head: bytes) -> _Puts:
+def _has_put(kind: bytes, request: bytes) -> bool:
+    if kind == b"v2":  # etcd keeps its own v2 keys under /0/, and a probe has no value
+        path, value = _find(request, _V2_PATH)[0], _find(request, _V2_VALUE)[0]
+        return path.startswith(b"/1/") and bool(value)
     if kind != b"txn":
-        return _Puts.ALWAYS if kind == b"put" else _Puts.NEVER
-    txn, size = _find(head, (_TXN,))
-    has_compare = False
-    for number, body, _ in _fields(txn):
-        if number == _COMPARE:
-            has_compare = True
-            continue
-        for operation, _, _ in _fields(body):
-            if operation == _REQUEST_PUT and not has_compare:
-                return _Puts.ALWAYS
-            if operation in (_REQUEST_PUT, _REQUEST_TXN):
-                return _Puts.CONDITIONALLY
-    # The part of a long txn that was not read may have a put.
-    return _Puts.CONDITIONALLY if len(txn) < size else _Puts.NEVER
+        return kind == b"put"
+    txn = _find(request, (_TXN,))[0]
+    operations = (body for number, body, _ in _fields(txn) if number != _COMPARE)
+    return any(n in _PUT_OR_TXN for each in operations for n, _, _ in _fields(each))
 
 
 def _request(head: bytes) -> tuple[bytes, bytes, int]:

@@ -71,7 +71,7 @@ NOT_DRAWN = (
 _SLOW_CALLS_MAX = 300
 
 
-class _Tolerant(Connection):
+class Tolerant(Connection):
     def on_end(self, stream, trailers, size):
         """Ignore errors: etcd logs a request before it finds that it must fail."""
 
@@ -87,7 +87,7 @@ def draw_kinds(rng):
 def send_background(etcd, kinds, count):
     """Send about `count` requests of these kinds."""
     each = -(-count // len(kinds))
-    with closing(_Tolerant(etcd.endpoint)) as connection:
+    with closing(Tolerant(etcd.endpoint)) as connection:
         for kind in kinds if count else ():
             if kind == "v2":  # etcd 3.4 checks its health with a v2 quorum read
                 for _ in range(min(each, _SLOW_CALLS_MAX)):
@@ -99,7 +99,7 @@ def send_background(etcd, kinds, count):
 
 
 def _log_in(etcd, count):
-    with closing(_Tolerant(etcd.endpoint)) as connection:
+    with closing(Tolerant(etcd.endpoint)) as connection:
         connection.call(*add_user(USER))
         connection.pipeline(_auth("UserGrantRole", user=USER, role="root"))
         connection.pipeline(_auth("Enable"))

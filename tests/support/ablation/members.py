@@ -7,6 +7,7 @@ import re
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 from unittest.mock import patch
@@ -32,6 +33,7 @@ from miniet.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB
 from tests.support.ablation.background import draw_kinds, send_background
+from tests.support.ablation.unstored import LOADS, V2_RELEASES, send_unstored
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -47,6 +49,8 @@ TXN_SEED = 300_000
 """From this seed on, members write txns of 1 to 128 keys before and after a restart."""
 BACKGROUND_SEED = 400_000
 """From this seed on, entries that write no key surround equal writes."""
+UNSTORED_SEED = 500_000
+"""From this seed on, those entries surround large requests that store no key."""
 _WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
@@ -80,6 +84,8 @@ class Member:
     """The values in a raft log that is full of the txns since each startup."""
     write_counts: dict[str, int] = field(default_factory=dict)
     """The writes since each startup, for members with background traffic."""
+    write_shares: dict[str, float] = field(default_factory=dict)
+    """Their share of the raft entries while they were sent."""
 
     def save(self, path):
         text = json.dumps(vars(self), default=Evidence.to_json)
@@ -95,6 +101,8 @@ class Member:
 
 def record(seed, folder):
     """Run the member of a seed, with its files in `folder`."""
+    if seed >= UNSTORED_SEED:
+        return _record_unstored(seed, folder)
     if seed >= BACKGROUND_SEED:
         return _record_background(seed, folder)
     if seed >= TXN_SEED:
@@ -185,32 +193,61 @@ def _record_background(seed, folder):
     size, keys = rng.randint(20_000, 90_000), rng.randint(2, 128)
     batch = put_batch((b"/app/%d" % n, size // keys + 1, 0) for n in range(keys))
     write = rng.choice((put(b"/app/0", size), guarded_put(b"/app/0", size), batch))
-    readings, counts = {}, {}
+
+    def send(count):
+        _send(etcd, [write] * count)
+        with EtcdClient(etcd.client_url, timeout_s=60) as client:
+            client.compact(client.status().header.revision)
+
     with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
-        for moment in ("running", "restarted"):
-            if moment == "restarted":
-                restart(etcd)
-            counts[moment] = rng.choice((0, 40, 120, 120, 300, 300))
-            _write_in_background(etcd, write, counts[moment], rng)
-            readings[moment] = _readings(etcd, folder)
+        return _two_startups(etcd, folder, send, length.longest * size, rng)
+
+
+def _record_unstored(seed, folder):
+    rng, load = random.Random(seed), LOADS[seed % len(LOADS)]
+    release = rng.choice(V2_RELEASES if load == "v2 writes" else CURRENT)
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    count, size = rng.choice((10_000, 100_000)), rng.randint(20_000, 200_000)
+    length = LogLength.of(release_of(release), {"snapshot-count": str(count)})
+    flags = [*_FLAGS, f"--snapshot-count={count}", "--bcrypt-cost=4"]
+    flags += ["--enable-v2"] * (load == "v2 writes")
+    with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
+        _send(etcd, _heartbeats(3))
+        send = partial(send_unstored, etcd, load, size)
+        return _two_startups(etcd, folder, send, length.longest * size, rng)
+
+
+def _two_startups(etcd, folder, send, full_log_bytes, rng):
+    readings, counts, shares = {}, {}, {}
+    for moment in ("running", "restarted"):
+        if moment == "restarted":
+            restart(etcd)
+        counts[moment] = rng.choice((0, 40, 120, 120, 300, 300))
+        shares[moment] = _write_in_background(etcd, send, counts[moment], rng)
+        readings[moment] = _readings(etcd, folder)
     return Member(
         **readings,
         needed_bytes=0,
         steps_bytes=0,
-        full_log_bytes=dict.fromkeys(readings, length.longest * size),
+        full_log_bytes=dict.fromkeys(readings, full_log_bytes),
         write_counts=counts,
+        write_shares=shares,
     )
 
 
-def _write_in_background(etcd, write, count, rng):
+def _write_in_background(etcd, send, count, rng):
+    """Return the writes' share of the entries that were added while they were sent."""
     kinds, between = draw_kinds(rng), rng.choice((0, 20, 200))
     send_background(etcd, kinds, rng.choice((0, 105, 2000)))
     with EtcdClient(etcd.client_url, timeout_s=60) as client:
+        first = client.status().raftIndex
         for _ in range(count // 20):
-            _send(etcd, [write] * 20)
-            client.compact(client.status().header.revision)
+            send(20)
             send_background(etcd, kinds, between)
+        entry_count = client.status().raftIndex - first
     send_background(etcd, kinds, rng.choice((0, 105, 600, 6000)))
+    return count / max(1, entry_count)
 
 
 def _log_flags(kind, line, size, rng):

@@ -19,6 +19,7 @@ _LOG_EXCESS = 1.5
 _SUBJECTS = {
     "leases-without-keys": "leases",
     "deleted-keys": "deleted keys",
+    "v2-store": "the v2 store",
     "no-space": "alarms",
     "raft-log": "the raft log",
     "limit-too-low": "the memory limit",
@@ -47,6 +48,7 @@ def violations(member):
                     *_wrong_limits(needed, full, less, report),
                     *_wrong_worst_case(member.full_log_bytes.get(moment, 0), less),
                     *_wrong_with_background(member, moment, evidence, less),
+                    *_wrong_same_traffic(member, moment, evidence, less),
                     *_wrong_steps(member, less, report),
                     *_wrong_findings(causes, full, less),
                 )
@@ -101,15 +103,37 @@ def _wrong_with_background(member, moment, evidence, less):
     """
     if (writes := member.write_counts.get(moment)) is None:
         return
-    has_all_sources = evidence is getattr(member, moment)[""]
+    # Requests that store no key can be counted only while they are in the raft log.
+    is_visible = evidence is getattr(member, moment)[""] and (
+        evidence.capture.counts.put_total >= writes or _has_large_entries(evidence)
+    )
     if less.limits and writes < LEARNT_ENTRIES:
         yield f"a limit after {writes} writes"
-    if not less.limits and writes >= LEARNT_ENTRIES and has_all_sources:
+    if not less.limits and writes >= LEARNT_ENTRIES and is_visible:
         yield f"no limit after {writes} writes"
     for limit in less.limits:
         ratio = limit.terms[Term.RAFT_LOG] / member.full_log_bytes[moment]
         if ratio > _LOG_EXCESS:
             yield f"the raft log of the worst case is {ratio:.1f} times too large"
+
+
+def _has_large_entries(evidence):
+    """Return whether the WAL has 100 of a member's equal writes."""
+    wal = evidence.wal
+    return wal and wal.size_bytes >= LEARNT_ENTRIES * max(wal.entry_bytes_max, 20_000)
+
+
+def _wrong_same_traffic(member, moment, evidence, less):
+    """With the WAL, the limit for the same traffic covers the mix while it wrote."""
+    if (same := less.same_traffic_limit) is None:
+        return
+    size = same.limit_bytes
+    if not less.observed_limit.limit_bytes <= size <= less.limits[0].limit_bytes:
+        yield "the limit for the same traffic is not between the other two"
+    if _has_large_entries(evidence):
+        log = member.write_shares.get(moment, 0) * member.full_log_bytes.get(moment, 0)
+        if size < log:
+            yield f"same traffic: {size // MIB} < {log // MIB} MiB of raft log"
 
 
 def _wrong_steps(member, less, report):

@@ -1,4 +1,4 @@
-"""Entries that write no key neither unlock a limit nor lower it."""
+"""Small entries that put no key neither unlock a limit nor lower it."""
 
 import json
 from dataclasses import replace
@@ -36,6 +36,7 @@ OTHERS = {
 }
 """The series that each kind of entry raises."""
 PUT = {"key": b"k", "value": bytes(SIZE)}
+KEY = {"key": b"k"}
 COMPARE = {"key": b"k", "version": 1}
 
 
@@ -206,17 +207,23 @@ def test_other_entries_hide_no_restart(evidence):
 @pytest.mark.parametrize(
     ("request_", "counts"),
     [
-        ({"put": PUT}, (1, 0)),
-        ({"txn": {"success": [{"request_range": {}}, {"request_put": PUT}]}}, (1, 0)),
-        ({"txn": {"compare": [COMPARE], "failure": [{"request_put": PUT}]}}, (1, 1)),
-        ({"txn": {"compare": [PUT], "success": [{"request_put": PUT}]}}, (1, 1)),
-        ({"txn": {"success": [{"request_delete_range": {"key": b"k"}}]}}, (0, 0)),
-        ({"lease_grant": {"TTL": 5}}, (0, 0)),
+        ({"put": KEY}, (1, 0, 0)),
+        ({"put": PUT}, (1, 0, 1)),
+        (
+            {"txn": {"success": [{"request_range": {}}, {"request_put": KEY}]}},
+            (1, 1, 0),
+        ),
+        ({"txn": {"compare": [COMPARE], "failure": [{"request_put": KEY}]}}, (1, 1, 0)),
+        ({"txn": {"compare": [PUT], "success": [{"request_put": KEY}]}}, (1, 0, 1)),
+        ({"txn": {"success": [{"request_delete_range": KEY}]}}, (0, 0, 0)),
+        ({"txn": {"success": [{"request_delete_range": KEY}] * 50}}, (1, 0, 1)),
+        ({"lease_grant": {"TTL": 5}}, (0, 0, 0)),
+        ({"header": {"username": "u" * 64, "ID": 1 << 63}, "alarm": {}}, (0, 0, 0)),
     ],
 )
-def test_wal_shows_which_entries_may_put_a_key(tmp_path, request_, counts):
+def test_wal_shows_which_entries_are_part_of_the_load(tmp_path, request_, counts):
     writes = wal_of(tmp_path, [request_]).writes
-    assert (writes.count, writes.conditional_count) == counts
+    assert (writes.count, writes.conditional_count, writes.large_count) == counts
 
 
 @pytest.mark.parametrize("kind", ["probes", "failed txns"])

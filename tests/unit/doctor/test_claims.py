@@ -225,5 +225,5 @@ def test_brief_report_has_the_steps_and_one_limit():
     )
     for finding in diagnosis.findings:
         assert all(line in brief for line in finding.command.splitlines())
-    assert (brief.count("GOMEMLIMIT="), whole.count("GOMEMLIMIT=")) == (1, 3)
+    assert (brief.count("GOMEMLIMIT="), whole.count("GOMEMLIMIT=")) == (1, 2)
     assert "Terms of the limit" in whole

@@ -224,8 +224,8 @@ def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
     assert not miniet.diagnose(evidence).limits
 
 
-def test_healthy_member_without_a_limit_is_told_that_the_figure_is_a_minimum():
-    assert "add room for their growth" in page(scraped())
+def test_healthy_member_without_a_limit_is_told_to_add_room_for_growth():
+    assert "more data or clients, add room" in page(scraped())
 
 
 def test_small_extra_at_startup_is_not_called_the_peak():

@@ -14,6 +14,7 @@ from miniet.client import EtcdClient
 from miniet.evidence import Evidence, collect
 from miniet.units import MIB
 from tests.support.ablation.members import restart
+from tests.support.ablation.unstored import send_unstored
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -135,6 +136,25 @@ def probes_after_writes(etcd):
     """300 writes of 50 kB, followed by 3,000 health probes."""
     _rewrite(etcd, 300, 50_000)
     _send(etcd, [_PROBE] * 3000)
+
+
+@load("3.5", limit_mib=512)
+def probes_between_writes(etcd):
+    """110 writes of 20 kB, each followed by 20 health probes."""
+    _send(etcd, [put(b"/app/state", 20_000), *[_PROBE] * 20] * 110)
+
+
+@load("3.5", limit_mib=256)
+def failed_txns(etcd):
+    """10 small writes, and 800 txns of 40 kB whose comparison fails."""
+    _heartbeats(etcd, 10)
+    send_unstored(etcd, "failed txns", 40_000, 800)
+
+
+@load("3.5", "--enable-v2", limit_mib=256)
+def v2_writes(etcd):
+    """800 v2 writes of 40 kB."""
+    send_unstored(etcd, "v2 writes", 40_000, 800)
 
 
 @load("3.6", limit_mib=256)
