@@ -137,7 +137,7 @@ class Diagnosis:
     may_cover_old_wal: bool = False
     """Whether `limits` may still reflect the raft log flags before the last restart."""
     same_traffic_limit: MemoryLimit | None = None
-    """`limits` if the raft log fills with the present mix of writes and probes."""
+    """`limits` for the present mix of writes and probes; None without the WAL."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"

@@ -188,10 +188,10 @@ class Sizing:
     def same_traffic(self) -> MemoryLimit:
         """Return the worst case, but with the present mix of writes and probes."""
         facts, observed = self.case.facts, self._measurements()
-        means = facts.traffic_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
+        means = facts.mean_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
         each = max(
             mean_entry_bytes(self.case, self.case.ledger.size(Part.RAFT_LOG)),
-            facts.log_heap_bytes(max(*means, facts.mean_entry_bytes), 1),
+            facts.log_heap_bytes(max(means), 1),
             self.full_log_bytes // facts.full_log_count,
         )
         mixed = replace(observed, entry_bytes=min(each, observed.entry_bytes))
@@ -286,11 +286,12 @@ class Sizing:
     def _limit(self, capture: Capture, observed: Observed, lists: int) -> MemoryLimit:
         facts = self.case.facts
         replication = self.replication or facts.replication
+        v2_bytes = observed.fills_log * facts.v2_snapshot_bytes
         return limit_of(
             capture,
             listing_clients=lists,
             peer_count=replication.has_peers * max(1, facts.peer_count),
-            observed=observed,
+            observed=replace(observed, other_bytes=observed.other_bytes + v2_bytes),
             write_rate=replication.rate,
         )
 
@@ -393,9 +394,11 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     # With new flags, the raft log never reaches the length of the worst case.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
+    advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+    if case.evidence.wal is None:  # only it shows whether probes accompany the writes
+        return advice
     same = max((each.same_traffic() for each in raised), key=_size)
-    advice = Advice(findings, limits, observed, reduced, is_recent)
-    return replace(advice, with_fixes=advised, same_traffic=same)
+    return replace(advice, same_traffic=same)
 
 
 def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:

@@ -23,10 +23,15 @@ from math import ceil
 from miniet.doctor import rates
 from miniet.doctor.member_facts import MemberFacts
 from miniet.doctor.thresholds import CONTINUING_SHARE, NOISE_BYTES
-from miniet.evidence.entry_sizes import CHUNK_ENTRIES, PROBE_BYTES_MAX, RECENT_ENTRIES
+from miniet.evidence.entry_sizes import (
+    CHUNK_ENTRIES,
+    PROBE_BYTES_MAX,
+    RECENT_ENTRIES,
+    WINDOWS,
+)
 from miniet.evidence.key_sizes import TOP_COUNT
 from miniet.evidence.model import WalWrites
-from miniet.evidence.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED
+from miniet.evidence.traffic import DELETE_TOTAL, FROM_WAL, LEASES_REVOKED, V2_WRITES
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.limit import LEARNT_ENTRIES, is_learnt
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
@@ -34,6 +39,8 @@ from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
+_V2_SNAPSHOT_COPIES = 12_000
+"""Of a mean v2 write: 1,000 events with two values each, copied about six times."""
 _PROFILE_ERROR = 2
 """How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
 
@@ -233,12 +240,6 @@ class RaftFacts(MemberFacts):
         return self._of_present_load(means) if means else 0
 
     @property
-    def traffic_entry_bytes(self) -> int:
-        """The same, or without the WAL the highest possible mean since startup."""
-        mean_max = self.written_bytes // max(1, self.applied_count_min)
-        return self.sustained_entry_bytes or mean_max
-
-    @property
     def has_burst_ended(self) -> bool:
         """Whether the WAL shows that much smaller writes have followed that load."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
@@ -315,9 +316,7 @@ class RaftFacts(MemberFacts):
         """
         count = max(self._writes_by_keys, self._writes_by_revisions)
         v2_count = self.v2_write_count
-        if (
-            self.is_restarted
-        ):  # the metric includes the writes that the startup replayed
+        if self.is_restarted:  # the metric also counts replayed writes
             v2_count -= min(v2_count, self.snapshot_count)
         return min(self.write_count_max, count + v2_count)
 
@@ -470,7 +469,8 @@ class RaftFacts(MemberFacts):
     def _log_write_count(self) -> int:
         """Entries in the raft log, without those that a source shows to be no writes.
 
-        The WAL does not record whether a request succeeded. The metrics do.
+        The WAL does not record whether a request succeeded. The metrics do. Failed
+        entries would lower the mean, so large ones count only if few writes succeeded.
         """
         count, others = self.log_count, self.applied_count - self.write_count_min
         if writes := self._wal_writes:
@@ -479,7 +479,9 @@ class RaftFacts(MemberFacts):
             others += self._rejected("Put") + self._rejected("Txn")
         count -= self.is_running * others
         count = min(count, self._within_revisions(count) + self.v2_write_count)
-        return max(count, writes.large_count if writes else 0)
+        if writes and count < LEARNT_ENTRIES:
+            return max(count, writes.large_count)
+        return max(0, count)
 
     @property
     def _log_write_count_min(self) -> int:
@@ -519,12 +521,30 @@ class RaftFacts(MemberFacts):
 
     @property
     def diluted_bytes(self) -> int:
-        """Mean entry size while the newest 100 large entries arrived; else 0."""
+        """Mean size of all entries between the newest large ones; 0 without the WAL."""
         writes = self._wal_writes
         if writes is None or len(writes.large_ages) < 2:
+            return self.sustained_entry_bytes
+        newest, *ages = writes.large_ages
+        spans = zip(WINDOWS, (age - newest + 1 for age in ages), strict=False)
+        each = max(writes.size_bytes // writes.large_count, self.recent_write_bytes)
+        means = [each * count // span for count, span in spans]
+        # In a pause between batches, include the earlier pauses.
+        return self._of_present_load(means) if newest > CHUNK_ENTRIES else means[0]
+
+    @property
+    def v2_snapshot_bytes(self) -> int:
+        """The heap that a raft snapshot needs for a full history of v2 events."""
+        count, entries = self.v2_write_count, self.applied_count
+        # A v3 txn may hold a value twice: in its comparison and in its put.
+        size = self.written_bytes - 2 * self.counts.put_bytes_total
+        if wal := self.evidence.wal:
+            v2 = ((s.size_bytes, s.count) for s in wal.by_type if s.name == "v2")
+            size, entries = next(v2, (0, 0))
+            count = min(self.total(V2_WRITES), entries)
+        if count < LEARNT_ENTRIES:
             return 0
-        share = CHUNK_ENTRIES / (writes.large_ages[1] - writes.large_ages[0] + 1)
-        return round(share * writes.size_bytes / writes.large_count)
+        return _V2_SNAPSHOT_COPIES * max(0, size - PROBE_BYTES_MAX * entries) // count
 
     def undiluted_bytes(self, log_bytes: int) -> int:
         """Return a write's mean size, whatever else the raft log has; 0 if unknown.
@@ -539,7 +559,9 @@ class RaftFacts(MemberFacts):
             each = self._remaining_write_bytes(writes.size_bytes)
         else:  # the failed txns may be the small ones
             each = writes.size_bytes // max(1, self._log_write_count)
-        return max(writes.size_bytes // writes.count, min(each, wal.entry_bytes_max))
+        if self.put_bytes <= self.write_count_max * wal.entry_bytes_max:
+            each = min(each, wal.entry_bytes_max)  # no larger writes have left the log
+        return max(each, writes.size_bytes // writes.count)
 
     def _remaining_write_bytes(self, log_bytes: int) -> int:
         """Return `mean_write_bytes`, unless the larger writes have left the log."""

@@ -114,7 +114,8 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
     facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
         return 0
-    each = facts.log_heap_bytes(facts.traffic_entry_bytes, 1)
+    mean_max = facts.written_bytes // max(1, facts.applied_count_min)
+    each = facts.log_heap_bytes(facts.sustained_entry_bytes or mean_max, 1)
     outgrows = _outgrows(case, each * facts.full_log_count, limit)
     knows_load = knows_entry_bytes(case) or facts.has_unread_load
     if not knows_load and (outgrows or facts.is_restarted):
@@ -161,7 +162,7 @@ def _filling_log(case: Case) -> Finding | None:
     if shorter.longest >= facts.full_log_count:  # they would only shorten a replay
         flags = {}
     steps = change_settings(case, flags) if flags else []
-    if _outgrows(case, each * shorter.longest, limit):
+    if _outgrows(case, each * shorter.longest + facts.v2_snapshot_bytes, limit):
         steps.insert(0, RAISE_FOR_LOG)
     effect = _effect(case, shorter) if flags else _ONLY_CLIENTS
     return Finding(

@@ -306,7 +306,7 @@ class WalWrites:
     count: int
     size_bytes: int
     conditional_count: int
-    """Small txns among them, which are part of the load only if they succeeded."""
+    """Txns among them that have a comparison, and so may have written nothing."""
     recent_bytes: Sequence[int]
     """Mean size of the newest 100, 200, ... 500 of these entries."""
     large_count: int = 0

@@ -15,6 +15,7 @@ from miniet.memory.counts import Counts
 from miniet.releases import Release
 
 LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
+V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
 """Names of each metric: today's name, then the name in 3.3."""
@@ -185,7 +186,7 @@ class Traffic:
     @cached_property
     def v2_write_count(self) -> int:
         """Writes of clients to the v2 store."""
-        count = self.total("etcd_debugging_store_writes_total")
+        count = self.total(V2_WRITES)
         return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
 
     @property

@@ -314,8 +314,10 @@ def _with_highest_traffic(
     member: MemberReport, cluster: Sequence[MemberReport]
 ) -> Diagnosis:
     """Return a member's diagnosis with the cluster's highest limit for its traffic."""
-    limits = filter(None, (each.diagnosis.same_traffic_limit for each in cluster))
-    highest = max(limits, key=lambda limit: limit.limit_bytes, default=None)
+    limits = [m.diagnosis.same_traffic_limit for m in cluster if m.diagnosis.limits]
+    highest = max(filter(None, limits), key=lambda n: n.limit_bytes, default=None)
+    if None in limits:  # that member may need more
+        highest = None
     return replace(member.diagnosis, same_traffic_limit=highest)
 
 

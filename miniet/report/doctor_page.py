@@ -383,32 +383,29 @@ def _worst_case_basis(diagnosis: Diagnosis) -> str:
 def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
     """Return whether the entries between the writes make a lower limit suffice."""
     limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
-    return bool(same and same.limit_bytes < _LOWER_SHARE * limit.limit_bytes)
+    return bool(same and _is_lower(same, limit))
 
 
 def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
     """Give the limit for the same traffic, or else explain a very high `first`."""
     same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
-    if not (same and observed):
+    has_new_flags = any(each.flags for each in diagnosis.findings)
+    if not observed or (has_new_flags and first is diagnosis.limit_during_fixes):
         return ""
-    if first is diagnosis.limit_during_fixes and any(
-        f.flags for f in diagnosis.findings
-    ):
-        return ""  # the new flags shorten the raft log
-    sizes = same.limit_bytes, first.limit_bytes
-    if min(sizes) < _LOWER_SHARE * max(sizes):
-        traffic, caveat = "the same traffic", ""
-        if not diagnosis.knows_recent_writes:
-            traffic = "the average traffic since startup"
-            caveat = " That is too low if the writes began only recently."
+    if same and (_is_lower(same, first) or _is_lower(first, same)):
         least = "at least " * bool(same.unknown or same.lacks_write_rate)
         return (
-            f"If {traffic} continues and fills the raft log, the member needs "
-            f"{least}{limit_text(same.limit_bytes, same.go_limit_bytes)}.{caveat}"
+            "If the same traffic continues and fills the raft log, the member needs "
+            f"{least}{limit_text(same.limit_bytes, same.go_limit_bytes)}."
         )
     if first.limit_bytes < 10 * observed.limit_bytes:
         return ""
-    return f"So far, {observed.limit_bytes // MIB} MiB would have been enough."
+    but = ", but more writes will enlarge the raft log" * _adds_log(first, observed)
+    return f"So far, {observed.limit_bytes // MIB} MiB would have been enough{but}."
+
+
+def _is_lower(limit: MemoryLimit, other: MemoryLimit) -> bool:
+    return limit.limit_bytes < _LOWER_SHARE * other.limit_bytes
 
 
 def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
@@ -456,27 +453,24 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
     if not present or not observed or present >= advised.limit_bytes:
         return ""
     if advised is diagnosis.limit_during_fixes:
-        return f"The present limit is only {size(present)}."
+        return f"The present limit is only {size(present)}, so raise it."
     subject = f"The present limit of {size(present)}"
     same = diagnosis.same_traffic_limit or advised
     if needed := diagnosis.limit_during_fixes:
         is_enough = present >= needed.limit_bytes
         return f"{subject} is {'enough' if is_enough else 'too low'} for the fixes."
     if present >= same.limit_bytes and _has_lighter_traffic(diagnosis):
-        if not diagnosis.knows_recent_writes:
-            return (
-                "Run `miniet doctor` on the member's host to see whether the present "
-                f"limit of {size(present)} is enough."
-            )
         go = " if you set the lower GOMEMLIMIT" * (
             present < same.without_go_limit_bytes
         )
         return f"{subject} covers that, so you can keep it{go}."
     if present >= observed.limit_bytes:
-        event = "more of the same writes"
-        if not _adds_log(same, observed):
-            event = "the worst case"
-        return f"{subject} is enough for now; raise it if you expect {event}."
+        if diagnosis.same_traffic_limit and _adds_log(same, observed):
+            needed = same if _has_lighter_traffic(diagnosis) else advised
+            action = f"to {needed.limit_bytes // MIB} MiB if such writes will continue"
+        else:
+            action = "if you expect the worst case"
+        return f"{subject} is enough for now; raise it {action}."
     if present >= observed.unreclaimable_bytes:
         return f"{subject} leaves little reserve, so raise it."
     return f"{subject} may be too low, so raise it."

@@ -5,6 +5,7 @@ This module needs the storage packages, which are Unix-only: import it where it 
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from itertools import compress
 from pathlib import Path
 
 from miniet import datadir
@@ -151,16 +152,17 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     """Summarize the entries from `first_index` on; None if they cannot be read."""
     types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
-    write_kinds: list[bytes | None] = []
+    is_write: list[bool] = []
+    has_compare: list[bool] = []
     try:
         oldest = list_segments(directory)[0].first_index
         after = max(first_index - 1, oldest)
         for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
             kind, key, own = _request(head)
-            is_write = size > PROBE_BYTES_MAX or _has_put(kind, head)
-            # A new leader may overwrite entries.
-            sizes[index - after - 1 :] = [size]
-            write_kinds[index - after - 1 :] = [kind if is_write else None]
+            at = index - after - 1  # a new leader may overwrite entries
+            sizes[at:] = [size]
+            is_write[at:] = [size > PROBE_BYTES_MAX or _has_put(kind, head)]
+            has_compare[at:] = [kind == b"txn" and _find(head, (_TXN, _COMPARE))[1] > 0]
             types.add(kind, size)
             if key and size - own > max(own, _ENVELOPE_BYTES):
                 batches.add(key, size)
@@ -176,10 +178,8 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
     except (OSError, MinietError):
         return None
     sizes.reverse()
-    write_kinds.reverse()
-    writes = [n for n, kind in enumerate(write_kinds) if kind]
+    writes = [n for n, counts in enumerate(reversed(is_write)) if counts]
     large = [n for n in writes if sizes[n] > PROBE_BYTES_MAX]
-    small_kinds = [write_kinds[n] for n in writes if sizes[n] <= PROBE_BYTES_MAX]
     step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
     return WalFacts(
         first_index=after + 1,
@@ -199,7 +199,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         writes=WalWrites(
             count=len(writes),
             size_bytes=sum(sizes[n] for n in writes),
-            conditional_count=small_kinds.count(b"txn"),
+            conditional_count=sum(compress(has_compare, is_write)),
             recent_bytes=recent_means([sizes[n] for n in writes]),
             large_count=len(large),
             large_ages=tuple(large[n - 1] for n in (1, *WINDOWS) if n <= len(large)),

@@ -211,10 +211,10 @@ def test_other_entries_hide_no_restart(evidence):
         ({"put": PUT}, (1, 0, 1)),
         (
             {"txn": {"success": [{"request_range": {}}, {"request_put": KEY}]}},
-            (1, 1, 0),
+            (1, 0, 0),
         ),
         ({"txn": {"compare": [COMPARE], "failure": [{"request_put": KEY}]}}, (1, 1, 0)),
-        ({"txn": {"compare": [PUT], "success": [{"request_put": KEY}]}}, (1, 0, 1)),
+        ({"txn": {"compare": [PUT], "success": [{"request_put": KEY}]}}, (1, 1, 1)),
         ({"txn": {"success": [{"request_delete_range": KEY}]}}, (0, 0, 0)),
         ({"txn": {"success": [{"request_delete_range": KEY}] * 50}}, (1, 0, 1)),
         ({"lease_grant": {"TTL": 5}}, (0, 0, 0)),

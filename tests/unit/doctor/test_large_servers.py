@@ -68,7 +68,7 @@ def test_short_report_says_if_its_limit_is_mostly_for_a_log_that_is_not_full():
     limit, text = one_limit(evidence.capture, diagnosis)
     so_far = diagnosis.observed_limit.limit_bytes
     assert limit > 20 * so_far
-    assert f"So far, {so_far // MIB} MiB would have been enough." in text
+    assert f"So far, {so_far // MIB} MiB would have been enough, but more" in text
 
 
 def test_a_sorted_range_is_named_despite_its_small_response():

@@ -108,7 +108,7 @@ def test_only_entries_between_the_writes_lower_the_limit_for_the_same_traffic(
     [
         (512, "so you can keep it."),
         (320, "so you can keep it if you set the lower GOMEMLIMIT"),
-        (200, "is enough for now; raise it if you expect more of the same writes."),
+        (200, "is enough for now; raise it to 288 MiB if such writes will continue."),
         (100, "leaves little reserve, so raise it."),
     ],
 )
@@ -133,3 +133,37 @@ def test_cluster_gets_the_highest_limit_for_the_same_traffic(is_brief):
     members = [MemberReport(evidence, first), MemberReport(evidence, busier)]
     report = " ".join(write(cluster_page(members, is_brief=is_brief)).split())
     assert "fills the raft log, the member needs 800 MiB" in report
+
+
+def test_writes_in_batches_are_averaged_with_the_pauses_between_them(tmp_path):
+    wal = wal_of(tmp_path, ([{"put": PUT}] * 120 + [PROBE] * 2400) * 3)
+    evidence = replace(member(360, "probes", 7200, before=0), wal=wal)
+    log_bytes = miniet.diagnose(evidence).same_traffic_limit.terms[Term.RAFT_LOG]
+    assert 1 < log_bytes / (FULL_LOG / 21) < 1.6
+
+
+def test_only_the_wal_shows_whether_the_probes_accompany_the_writes():
+    diagnosis = miniet.diagnose(member(100, "probes", 2000, before=0))
+    assert diagnosis.limits
+    assert diagnosis.same_traffic_limit is None
+
+
+@pytest.mark.parametrize("size", [10, 300])
+def test_failed_txns_do_not_replace_writes_that_have_left_the_log(tmp_path, size):
+    wal = wal_of(tmp_path, [guarded(KEY | {"value": bytes(size)})] * 125)
+    evidence = replace(member(300, "failed txns", 200_000, before=0), wal=wal)
+    assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_failed_txns_just_above_a_probe_do_not_lower_the_worst_case(tmp_path):
+    failed = guarded(KEY | {"value": bytes(300)})
+    wal = wal_of(tmp_path, [{"put": PUT}, *[failed] * 20] * 150)
+    evidence = replace(member(0, "failed txns", 150, before=150), wal=wal)
+    assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_limit_for_the_fixes_covers_a_raft_snapshot_of_the_v2_history():
+    """With the advised flags and little garbage, this load peaked at 509 MiB."""
+    diagnosis = miniet.diagnose(readings_of("v2_writes")["On the host"])
+    assert 509 * MIB < diagnosis.limit_during_fixes.limit_bytes < 2 * 509 * MIB
+    assert diagnosis.findings[0].steps[0].demands_limit
