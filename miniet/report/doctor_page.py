@@ -448,7 +448,7 @@ def _during_fixes(diagnosis: Diagnosis) -> str:
 
 
 def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
-    """Compare the present limit with the advice. One that is too low is a finding."""
+    """Say whether to act on a present limit that is below the advised one."""
     present, observed = diagnosis.ledger.limit_bytes, diagnosis.observed_limit
     if not present or not observed or present >= advised.limit_bytes:
         return ""
@@ -460,16 +460,15 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
         is_enough = present >= needed.limit_bytes
         return f"{subject} is {'enough' if is_enough else 'too low'} for the fixes."
     if present >= same.limit_bytes and _has_lighter_traffic(diagnosis):
-        go = " if you set the lower GOMEMLIMIT" * (
-            present < same.without_go_limit_bytes
-        )
-        return f"{subject} covers that, so you can keep it{go}."
+        needs_go_limit = present < same.without_go_limit_bytes
+        condition = " if you set the lower GOMEMLIMIT" * needs_go_limit
+        return f"{subject} covers that, so you can keep it{condition}."
     if present >= observed.limit_bytes:
-        if diagnosis.same_traffic_limit and _adds_log(same, observed):
-            needed = same if _has_lighter_traffic(diagnosis) else advised
-            action = f"to {needed.limit_bytes // MIB} MiB if such writes will continue"
-        else:
-            action = "if you expect the worst case"
+        action = "if you expect the worst case"
+        if _has_lighter_traffic(diagnosis):
+            action = f"to {same.limit_bytes // MIB} MiB if this traffic is typical"
+        elif diagnosis.same_traffic_limit and _adds_log(same, observed):
+            action = "if you expect more writes as large as those so far"
         return f"{subject} is enough for now; raise it {action}."
     if present >= observed.unreclaimable_bytes:
         return f"{subject} leaves little reserve, so raise it."

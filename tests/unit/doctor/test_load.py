@@ -108,7 +108,7 @@ def test_only_entries_between_the_writes_lower_the_limit_for_the_same_traffic(
     [
         (512, "so you can keep it."),
         (320, "so you can keep it if you set the lower GOMEMLIMIT"),
-        (200, "is enough for now; raise it to 288 MiB if such writes will continue."),
+        (200, "is enough for now; raise it to 288 MiB if this traffic is typical."),
         (100, "leaves little reserve, so raise it."),
     ],
 )
