@@ -40,7 +40,7 @@ from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
 _V2_SNAPSHOT_COPIES = 12_000
-"""Of a mean v2 write: 1,000 events with two values each, copied about six times."""
+"""The v2 store keeps 1,000 events of two values. A snapshot makes six copies."""
 _PROFILE_ERROR = 2
 """How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
 
@@ -329,7 +329,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def has_unread_load(self) -> bool:
-        """Whether large entries that put no key are the load, and the WAL is unread."""
+        """Whether the doctor needs the WAL to count requests such as large failed txns.
+
+        Their sign in the metrics is far more bytes written to the WAL than to keys.
+        """
         if self.is_log_read or self.knows_mean_write:
             return False
         count = self.applied_count

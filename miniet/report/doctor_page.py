@@ -371,7 +371,7 @@ def two_limits(diagnosis: Diagnosis) -> tuple[str, Block]:
 
 
 def _worst_case_basis(diagnosis: Diagnosis) -> str:
-    """Say what the worst case assumes."""
+    """Return the sentence that lists the assumptions of the worst-case limit."""
     text = "That case assumes a raft log full of writes like those so far"
     if _has_lighter_traffic(diagnosis):
         text += ", with no health probes or other small entries between them"

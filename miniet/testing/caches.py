@@ -1,6 +1,6 @@
 """`check_cache`: compares a user's cache with the server, across compactions.
 
-It writes during these outages:
+The check disconnects the cache's client in four ways, and writes keys meanwhile:
 
 - A reconnection: the connection drops, and nothing is compacted. Sometimes it drops
   again between the `created` response and the first event. This catches a cache that
@@ -90,9 +90,9 @@ def check_cache(
     a history needs two keys and a second value or a delete, or else four keys, each in
     its own request.
 
-    The key `-` is not compared. The expiry of leases on the history's keys is postponed
-    until the last outage. A txn that reads an old revision fails if the check has
-    compacted that revision.
+    The cache need not contain the filler key `-`. Leases on the history's keys do not
+    expire before the last outage. A txn that reads an old revision fails if the check
+    has compacted that revision.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 

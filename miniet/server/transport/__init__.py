@@ -30,8 +30,9 @@ The server closes a connection that breaks its protocol or one of these limits:
                10,000 frames that carry no request, plus 1,000 per second and 4 per
                call or response
 
-Each port logs the client and the reason for 20 closures in a row, then for one per
-second, with a count of the rest. TCP keepalive probes start after 30 s.
+The server logs each closed connection with its client and the reason. After a burst of
+20 such lines, a port logs only one per second, with the number that it has omitted.
+TCP keepalive probes start after 30 s.
 
 Imports `settings`, `rpc` and `http`.
 """
