@@ -32,6 +32,8 @@ and a fixed number in releases without a flag for it."""
 SNAPSHOT_HOLD_S = 30
 """After it has sent a snapshot, a leader does not truncate its log for this long, so
 that the follower can continue from the snapshot (`releaseDelayAfterSnapshot`)."""
+APPLY_LAG_MAX = 5_000
+"""If more committed entries than this are not yet applied, new requests are refused."""
 QUOTA_BYTES = 2 << 30
 """Default space quota of all releases."""
 

@@ -165,6 +165,17 @@ class _Api:
     def is_serving(self, timeout_s: float) -> bool:
         return status.is_serving(self._endpoint, self._tls)
 
+    def commit_entry(self, timeout_s: float) -> None:
+        """Commit a raft entry that changes nothing.
+
+        This needs no login, because etcd checks permissions when it applies the entry.
+        """
+        from miniet.pb import rpc_pb2
+
+        anonymous = self._clients.get(self._url, "", "")
+        request, response_type = rpc_pb2.AuthStatusRequest(), rpc_pb2.AuthStatusResponse
+        anonymous.call("Auth/AuthStatus", request, response_type, timeout_s=timeout_s)
+
     def advance_member(self, seconds: float) -> None:
         raise UnsupportedError("a real etcd has no advance(); only miniet does")
 

@@ -5,10 +5,10 @@ import signal
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
 from miniet.cluster.status import MemberStatus
 from miniet.embedded.controls import Controls
@@ -21,6 +21,7 @@ from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.preload import is_test_run, restore_unloaded
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
+from miniet.releases import APPLY_LAG_MAX
 from miniet.server.errors import NotRunningError, StartError
 from miniet.terminal import get_logger
 
@@ -33,6 +34,8 @@ MINIET = (*python_command("miniet"), "serve")
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
+_UNBLOCK_S = 5.0
+"""Interval of `_unblock_startup`; etcd retries its startup proposal after 7 s."""
 _REASON_CHARACTERS_MAX = 300
 _COMPLAINT = re.compile(r"error|not defined|refused|in use|invalid", re.IGNORECASE)
 
@@ -219,14 +222,40 @@ class Member(Controls):
         process, run = self._process, self._run
         if process is None or run is None:
             raise StartError(f"{self.name} exited: {self.last_words()}")
-        probe = partial(run.probe, 2 * _PROBE_S, "is_serving", _PROBE_S)
-        if not process.wait_until(probe, START_S_MAX):
+        unblock_at_s = monotonic() + _UNBLOCK_S
+
+        def is_serving() -> bool:
+            nonlocal unblock_at_s
+            if monotonic() >= unblock_at_s:
+                self._unblock_startup()
+                unblock_at_s = monotonic() + _UNBLOCK_S
+            return bool(run.probe(2 * _PROBE_S, "is_serving", _PROBE_S))
+
+        if not process.wait_until(is_serving, START_S_MAX):
             problem = "is not serving" if process.is_running else "exited"
             if process.is_running:
                 self.kill()
             raise StartError(f"{self.name} {problem}: {self.last_words()}")
         self._clients.disconnect()
         self._repeat_conversion_warning()
+
+    def _unblock_startup(self) -> None:
+        """Commit a raft entry through a peer, if the members are real etcds.
+
+        etcd serves clients once it has applied its own startup proposal. If that entry
+        arrives inside a snapshot, it proposes again. But a snapshot does not advance
+        the applied index that etcd checks before a proposal. From 3.6 on, a member that
+        was over 5,000 entries behind therefore rejects each retry with "too many
+        requests" until it applies another entry. An idle cluster commits none.
+        """
+        for peer in self._members():
+            if peer is self or peer._has_pipe:
+                continue
+            with suppress(MinietError):  # the peer may stop, or deny the request
+                status = peer.raft_status()
+                if status and status.applied_index > APPLY_LAG_MAX:
+                    peer._link().call("commit_entry", _PROBE_S)
+                    return
 
     def _repeat_conversion_warning(self) -> None:
         """Show the user a warning that would otherwise stay in the member's log."""

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
 
 from miniet.deprecated import keep_old_names, required
 from miniet.engine.membership import Member
@@ -11,9 +10,6 @@ from miniet.releases import BASE_RELEASE, Release
 
 OnApplied = Callable[[Request, bool, float], None]
 """Takes the request, whether it succeeded, and the seconds it took."""
-
-APPLY_LAG_MAX: Final = 5_000
-"""If more committed entries than this are not yet applied, new requests are refused."""
 
 
 @dataclass(slots=True, frozen=True)
