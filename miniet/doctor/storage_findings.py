@@ -390,10 +390,11 @@ def largest_prefix(case: Case) -> str:
         return ""
     row = keys.prefixes.rows[0]
     scope = "" if keys.is_complete else " that was scanned"
-    held = size(row.counts.payload_bytes)
-    if not keys.is_exact:
-        held = f"about {rough_size(row.counts.payload_bytes)}"
-    return f"The largest prefix{scope} is {row.prefix}, with {held} of data."
+    logged = row.counts.log_bytes  # includes the requests that stored nothing
+    stored = row.counts.payload_bytes - logged
+    held = size(stored) if keys.is_exact else f"about {rough_size(stored)}"
+    in_log = f" and {size(logged)} in the raft log" if logged else ""
+    return f"The largest prefix{scope} is {row.prefix}, with {held} of data{in_log}."
 
 
 def _most_keys(case: Case) -> str:
