@@ -393,8 +393,11 @@ def largest_prefix(case: Case) -> str:
     logged = row.counts.log_bytes  # includes the requests that stored nothing
     stored = row.counts.payload_bytes - logged
     held = size(stored) if keys.is_exact else f"about {rough_size(stored)}"
-    in_log = f" and {size(logged)} in the raft log" if logged else ""
-    return f"The largest prefix{scope} is {row.prefix}, with {held} of data{in_log}."
+    if logged:
+        held = f"{size(logged)} in the raft log and {held} in the backend"
+    else:
+        held += " of data"
+    return f"The largest prefix{scope} is {row.prefix}, with {held}."
 
 
 def _most_keys(case: Case) -> str:
