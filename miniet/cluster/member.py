@@ -232,10 +232,11 @@ class Member(Controls):
             return bool(run.probe(2 * _PROBE_S, "is_serving", _PROBE_S))
 
         if not process.wait_until(is_serving, START_S_MAX):
-            problem = "is not serving" if process.is_running else "exited"
-            if process.is_running:
-                self.kill()
-            raise StartError(f"{self.name} {problem}: {self.last_words()}")
+            if not process.is_running:
+                raise StartError(f"{self.name} exited: {self.last_words()}")
+            self.kill()
+            # A member that hangs has survived the earlier errors in its log.
+            raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
         self._clients.disconnect()
         self._repeat_conversion_warning()
 
@@ -324,11 +325,14 @@ class Member(Controls):
 
     def last_words(self) -> str:
         """Return the first error in the member's log, or else the last line."""
-        lines = self.log_path.read_text(errors="replace").splitlines()
-        said = [line.strip() for line in lines if line.strip()] or ["no output"]
+        lines = self._log_lines()
         # etcd writes its whole usage below "flag provided but not defined".
-        complaints = (line for line in said if _COMPLAINT.search(line))
-        return next(complaints, said[-1])[:_REASON_CHARACTERS_MAX]
+        complaints = (line for line in lines if _COMPLAINT.search(line))
+        return next(complaints, lines[-1])[:_REASON_CHARACTERS_MAX]
+
+    def _log_lines(self) -> list[str]:
+        lines = self.log_path.read_text(errors="replace").splitlines()
+        return [line.strip() for line in lines if line.strip()] or ["no output"]
 
     @contextmanager
     def _deferring_expiry(self, leases: set[int], keys: set[bytes]) -> Iterator[None]:

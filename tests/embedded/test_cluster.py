@@ -185,6 +185,19 @@ def test_member_that_does_not_start_ends_the_others() -> None:
     assert not any(member.is_running for member in cluster.members)
 
 
+def test_startup_timeout_quotes_the_end_of_the_log(monkeypatch):
+    script = "echo a harmless error; echo cannot publish; exec sleep 600"
+    with miniet.Cluster(1, has_gates=False) as cluster:
+        [member] = cluster.members
+        member.stop()
+        member._command, member._has_pipe = ["sh", "-c", script], False
+        member.spawn()
+        wait_until(lambda: "publish" in member.log_path.read_text(), "its output")
+        monkeypatch.setattr("miniet.cluster.member.START_S_MAX", 0)
+        with pytest.raises(miniet.StartError, match="is not serving: cannot publish"):
+            member.wait_serving()
+
+
 @pytest.fixture
 def new_cluster():
     """A cluster whose counters start at zero."""
