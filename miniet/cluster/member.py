@@ -235,7 +235,7 @@ class Member(Controls):
             if not process.is_running:
                 raise StartError(f"{self.name} exited: {self.last_words()}")
             self.kill()
-            # A member that hangs has survived the earlier errors in its log.
+            # Quote the last line: the earlier errors in the log were not fatal.
             raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
         self._clients.disconnect()
         self._repeat_conversion_warning()
