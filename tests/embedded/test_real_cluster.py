@@ -6,16 +6,16 @@ import miniet
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 
-pytestmark = [pytest.mark.etcd, pytest.mark.slow]
+pytestmark = pytest.mark.etcd
 
 
 @pytest.mark.parametrize(
     ("release", "settings"),
     [
-        ("3.4", {}),
+        pytest.param("3.4", {}, marks=pytest.mark.slow),
         ("3.6", {}),
         ("3.6", {"tls": True, "users": {"app": "secret"}}),
-        ("3.7", {}),
+        pytest.param("3.7", {}, marks=pytest.mark.slow),
     ],
     ids=["3.4", "3.6", "3.6-secured", "3.7"],
 )
