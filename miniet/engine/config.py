@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from miniet.deprecated import keep_old_names, required
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
+from miniet.releases import APPLY_LAG_MAX as APPLY_LAG_MAX
 from miniet.releases import BASE_RELEASE, Release
 
 OnApplied = Callable[[Request, bool, float], None]
