@@ -33,7 +33,8 @@ SNAPSHOT_HOLD_S = 30
 """After it has sent a snapshot, a leader does not truncate its log for this long, so
 that the follower can continue from the snapshot (`releaseDelayAfterSnapshot`)."""
 APPLY_LAG_MAX = 5_000
-"""If more committed entries than this are not yet applied, new requests are refused."""
+"""etcd rejects proposals while its commit index exceeds its applied index by more
+than this."""
 QUOTA_BYTES = 2 << 30
 """Default space quota of all releases."""
 

@@ -168,7 +168,8 @@ class _Api:
     def commit_entry(self, timeout_s: float) -> None:
         """Commit a raft entry that changes nothing.
 
-        This needs no login, because etcd checks permissions when it applies the entry.
+        etcd commits an AuthStatus request before it checks the caller's permissions,
+        so an anonymous client is enough.
         """
         from miniet.pb import rpc_pb2
 

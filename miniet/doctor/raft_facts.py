@@ -40,7 +40,8 @@ from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
 _V2_SNAPSHOT_COPIES = 12_000
-"""The v2 store keeps 1,000 events of two values. A snapshot makes six copies."""
+"""Heap for a raft snapshot, in multiples of one v2 write. The v2 store keeps 1,000
+events, each with its new and previous value, and a snapshot copies them six times."""
 _PROFILE_ERROR = 2
 """How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
 
@@ -331,7 +332,7 @@ class RaftFacts(MemberFacts):
     def has_unread_load(self) -> bool:
         """Whether the doctor needs the WAL to count requests such as large failed txns.
 
-        Their sign in the metrics is far more bytes written to the WAL than to keys.
+        It does if the metrics show far more bytes written to the WAL than to keys.
         """
         if self.is_log_read or self.knows_mean_write:
             return False

@@ -30,8 +30,8 @@ The server closes a connection that breaks its protocol or one of these limits:
                10,000 frames that carry no request, plus 1,000 per second and 4 per
                call or response
 
-The server logs each closed connection with its client and the reason. After a burst of
-20 such lines, a port logs only one per second, with the number that it has omitted.
+When the server closes such a connection, it logs the client and the reason. After a
+burst of 20 lines, a port logs one per second, with the number of omitted lines.
 TCP keepalive probes start after 30 s.
 
 Imports `settings`, `rpc` and `http`.
