@@ -80,7 +80,7 @@ class ToyNode(Calls, requests.PointsToServer):
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._lease_ids = count(1)
-        self._has_unfinished_call = False
+        self._failure = ""  # why the last call did not finish
 
         self.raft_log = raft.MemoryStorage()
         self.backend = self._file.backend
@@ -301,18 +301,23 @@ class ToyNode(Calls, requests.PointsToServer):
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
-        """Surround a call: run step 7 after it, and notice if Ctrl-C interrupts it."""
+        """Surround a call: run step 7 after it, and notice if it does not finish."""
         self._require_open()
-        if self._has_unfinished_call:
-            raise RuntimeError("an earlier call was interrupted; create a new toy node")
-        self._has_unfinished_call = True
+        if self._failure:  # without a WAL, the node cannot repair half of a write
+            raise RuntimeError(
+                f"an earlier call {self._failure}; create a new toy node"
+            )
+        self._failure = "was interrupted"  # stays only after Ctrl-C or the like
         try:
             yield
+            self._tick()
         except (RequestError, NotImplementedError):  # a refusal is a complete call
-            self._has_unfinished_call = False
+            self._failure = ""
             raise
-        self._tick()
-        self._has_unfinished_call = False
+        except Exception as error:
+            self._failure = f"failed ({type(error).__name__}: {error})"
+            raise
+        self._failure = ""
 
     def _require_open(self) -> None:
         if not self._file.close.alive:

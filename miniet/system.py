@@ -5,6 +5,7 @@ read etcd's data files; the others check `unsupported` first.
 """
 
 import errno
+import mmap
 import os
 import shutil
 import socket
@@ -56,6 +57,24 @@ def _is_linux() -> bool:
 
 
 # ---- locks
+
+
+def has_fake_files() -> bool:
+    """Return whether pyfakefs is active."""
+    return type(os).__module__.startswith("pyfakefs.")
+
+
+def require_real_files(action: str, error_type: type[Exception]) -> None:
+    """Raise an error if pyfakefs is active.
+
+    Some calls bypass pyfakefs. If one gets a fake file's descriptor, it changes the
+    real file that has the same number.
+    """
+    if has_fake_files():
+        raise error_type(
+            f"cannot {action} while pyfakefs is active; "
+            "do it between fs.pause() and fs.resume()"
+        )
 
 
 def lock_file(fd: int) -> None:
@@ -199,6 +218,15 @@ def _libc() -> Any:
 def glibc() -> Any:
     """Return the C library if it has glibc's allocator controls, or else None."""
     return _libc() if hasattr(_libc(), "malloc_trim") else None
+
+
+def can_map(size_bytes: int) -> bool:
+    """Return whether this process has enough free address space for a memory map."""
+    try:
+        mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
+    except (OSError, OverflowError):
+        return False
+    return True
 
 
 def map_address(path: os.PathLike[str]) -> int | None:

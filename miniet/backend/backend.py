@@ -23,6 +23,7 @@ from miniet.backend.errors import (
 from miniet.backend.extents import Extents
 from miniet.backend.files import (
     DAMAGE,
+    check_can_open,
     close_locked,
     close_replaced,
     copy_beside,
@@ -533,6 +534,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         """
         self._require_usable()
         self._require_no_read_tx("cannot reset the database")
+        check_can_open()
         assert self._fd is not None
         try:
             self._close_environment()

@@ -59,12 +59,16 @@ def _copy_steps(
     Raises:
         lmdb.Error, OSError: the copy is unfinished; the caller removes it.
     """
+    # Both files are mapped at the same time, and address space may be limited. The copy
+    # is rarely larger than the source, so this leaves it ample room.
+    source_bytes = source.info()["last_pgno"] * source.stat()["psize"]
+    map_bytes = min(source.info()["map_size"], 4 * source_bytes + (16 << 20))
     with source.begin(buffers=True) as reading:
         buckets = (
             (bucket, _batches(reading.cursor(database)))
             for bucket, database in databases.items()
         )
-        yield from _write_steps(target, source.info()["map_size"], buckets, sync)
+        yield from _write_steps(target, map_bytes, buckets, sync)
 
 
 def _batches(source: "lmdb.Cursor[memoryview]") -> Iterator[Batch]:

@@ -1,6 +1,17 @@
 """Errors of the page store, and what the caller may do about each."""
 
+import errno
+import os
+from typing import Final
+
 from miniet.errors import DataError, InvariantError, RequestError
+
+_REMEDIES: Final = {
+    errno.ENOMEM: "raise the limit on address space (ulimit -v), or free memory",
+    errno.ENFILE: "close other programs, or raise the system's limit on open files",
+    errno.EMFILE: "close other files, or raise the limit on open files (ulimit -n)",
+}
+"""Remedies for the failures that the disk did not cause."""
 
 
 class KeySizeError(RequestError):
@@ -39,6 +50,10 @@ class DefragmentError(RequestError):
     def __init__(self, path: str, reason: str) -> None:
         # Go's wording, which etcd's clients see.
         super().__init__(f"write {path}: {reason[:1].lower()}{reason[1:]}")
+
+
+class FakeFilesError(RequestError):
+    """No file can be opened while pyfakefs is active; nothing was changed."""
 
 
 class BackendLockedError(DataError):
@@ -100,10 +115,12 @@ class BackendFailedError(DataError):
     """
 
     def __init__(self, path: str, reason: str) -> None:
+        remedy = "free up space or repair the disk, then restart"
+        for number in _REMEDIES:
+            if reason.endswith(os.strerror(number)):  # LMDB's errors have no errno
+                remedy = _REMEDIES[number]
         super().__init__(
-            f"database operation failed: {reason}",
-            path=path,
-            remedy="free up space or repair the disk, then restart",
+            f"database operation failed: {reason}", path=path, remedy=remedy
         )
         self.reason = reason
 

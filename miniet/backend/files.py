@@ -10,8 +10,14 @@ from typing import Final
 
 import lmdb
 
-from miniet.backend.errors import BackendFailedError, BackendLockedError
-from miniet.system import lock_file, reserve_space, sync_file, unlock_file
+from miniet.backend.errors import BackendFailedError, BackendLockedError, FakeFilesError
+from miniet.system import (
+    lock_file,
+    require_real_files,
+    reserve_space,
+    sync_file,
+    unlock_file,
+)
 
 # LMDB writes up to 64 pages at once, so a disk with less free space counts as full.
 _FULL_BYTES: Final = 1 << 18
@@ -33,6 +39,11 @@ DAMAGE: Final = (
 _LARGE_FILE_BYTES: Final = 64 << 20
 
 
+def check_can_open() -> None:
+    """Raise `FakeFilesError` under pyfakefs. Check this before closing an old file."""
+    require_real_files("open a database file", FakeFilesError)
+
+
 def open_locked(path: Path, flags: int = 0) -> int:
     """Open the file and lock it for this process.
 
@@ -43,6 +54,7 @@ def open_locked(path: Path, flags: int = 0) -> int:
     Raises:
         BackendLockedError: another server has the file open.
     """
+    check_can_open()
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o600)
     try:
         lock(fd, path)
@@ -135,6 +147,7 @@ def remove_leftovers(path: Path) -> None:
 @contextmanager
 def copy_beside(path: Path) -> Iterator[Path]:
     """Yield a path for a new file beside `path`; remove the file if it still exists."""
+    check_can_open()
     temporary = path.with_name(f"{path.name}.tmp.{os.urandom(4).hex()}")
     try:
         yield temporary

@@ -7,13 +7,16 @@ from weakref import finalize
 
 from miniet.backend.backend import Backend
 from miniet.backend.errors import BackendBusyError
+from miniet.backend.files import check_can_open
 from miniet.directories import TemporaryDirectory
+from miniet.system import can_map, has_fake_files
 
-# This only sizes the memory map. With "no quota", 128 maps would use up all addresses.
-_QUOTA_BYTES: Final = 32 << 30
+# A backend without a quota maps 1 TiB, so 128 of those would use up all addresses.
+_MAP_BYTES_MAX: Final = 64 << 30
+_MAP_BYTES_MIN: Final = 16 << 20
 
-_unclosed: Final[dict[Backend, int]] = {}
-"""Backends whose files are deleted, each with the thread that must close it."""
+_unclosed: Final[dict[Backend, tuple[int, TemporaryDirectory]]] = {}
+"""Backends that are no longer used, each with the thread that must close it."""
 
 
 class TemporaryBackend:
@@ -25,23 +28,51 @@ class TemporaryBackend:
     """
 
     def __init__(self, owner: object) -> None:
+        check_can_open()
         directory = TemporaryDirectory()
-        path = Path(directory.name, "db")
-        self.backend = Backend(path, quota_bytes=_QUOTA_BYTES, durable=False)
-        self.backend.open()
+        self.backend = Backend(
+            Path(directory.name, "db"),
+            quota_bytes=_map_bytes() // 2,  # not enforced; the map is twice as large
+            map_spare_bytes=0,
+            durable=False,
+        )
+        try:
+            self.backend.open()
+        except BaseException:
+            directory.cleanup()
+            raise
         self.thread_id = get_native_id()
         self.close = finalize(owner, _close, self.backend, self.thread_id, directory)
 
+    def reopen(self) -> None:
+        """Unmap the file, and map it again."""
+        check_can_open()
+        self.backend.close()
+        self.backend.open()
+
+
+def _map_bytes() -> int:
+    """Return a size for the map that is at most a quarter of the free address space.
+
+    A defragmentation needs a second map, and the program needs the rest for its heap.
+    """
+    size_bytes = _MAP_BYTES_MAX
+    while size_bytes > _MAP_BYTES_MIN and not can_map(4 * size_bytes):
+        size_bytes //= 2
+    return size_bytes
+
 
 def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> None:
-    # The garbage collector can run on any thread, but LMDB's write lock belongs to one.
-    # If another thread unmapped the lock, its owner would later crash.
-    directory.cleanup()
-    _unclosed[backend] = thread_id
-    for each, owner_id in _unclosed.copy().items():
+    _unclosed[backend] = thread_id, directory
+    if has_fake_files():  # the next call, or Python's exit, deletes the real files
+        return
+    for each, (owner_id, its_directory) in _unclosed.copy().items():
+        its_directory.cleanup()
+        # The garbage collector can run on any thread, but LMDB's write lock belongs to
+        # one. If another thread unmapped the lock, its owner would later crash.
         # A collection inside this loop can run it again, and close `each` first.
-        if owner_id == get_native_id() and _unclosed.pop(each, 0):
+        if owner_id == get_native_id() and _unclosed.pop(each, None):
             try:
                 each.close(commit=False)
             except BackendBusyError:  # the user still has a read transaction
-                _unclosed[each] = owner_id
+                _unclosed[each] = owner_id, its_directory

@@ -1,6 +1,5 @@
 """Detects the mocks of a test that affect imports and child processes."""
 
-import os
 import sys
 from importlib.machinery import ModuleSpec
 from traceback import walk_stack
@@ -13,11 +12,6 @@ def may_use_mocks() -> bool:
     # An imported `unittest` proves nothing: matplotlib imports it.
     callers = (frame.f_globals for frame, _ in walk_stack(sys._getframe()))
     return any(str(each.get("__name__")).startswith("unittest.") for each in callers)
-
-
-def has_fake_files() -> bool:
-    """Return whether pyfakefs is active."""
-    return type(os).__module__.startswith("pyfakefs.")
 
 
 def is_stubbed(name: str) -> bool:

@@ -10,7 +10,8 @@ from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
 
-from miniet.embedded.mocks import has_fake_files, is_stubbed, may_use_mocks
+from miniet.embedded.mocks import is_stubbed, may_use_mocks
+from miniet.system import has_fake_files
 
 _HTTP_MODULES = (
     "miniet.server.http.metrics_page",

@@ -30,6 +30,7 @@ NOT_FOR_CLIENTS = {
     # A defragmentation that failed: etcd, too, sends the file system's own words.
     "miniet.backend.errors.BackendBusyError",
     "miniet.backend.errors.DefragmentError",
+    "miniet.backend.errors.FakeFilesError",
     # Never raised.
     "miniet.retired.UnsupportedConfigurationError",
     # It brings its own status.

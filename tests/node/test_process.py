@@ -7,6 +7,8 @@ from textwrap import dedent
 
 import pytest
 
+from tests.support.small_disk import SmallDisk
+
 
 @pytest.fixture
 def run(tmp_path):
@@ -131,3 +133,93 @@ def test_kept_objects_outlive_defragmentation_and_close(run):
         assert list(loop) == [(2, 0)]
         assert len(list(reader.keys(KEY_BUCKET, b""))) == 1
     """)
+
+
+@pytest.mark.extended
+def test_pyfakefs_is_named_and_no_open_file_changes(run):
+    run("""
+        import os, tempfile, pytest
+        from pyfakefs.fake_filesystem_unittest import Patcher
+        from miniet import MinietError, ToyNode
+        from miniet.backend import Backend
+
+        files = [tempfile.TemporaryFile() for _ in range(8)]
+        node, other = ToyNode(), ToyNode()
+        node.put("key", "value")
+        bare = Backend("db", quota_bytes=1 << 20, durable=False)
+        with Patcher():
+            for call in ToyNode, bare.open, node.defragment, node.backend.reset:
+                with pytest.raises(MinietError, match="pyfakefs is active"):
+                    call()
+            other.put("key")
+            other.close()
+        node.defragment()
+        assert node.get("key") == b"value"
+        for file in files:
+            with file:
+                assert file.read() == b""
+    """)
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_AS")
+@pytest.mark.parametrize("limit_gib", [2, 16, 100])
+def test_several_nodes_work_under_an_address_limit(run, limit_gib):
+    run(f"""
+        import resource
+        from miniet import ToyNode
+
+        limit = {limit_gib} << 30
+        resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
+        nodes = [ToyNode() for _ in range(10)]
+        assert nodes[0].backend.statistics().map_size_bytes >= limit // 8
+        for node in nodes:
+            node.put("key", bytes(1 << 20))
+            node.defragment()
+            assert len(node.get("key")) == 1 << 20
+    """)
+
+
+@pytest.mark.extended
+@pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_AS")
+def test_lack_of_addresses_or_descriptors_is_not_blamed_on_the_disk(run):
+    run("""
+        import resource, tempfile, pytest
+        from miniet import MinietError, ToyNode
+
+        def error_under(kind, limit):
+            nodes, before = [], resource.getrlimit(kind)
+            resource.setrlimit(kind, (limit, before[1]))
+            with pytest.raises((MinietError, OSError)) as error:
+                for _ in range(100):
+                    nodes.append(ToyNode())
+            resource.setrlimit(kind, before)
+            for node in nodes:
+                node.close()
+            return str(error.value)
+
+        assert "ulimit -v" in error_under(resource.RLIMIT_AS, 1 << 30)
+        # Without descriptors, a node cannot even remove its directory.
+        with tempfile.TemporaryDirectory() as tempfile.tempdir:
+            for limit in range(20, 28):  # each of a node's descriptors fails once
+                text = error_under(resource.RLIMIT_NOFILE, limit)
+                assert "Too many open files" in text and "disk" not in text, text
+    """)
+
+
+@pytest.mark.extended
+def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
+    with SmallDisk(tmp_path_factory.mktemp("node") / "disk", 2 << 20) as disk:
+        run(f"""
+            import tempfile, pytest
+            from miniet import DataError, ToyNode
+
+            tempfile.tempdir = {str(disk.path)!r}
+            node = ToyNode()
+            with pytest.raises(DataError, match="No space left"):
+                for _ in range(3):
+                    node.put("key", bytes(1 << 20))
+            for _ in range(2):
+                with pytest.raises(RuntimeError, match="No space left.*new toy node"):
+                    node.get("key")
+        """)

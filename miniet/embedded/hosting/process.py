@@ -11,9 +11,8 @@ from typing import IO
 
 from miniet.clock import monotonic
 from miniet.embedded.hosting.pipe import Pipe
-from miniet.embedded.mocks import has_fake_files
 from miniet.server.errors import StartError
-from miniet.system import keep_from_forks
+from miniet.system import keep_from_forks, require_real_files
 
 STOP_S_MAX = 30.0
 _KILL_GROUP = ("/bin/sh", "-c", "read line; kill -9 0")
@@ -29,11 +28,7 @@ def pause(seconds: float) -> None:
 
 def check_can_start(name: str) -> None:
     """Raise `StartError` if no server can start. A restart checks before it stops."""
-    if has_fake_files():
-        raise StartError(
-            f"cannot start, restart or reset {name} while pyfakefs is active; "
-            "do it between fs.pause() and fs.resume()"
-        )
+    require_real_files(f"start, restart or reset {name}", StartError)
 
 
 class Process:
