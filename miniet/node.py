@@ -23,28 +23,35 @@ from itertools import count
 from random import Random
 from threading import get_native_id
 from typing import Any, Never, Self, cast
+from weakref import WeakValueDictionary
 
 from google.protobuf.message import Message
 
-from miniet import clock, lease, mvcc, raft, releases, system, watch
+from miniet import clock, lease, mvcc, node_settings, raft, releases, system, watch
 from miniet import node_requests as requests
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
 from miniet.client.calls import Calls, Response, interval
 from miniet.client.errors import ClientError, error_of
+from miniet.engine.lease_store import BackendLeaseStore
 from miniet.errors import MinietError, RequestError
-from miniet.memory.structures import measure
+from miniet.memory.counts import Counts
+from miniet.memory.structures import NodeSizes, measure
+from miniet.node_estimate import EtcdEstimate
 from miniet.node_events import Events
 from miniet.pb import kv_pb2
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+from miniet.steps import finish
 
-ETCD = releases.release_of("3.6")
 STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
+ELECTION_TIMEOUT_S = 1
+
+_live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
 
 
 class ToyNode(Calls, requests.PointsToServer):
-    """One member of etcd 3.6 without a network, for experiments and properties.
+    """One member of etcd without a network, for experiments and properties.
 
         with miniet.ToyNode() as node:
             node.put("key", "value")
@@ -56,7 +63,13 @@ class ToyNode(Calls, requests.PointsToServer):
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
 
+    Python's memory is not Go's, so `memory` also estimates etcd's. For what remains,
+    see "Where the node differs from etcd" in docs/experiments.md.
+
     Args:
+        emulate: the etcd release to behave as, such as `"3.4.9"`; by default, 3.6.
+        snapshot_count: entries between two raft snapshots on disk. Before etcd 3.6,
+            only these snapshots truncate the raft log. The default is the release's.
         snapshot_catchup_entries: entries that a truncation of the raft log keeps for
             slow followers. As in etcd, 0 means the default.
     """
@@ -66,39 +79,56 @@ class ToyNode(Calls, requests.PointsToServer):
     def __init__(
         self,
         *,
+        emulate: str | None = None,
+        snapshot_count: int | None = None,
         snapshot_catchup_entries: int = releases.CATCHUP_ENTRIES,
         **other: Never,
     ) -> None:
-        catchup_entries = snapshot_catchup_entries
         if other:
             raise TypeError(requests.unsupported(f"the argument {next(iter(other))}"))
-        if not isinstance(catchup_entries, int) or catchup_entries < 0:
-            raise ValueError(f"invalid snapshot_catchup_entries: {catchup_entries!r}")
         if reason := system.unsupported("the toy node"):
             raise MinietError(reason)
-        self._catchup_entries = catchup_entries or releases.CATCHUP_ENTRIES
+        release = node_settings.emulated(emulate)
+        self._truncation = node_settings.truncation(
+            release, snapshot_count, snapshot_catchup_entries
+        )
+        self._position = releases.LogPosition()  # of the last raft snapshots
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._lease_ids = count(1)
         self._failure = ""  # why the last call did not finish
+        _live_nodes[id(self)] = self
 
         self.raft_log = raft.MemoryStorage()
-        self.backend = self._file.backend
-        preload(self.backend.path)  # as etcd does at startup
-        self.lessor = lease.Lessor(self._clock)
-        self.lease_heap = self.lessor.heap
-        self.store = mvcc.Store(self.backend, self.lessor, ETCD)
-        self.key_index = self.store.index
-        self.watchers = watch.WatchableStore(self.store, self._clock, Random(0), ETCD)
-        self.lessor.range_deleter = self.store
-
         members = raft.ConfState(voters=(1,))
         self.raft_log.apply_snapshot(raft.Snapshot(conf_state=members))
-        config = raft.RaftConfig(id=1, random=Random(0))
+        self.backend = self._file.backend
+        self.lessor = lease.Lessor(self._clock, BackendLeaseStore(self.backend))
+        self.store = mvcc.Store(
+            self.backend, self.lessor, release, loads_like_etcd=True
+        )
+        self.watchers = watch.WatchableStore(
+            self.store, self._clock, Random(0), release
+        )
+        self.lessor.range_deleter = self.store
+        self._start()
+
+    def _start(self) -> None:
+        """Build the leases and the keyIndex from the backend, and become the leader."""
+        preload(self.backend.path)  # etcd makes the whole file resident
+        self.lessor.restore()
+        finish(self.store.restore_steps())  # reads every revision of every key
+        self.lease_heap = self.lessor.heap
+        self.key_index = self.store.index
+        self._estimate = EtcdEstimate(self.store.release)
+
+        applied = self.raft_log.last_index()
+        config = raft.RaftConfig(id=1, random=Random(0), applied=applied)
         self._raft = raft.RawNode(config, self.raft_log)
-        self._raft.campaign()  # the only voter elects itself, and appends entry 1
-        self._handle_ready()
-        self.lessor.promote(extend_s=0)  # leases expire only on the leader
+        self._raft.campaign()  # the only voter elects itself, and adds an empty entry
+        (entry,) = self._handle_ready()
+        self._truncate_log(entry.index)
+        self.lessor.promote(ELECTION_TIMEOUT_S)  # leases expire only on the leader
 
     def call(
         self,
@@ -142,7 +172,7 @@ class ToyNode(Calls, requests.PointsToServer):
                 with suppress(lease.LeaseNotFoundError):
                     return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
                 return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
-            case pb.RangeRequest():  # the response has a copy of each value
+            case pb.RangeRequest():  # may load far more values: see mvcc/etcd_range.py
                 found = self.store.read().range(requests.range_query(request))
                 kvs = (kv_pb2.KeyValue.FromString(bytes(kv)) for kv in found.kvs)
                 return pb.RangeResponse(kvs=kvs, count=found.count, more=found.more)
@@ -172,6 +202,8 @@ class ToyNode(Calls, requests.PointsToServer):
             ready = self._raft.ready()
             # 4. Append. etcd writes its WAL first. The entry stays until step 6.
             self.raft_log.append(ready.entries)
+            if ready.hard_state:  # the term and the commit index, for a restart
+                self.raft_log.set_hard_state(ready.hard_state)
             committed += ready.committed_entries
             self._raft.advance()
         return committed
@@ -192,10 +224,11 @@ class ToyNode(Calls, requests.PointsToServer):
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
-                while self.store.compaction_pending:
-                    self.store.step_compaction()
+                with self._estimate.compacting(self.key_index):
+                    while self.store.compaction_pending:
+                        self.store.step_compaction()
                 return pb.CompactionResponse()
-            case pb.LeaseGrantRequest():  # stays in the heap, ordered by expiry
+            case pb.LeaseGrantRequest():  # goes to the lease heap and to the backend
                 new = self.lessor.grant(request.ID, request.TTL)
                 return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
             case pb.LeaseRevokeRequest():  # also deletes the lease's keys
@@ -219,10 +252,12 @@ class ToyNode(Calls, requests.PointsToServer):
         """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
         # To limit the bytes instead, take a snapshot if log.payload_bytes > limit,
         # and let last_dropped be log.index_to_fit(limit).
-        log = self.raft_log
-        if applied - log.snapshot().index > ETCD.memory_snapshot_count:  # 100 entries
+        log, rule = self.raft_log, self._truncation
+        # A snapshot is due after `snapshot_count` entries; from 3.6 on, also after 100.
+        if applied >= rule.next_snapshot(self._position):
+            self._position = rule.advance(self._position, applied)
             log.create_snapshot(applied)  # only a mark: the backend has the data
-            last_dropped = applied - self._catchup_entries
+            last_dropped = applied - rule.catchup_entries
             if last_dropped >= log.first_index():
                 log.compact(last_dropped)  # unrelated to the store's compaction
 
@@ -244,7 +279,8 @@ class ToyNode(Calls, requests.PointsToServer):
     ) -> Events:
         """8. Watch. Iterate over the result to read the events that wait.
 
-        Until you do, its stream queues 128 responses, and the watcher keeps one more.
+        Until you do, its stream queues 128 responses (1,024 up to etcd 3.4.9), and the
+        watcher keeps one more.
 
         Args:
             start_revision: the first revision to report; by default, the next write.
@@ -269,18 +305,47 @@ class ToyNode(Calls, requests.PointsToServer):
         with self._calling():
             self._clock.advance(seconds)
 
-    def memory(self) -> dict[str, int]:
+    def restart(self) -> None:
+        """Stop, and start again from the backend's file, which becomes resident.
+
+        All watchers end. Each lease gets its full TTL again, plus one second.
+        `key_index` and `lease_heap` are rebuilt as new objects, so read them again.
+
+        The raft log keeps its entries since the last `snapshot_count` snapshot. From
+        3.6 on, etcd may have truncated some of those, and reloads them from its WAL.
+        The node has no WAL, so it can hold much less than etcd after a restart.
+        """
+        with self._calling():
+            self._file.reopen()
+            for stream in self.watchers.streams():
+                stream.close()
+            if self._position.disk_index >= self.raft_log.first_index():
+                self.raft_log.compact(self._position.disk_index)
+            self._start()
+
+    def memory(self) -> NodeSizes:
         """Return the bytes of each structure, by the names that the result prints.
 
         The heap is what each structure's package has allocated since you called
         `tracemalloc.start()`. That includes other nodes and servers in this process,
         and objects of the structures that you keep. Only Linux has "mapped backend".
 
+        The result is a dict. Its attribute `etcd` estimates the heap of the same four
+        structures in the emulated release, for all that this one node contains.
+
         Raises:
             RuntimeError: tracemalloc is off, or miniet is compiled.
         """
         self._require_open()
-        return measure(self.backend.path, self.backend.size_bytes)
+        measured = measure(self.backend.path, self.backend.size_bytes)
+        counts = Counts.of_parts(
+            raft=self._raft.statistics(),
+            store=self.store.statistics(),
+            lease=self.lessor.statistics(),
+            watch=self.watchers.statistics(),
+        )
+        etcd = self._estimate.sizes(counts)
+        return NodeSizes(measured, etcd, self.store.release.name, len(_live_nodes) - 1)
 
     def close(self) -> None:
         """Delete the backend's file. Without this call, Python's cleanup does it."""

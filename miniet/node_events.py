@@ -30,6 +30,7 @@ class Events(PointsToServer):
         (self._watcher,) = stream.watchers()
         self._taken: deque[bytes] = deque()  # the rest of the current response
         self._compact_revision = 0
+        self._is_cancelled = False
 
     def __iter__(self) -> Self:
         return self
@@ -41,8 +42,10 @@ class Events(PointsToServer):
                 (response,) = self._stream.take(limit=1)
                 self._taken += response.events
                 self._compact_revision = response.compact_revision
-        if self._stream.watcher(self._watcher.watch_id) is None:
+        if self._is_cancelled:
             raise ClientError("the watch was cancelled", "CANCELLED")
+        if self._stream.watcher(self._watcher.watch_id) is None:
+            raise ClientError("a restart has ended the watch", "UNAVAILABLE")
         if self._compact_revision:
             raise CompactedError(self._compact_revision)
         if not self._taken:
@@ -51,6 +54,7 @@ class Events(PointsToServer):
 
     def cancel(self) -> None:
         """End the watch, and free the events that wait."""
+        self._is_cancelled = True
         self._stream.close()
         # A `with` block must be able to end after the node was closed or interrupted.
         with suppress(ClientError, RuntimeError), self._calling():

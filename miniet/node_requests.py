@@ -8,9 +8,11 @@ from google.protobuf.message import Message
 from miniet import lease, mvcc
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2 as pb
+from miniet.releases import MAX_REQUEST_BYTES
 
-# etcd's --max-request-bytes, less the header that etcd adds to each entry.
-REQUEST_BYTES_MAX = 1_572_864 - 14
+ENTRY_HEADER_BYTES = 14
+"""The header with a request ID that etcd adds to each entry; the node needs none."""
+REQUEST_BYTES_MAX = MAX_REQUEST_BYTES - ENTRY_HEADER_BYTES
 TXN_OPERATIONS_MAX = 128  # --max-txn-ops
 
 UNSUPPORTED = {

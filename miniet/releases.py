@@ -646,5 +646,13 @@ def release_of(version: str) -> Release:
     return Release(minor=minor, patch=patch, **fields)
 
 
+def can_emulate(version: object) -> bool:
+    """Return whether a value names one of the `CURRENT` releases, or a patch of one."""
+    try:
+        return isinstance(version, str) and release_of(version).line in CURRENT
+    except ValueError:
+        return False
+
+
 BASE_RELEASE = release_of("3.4")
 """The rules that a storage component follows if it is not given a release."""

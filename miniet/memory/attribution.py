@@ -66,6 +66,7 @@ _TXN = f"{_MVCC}txn.py"
 _FOLDERS: dict[str, Component | None] = {
     **dict.fromkeys(_CODECS),
     f"{_MVCC}range_query.py": Component.SERVER,
+    f"{_MVCC}etcd_range.py": Component.SERVER,
     f"{_MVCC}hash.py": Component.SERVER,
     str(ROOT / "miniet" / "backend" / "defragment.py"): Component.SERVER,
     str(ROOT / "miniet" / "engine" / "request_codec.py"): Component.SERVER,

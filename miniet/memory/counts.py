@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
+from types import SimpleNamespace
 from typing import Any, Self
 
 from miniet.memory.components import Component
@@ -150,6 +151,18 @@ class Counts:
         return cls(
             connection_count=connection_count,
             **{name: read(statistics) for name, read in _READERS.items()},
+        )
+
+    @classmethod
+    def of_parts(cls, **parts: object) -> Self:
+        """Read the counts from some fields of `ServerStatistics`; the others are 0."""
+        statistics = SimpleNamespace(**parts)
+        return cls(
+            **{
+                spec.name: _READERS[spec.name](statistics)
+                for spec in fields(cls)
+                if spec.metadata["source"].partition(".")[0] in parts
+            }
         )
 
     @classmethod

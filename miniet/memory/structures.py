@@ -39,6 +39,35 @@ class Sizes(dict[str, int]):
         )
 
 
+class NodeSizes(Sizes):
+    """A node's measured bytes; it prints them beside the estimate for etcd.
+
+    etcd: the estimated bytes of the four structures on the heap, under the same names.
+    """
+
+    def __init__(
+        self, measured: Sizes, etcd: Sizes, version: str, other_node_count: int
+    ) -> None:
+        super().__init__(measured)
+        self.etcd = etcd
+        self._version = version
+        self._other_node_count = other_node_count
+
+    def __repr__(self) -> str:
+        lines = super().__repr__().splitlines()
+        for position, name in enumerate(self):
+            if name in self.etcd:
+                estimate = f"~{size(self.etcd[name])}"
+                lines[position] += f"{estimate:>13}  estimate for etcd {self._version}"
+        if count := self._other_node_count:
+            nodes = "1 other node" if count == 1 else f"{count} other nodes"
+            lines.append(
+                f"The measured heap includes {nodes} that a variable or a notebook's "
+                "output keeps alive."
+            )
+        return "\n".join(lines)
+
+
 def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
     """Add up a snapshot's files by package: each structure allocates in its own."""
     totals: Counter[Component | None] = Counter()
@@ -48,7 +77,7 @@ def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
 
 
 def measure(backend_path: Path, backend_bytes: int) -> Sizes:
-    """Return the sizes of `ToyNode.memory`."""
+    """Return the measured sizes of `ToyNode.memory`."""
     if is_compiled():
         raise CompiledError(
             "tracemalloc cannot see into the compiled build; run Python with "

@@ -41,9 +41,9 @@ for example, 3.6 and later retain a tombstone at the compaction revision.
 
 Differences from etcd
     There are no locks and no transaction buffers. Filters, limits and sorting use the
-    index before the backend is read. Ranges are counted, and the revisions of a key are
-    searched, by bisection. Index compaction frees memory immediately, whereas Go slices
-    keep their capacity.
+    index before the backend is read, unless the store `loads_like_etcd`. Ranges are
+    counted, and the revisions of a key are searched, by bisection. Index compaction
+    frees memory immediately, whereas Go slices keep their capacity.
 """
 
 from miniet.deprecated import keep_old_names

@@ -31,7 +31,7 @@ class KeySpace:
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the pairs.
-    returns_views: see `Store`.
+    returns_views, loads_like_etcd: see `Store`.
     """
 
     def __init__(
@@ -40,11 +40,14 @@ class KeySpace:
         lessor: LeaseAttacher,
         release: Release,
         returns_views: bool = False,
+        loads_like_etcd: bool = False,
     ) -> None:
+        self.release = release
         # Rules of the release, read once.
         self.keeps_deletes = release.keeps_deletes_at_compaction
         self.keys_are_in_index = not release.reads_values_for_keys
         self.returns_views = returns_views
+        self.loads_like_etcd = loads_like_etcd
         self.backend = backend
         self.batch_tx = backend.batch_tx
         self.lessor = lessor

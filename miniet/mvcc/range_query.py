@@ -3,7 +3,7 @@
 A range first finds revisions in the index, and then reads their values from the
 backend. The index has all data for matching, counting, filtering and sorting, except
 for sorting by value, so only the values in the response are read. (etcd reads and
-decodes all matching pairs first; the responses are the same.)
+decodes all matching pairs first, as `etcd_range` shows; the responses are the same.)
 
 Source: etcd v3.4.9 etcdserver/apply.go (Range), mvcc/kvstore_txn.go (rangeKeys).
 """

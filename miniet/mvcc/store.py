@@ -88,6 +88,8 @@ class Store(KeySpace):
         returns_views: let reads return views of the backend's pages, which saves a
             copy. Using a view after the next write, commit or defragmentation reads
             other data, or crashes Python.
+        loads_like_etcd: let a range load all values that etcd would load, in one step;
+            see `etcd_range`.
 
     finished_compact_revision: revision of the last finished compaction, -1 for none.
     kept_tombstone_count: tombstones that this compaction kept; 0 after a restore.
@@ -102,8 +104,9 @@ class Store(KeySpace):
         release: Release = BASE_RELEASE,
         *,
         returns_views: bool = False,
+        loads_like_etcd: bool = False,
     ) -> None:
-        super().__init__(backend, lessor, release, returns_views)
+        super().__init__(backend, lessor, release, returns_views, loads_like_etcd)
         self._keeps_hashes = release.keeps_compaction_hashes
         self.compactions_total = 0
         self.compaction_deleted_total = 0

@@ -385,7 +385,8 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         if key in self._entries:
             self.put(key, main, sub)
         else:
-            self._insert(key, main, sub, created_main, version)
+            key_copy = bytes(memoryview(key))  # until compacted past its delete
+            self._insert(key_copy, main, sub, created_main, version)
 
     def restore_all(self, puts: Columns, subs: list[int]) -> None:
         """Run `restore` for consecutive puts, with the sub revision of each."""
@@ -406,8 +407,9 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
 
     def restore_tombstone(self, key: bytes, main: int, sub: int) -> None:
         """Record a deletion whose puts are compacted; it was read at start-up."""
-        self._insert(key, main, sub, main, 1).close()
-        self._count_deleted([key], main)
+        key_copy = bytes(memoryview(key))  # until the next compaction
+        self._insert(key_copy, main, sub, main, 1).close()
+        self._count_deleted([key_copy], main)
 
     def begin_bulk_load(self) -> None:
         """Stop sorting new keys; ranges do not work until `end_bulk_load`."""

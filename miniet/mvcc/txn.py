@@ -9,6 +9,7 @@ from typing import Final
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import CompactedError, FutureRevisionError
+from miniet.mvcc.etcd_range import etcd_range_steps, loads_values
 from miniet.mvcc.key_index import Found, KeyIndex
 from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import (
@@ -75,6 +76,8 @@ class ReadTxn:
         """
         store, current = self._store, self._seen_revision()
         at = self._begin_range(query.revision, current)
+        if store.loads_like_etcd and loads_values(query, store.release):
+            return etcd_range_steps(store, query, at, current)
         return RangeReader(
             query,
             store.index,

@@ -9,7 +9,8 @@ from random import Random
 
 from miniet.backend.extents import Extents
 from miniet.backend.record_size import record_size
-from miniet.mvcc import RangeQuery, SortTarget
+from miniet.mvcc import RangeQuery
+from miniet.mvcc.etcd_range import ignores_limit, loaded_count, loads_values
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
@@ -29,18 +30,15 @@ class EtcdReads:
 
     def range_bytes(self, query: RangeQuery, at: int) -> int:
         """Return what etcd reads before it filters and limits; 0 if it returns all."""
-        is_unlimited = query.has_filter or self._sorts_all(query)
-        if query.keys_only:
-            is_by_value = query.sort_target == SortTarget.VALUE
-            is_wasteful = self._release.reads_values_for_keys or is_by_value
-        else:
-            is_wasteful = query.has_filter or (is_unlimited and query.limit > 0)
-        if query.count_only or not is_wasteful or self._stored_bytes() < _NOTICED_BYTES:
+        release = self._release
+        exceeds_limit = query.limit > 0 and ignores_limit(query, release)
+        discards = query.keys_only or query.has_filter or exceeds_limit
+        is_wasteful = discards and loads_values(query, release)
+        if not is_wasteful or self._stored_bytes() < _NOTICED_BYTES:
             return 0
         index, extents = self._store.index, self._backend.extents(KEY_BUCKET)
-        count = index.key_count_in(query.key, query.range_end)
-        if query.limit > 0 and not is_unlimited:
-            count = min(count, query.limit + 1)
+        key_count = index.key_count_in(query.key, query.range_end)
+        count = loaded_count(query, release, key_count)
         loaded_bytes = 0
         for offset, weight in self._sample(range(count), _SAMPLED_KEYS):
             if found := index.entry_after(query.key, offset).get(at):
@@ -56,12 +54,6 @@ class EtcdReads:
         sample = self._sample(self._history, _SAMPLED_REVISIONS)
         total = sum(weight * self._txn_bytes(extents, main) for main, weight in sample)
         return min(total, self._stored_bytes())
-
-    def _sorts_all(self, query: RangeQuery) -> bool:
-        is_key_order = query.sort_target == SortTarget.KEY and not query.is_descending
-        if is_key_order and self._release.limits_range_in_key_order:
-            return False
-        return bool(query.sort_order)
 
     def _sample(self, items: range, count: int) -> list[tuple[int, int]]:
         """Split `items` evenly; return a random item and the length of each part."""

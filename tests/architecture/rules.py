@@ -94,7 +94,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"doctor", "inspection", "memory", "predict", "report", "server"},
     "node": LEAVES
     | {"backend", "lease", "mvcc", "raft", "watch", "pb", "memory.structures"}
-    | {"client.calls", "client.errors", "node_events", "node_requests"},
+    | {"client.calls", "client.errors", "node_events", "node_requests"}
+    | {"engine", "memory.counts", "node_estimate", "node_settings"},
+    "node_estimate": LEAVES | {"memory", "mvcc", "node_requests", "predict"},
+    "node_settings": LEAVES,
     "node_events": {"client.calls", "client.errors", "node_requests", "pb", "watch"},
     "node_requests": LEAVES | {"lease", "mvcc", "pb"},
     "wire": LEAVES,

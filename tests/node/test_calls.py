@@ -103,8 +103,8 @@ def test_hint_for_a_limit_in_bytes_works():
     source = inspect.getsource(miniet.node)
     hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
     replaced = (
-        "applied - log.snapshot().index > ETCD.memory_snapshot_count",
-        "applied - self._catchup_entries",
+        "applied >= rule.next_snapshot(self._position)",
+        "applied - rule.catchup_entries",
     )
     for old, hint in zip(replaced, hints, strict=True):
         source = source.replace(old, hint.replace("limit", "35_000"))
@@ -114,6 +114,48 @@ def test_hint_for_a_limit_in_bytes_works():
         for _ in range(20):
             node.put("key", bytes(10_000))
         assert len(node.raft_log) == 3
+
+
+@pytest.mark.parametrize(
+    ("settings", "before", "after"),
+    [
+        ({"emulate": "3.4.9"}, 1, 1),
+        ({"emulate": "3.5", "snapshot_count": 0}, 1, 1),
+        ({"emulate": "3.5", "snapshot_count": 119}, 231, 241),
+        ({"snapshot_count": 59}, 231, 241),
+        ({"snapshot_count": 139}, 232, 232),  # etcd would reload 141 to 231 too
+        ({}, 193, 193),
+    ],
+)
+def test_first_entry_before_and_after_a_restart(settings, before, after):
+    with miniet.ToyNode(snapshot_catchup_entries=10, **settings) as node:
+        for _ in range(249):
+            node.put("key")
+        assert node.raft_log[0].index == before
+        node.restart()
+        assert [each.index for each in node.raft_log] == [*range(after, 252)]
+        assert [each.term for each in node.raft_log[-2:]] == [1, 2]
+
+
+def test_restart_rebuilds_keys_and_leases_and_ends_watchers(node):
+    kept, revoked = node.lease(10), node.lease(60)
+    node.revoke(revoked)
+    events = node.watch("key")
+    node.put("key", lease=kept)
+    node.advance(9)
+
+    node.restart()
+
+    assert list(node.lease_heap) == [kept]
+    assert (len(node.watchers), node.watchers.statistics().held_event_count) == (0, 0)
+    with pytest.raises(ClientError, match="restart") as error, events:
+        next(events)
+    assert error.value.code == "UNAVAILABLE"
+    node.advance(10.5)
+    assert list(node.key_index["key"]) == [(2, 0)]
+    node.advance(0.5)
+    assert list(node.key_index["key"]) == list(node.backend) == [(2, 0), (3, 0)]
+    assert len(node.lease_heap) == 0
 
 
 # ---- watchers
@@ -199,8 +241,11 @@ RANGE_IN_TXN = rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"k"}}])
         (lambda n: n.txn(PUT_WITH_LEASE), NotImplementedError, "Server"),
         (lambda n: n.txn(RANGE_IN_TXN), NotImplementedError, "Server"),
         (lambda n: n.watch([]), NotImplementedError, "Server"),
-        (lambda n: n.restart(), AttributeError, "'restart'.*Server"),
-        (lambda n: type(n)(emulate="3.4"), TypeError, "emulate.*Server"),
+        (lambda n: n.no_space(), AttributeError, "'no_space'.*Server"),
+        (lambda n: type(n)(data_dir="data"), TypeError, "data_dir.*Server"),
+        (lambda n: type(n)(emulate="3.3"), ValueError, "emulate.*'3.4'"),
+        (lambda n: type(n)(emulate=3.6), ValueError, "emulate.*'3.6'"),
+        (lambda n: type(n)(snapshot_count="9"), ValueError, "snapshot_count"),
         (lambda n: type(n)(snapshot_catchup_entries=-1), ValueError, "catchup"),
     ],
 )
@@ -221,6 +266,7 @@ def test_bad_call_gets_a_clear_error_and_changes_nothing(node, call, kind, text)
         lambda node, events: node.watch("k"),
         lambda node, events: node.advance(1),
         lambda node, events: node.memory(),
+        lambda node, events: node.restart(),
         lambda node, events: node.__enter__(),
         lambda node, events: next(events),
     ],

@@ -95,12 +95,97 @@ def test_table_names_every_size(node):
     node.put("key", bytes(1 << 20))
     node.defragment()
     sizes = node.memory()
-    rows = str(sizes).splitlines()
+    rows = str(sizes).splitlines()[:6]  # other tests may have left a node
     assert [row[:14].strip() for row in rows] == [*sizes]
-    assert rows[0].split() == ["raft", "log", "1.0", "MiB", "heap"]
+    assert rows[0].split()[:5] == ["raft", "log", "1.0", "MiB", "heap"]
+    assert rows[0].endswith(" ~1.0 MiB  estimate for etcd 3.6.14")
+    assert [*sizes.etcd] == HEAP
     assert 0 < sizes["mapped backend"] <= sizes["backend"]
     with pytest.raises(KeyError, match="use one of 'raft log', 'keyIndex'"):
         sizes["raft_log"]
+
+
+@pytest.mark.traced
+@pytest.mark.parametrize(
+    ("options", "copies_in_3_6", "copies_in_3_7"),
+    [
+        ({}, 40, 40),
+        ({"count_only": True}, 0, 0),
+        ({"keys_only": True}, 20, 0),
+        ({"keys_only": True, "limit": 4}, 5, 0),
+        ({"keys_only": True, "sort_target": "VALUE"}, 20, 20),
+        ({"limit": 4}, 9, 9),
+        ({"limit": 1, "sort_order": "ASCEND"}, 21, 3),
+        ({"limit": 1, "sort_order": "DESCEND"}, 21, 21),
+        ({"limit": 1, "min_mod_revision": 5}, 21, 21),
+    ],
+)
+@pytest.mark.usefixtures("node")  # it starts tracemalloc
+def test_range_holds_what_etcd_loads_and_returns(options, copies_in_3_6, copies_in_3_7):
+    for release, copies in ("3.6", copies_in_3_6), ("3.7", copies_in_3_7):
+        with miniet.ToyNode(emulate=release) as node:
+            node.txn(success={f"/{number}": bytes(70_000) for number in range(20)})
+            tracemalloc.clear_traces()
+            node.range("/", prefix=True, **options)
+            _, peak = tracemalloc.get_traced_memory()
+        assert copies <= peak / 70_000 < copies + 1.5  # decoding needs one more
+
+
+def write_versions(node, count):
+    tracemalloc.stop()  # the estimate needs no tracing, which is slow
+    for _ in range(count):
+        node.txn(success={f"hot/{number}": "" for number in range(20)})
+    tracemalloc.start()
+
+
+def overwrite_until_reallocated(node):
+    for _ in range(12):  # an array of 512 revisions has room for 12 more
+        write_versions(node, 2)
+        node.compact(node.put("other"))
+
+
+@pytest.mark.traced
+@pytest.mark.parametrize(
+    "free",
+    [
+        miniet.ToyNode.restart,
+        overwrite_until_reallocated,
+        lambda node: node.delete("hot/", prefix=True),
+    ],
+)
+def test_estimate_keeps_revision_arrays_as_long_as_etcd(node, free):
+    write_versions(node, 500)
+    arrays = pytest.approx(20 * 512 * 16, rel=0.2)
+    assert node.memory().etcd["keyIndex"] == arrays
+    for number in range(3):
+        node.txn(success={f"cold/{number}/{n}": "" for n in range(20)})
+        node.compact(node.put("other"))
+        assert node.memory().etcd["keyIndex"] == arrays
+    free(node)
+    node.compact(node.put("other"))
+    assert node.memory().etcd["keyIndex"] < 20 * KIB
+
+
+@pytest.mark.traced
+def test_estimate_for_streams_follows_the_release(node):
+    with miniet.ToyNode(emulate="3.4.9") as old, old.watch("key"), node.watch("key"):
+        assert 10 * KIB < node.memory().etcd["watchers"] < 16 * KIB
+        assert old.memory().etcd["watchers"] > 48 * KIB  # a channel of 1,024 responses
+    assert node.memory().etcd["watchers"] == 0
+
+
+@pytest.mark.traced
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_restart_maps_the_file_and_holds_the_keys_once(node):
+    events = node.watch("", prefix=True)
+    node.put("large", bytes(1 << 20))
+    node.txn(success={f"{n:05000}": "" for n in range(100)})
+    node.compact(node.put("large"))  # no read touches the pages that this frees
+    truncate_log(node)
+    with events:
+        node.restart()
+        assert large(node) == {"keyIndex": pytest.approx(500_000, rel=0.1)}
+    assert node.memory()["mapped backend"] == node.memory()["backend"]
 
 
 @pytest.mark.traced

@@ -43,9 +43,10 @@ def test_no_grpcio_no_socket_and_no_import_during_an_experiment(run):
         node.advance(5)
         node.defragment()
         list(watcher), node.range("key", keys_only=True), repr(node)
+        node.restart()
         compiled.is_compiled() or repr(node.memory())
         assert (events, set(sys.modules) - modules) == ([], set())
-        assert not {"grpc", "miniet.engine", "miniet.server"} & modules
+        assert not {"grpc", "asyncio", "miniet.wal"} & modules
     """)
 
 
@@ -148,7 +149,8 @@ def test_pyfakefs_is_named_and_no_open_file_changes(run):
         node.put("key", "value")
         bare = Backend("db", quota_bytes=1 << 20, durable=False)
         with Patcher():
-            for call in ToyNode, bare.open, node.defragment, node.backend.reset:
+            reopening = node.defragment, node.restart, node.backend.reset
+            for call in ToyNode, bare.open, *reopening:
                 with pytest.raises(MinietError, match="pyfakefs is active"):
                     call()
             other.put("key")
@@ -223,3 +225,21 @@ def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
                 with pytest.raises(RuntimeError, match="No space left.*new toy node"):
                     node.get("key")
         """)
+
+
+@pytest.mark.traced
+def test_table_mentions_another_node_only_while_it_is_alive(run):
+    run("""
+        import tracemalloc
+        from miniet import ToyNode
+
+        tracemalloc.start()
+        with ToyNode() as old:
+            old.put("key", bytes(1 << 20))
+        node = ToyNode()
+        assert "1 other node" in str(node.memory()).splitlines()[-1]
+        assert node.memory().etcd["raft log"] < 1000
+        old.cycle = old
+        del old
+        assert "node" not in str(node.memory())
+    """)

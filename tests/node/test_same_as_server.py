@@ -6,12 +6,11 @@ import pytest
 from google.protobuf.message import Message
 
 import miniet
-from miniet.client import ClientError, EtcdClient
+from miniet.client import ClientError
 from miniet.mvcc import KeyValue
 from miniet.mvcc.revision import parse_revision_key
 from tests.support.binaries import find_binary
 from tests.support.bolt_reader import BoltFile
-from tests.support.real_etcd import RealEtcd
 
 KEYS = ["hot", "hot", "hot", "/a", "/a/1", b"/a/1", "/a/2", "é", b"\xff\xff", b"\0"]
 # Too few to fill a watcher's queue of 128 responses. When a compaction cancels such a
@@ -22,9 +21,10 @@ CALL_COUNT = 120
 class Player:
     """Draws calls, and returns their results without the server's own IDs."""
 
-    def __init__(self, seed, client, advance=None):
+    def __init__(self, seed, client, restart, advance=None):
         self.random = Random(seed)
         self.client = client
+        self.restart_member = restart
         self.advance = advance
         self.leases = [0]
         self.watchers = []
@@ -34,6 +34,8 @@ class Player:
         calls += [self.lease, self.lease, self.keep_alive, self.revoke, self.wait]
         calls += [self.compact, self.defragment, self.watch, self.read, self.invalid]
         chosen = self.random.choices(calls, k=CALL_COUNT)
+        for _ in range(2):
+            chosen.insert(self.random.randrange(CALL_COUNT), self.restart)
         results = [self.attempt(call) for call in chosen]
         while self.watchers:
             results.append(self.attempt(self.read))
@@ -84,7 +86,7 @@ class Player:
             "revision": self.revision(),
             "keys_only": True,
             "count_only": True,
-            "sort_order": "DESCEND",
+            "sort_order": self.random.choice(["ASCEND", "DESCEND"]),
             "sort_target": "KEY",
             "min_mod_revision": self.revision(),
             "max_create_revision": self.revision(),
@@ -129,6 +131,11 @@ class Player:
 
     def defragment(self):
         return self.client.defragment()
+
+    def restart(self):
+        while self.watchers:
+            self.watchers.pop()[1].cancel()
+        self.restart_member()
 
     def watch(self):
         key, prefix = self.random.choice([("hot", False), ("/a", True), ("", True)])
@@ -183,6 +190,14 @@ def generations(index):
     return {key: index[key].generations() for key in index}
 
 
+def random_settings(random):
+    return {
+        "emulate": random.choice([None, "3.4.9", "3.4", "3.5", "3.6", "3.7"]),
+        "snapshot_count": random.choice([None, 0, 7, 30, 150]),
+        "snapshot_catchup_entries": random.choice([0, 1, 5, 40]),
+    }
+
+
 def assert_same(node, on_node, on_server):
     for ours, theirs in zip(on_node.play(), on_server.play(), strict=True):
         assert ours == theirs
@@ -195,21 +210,56 @@ def assert_same(node, on_node, on_server):
     [*range(3), *(pytest.param(n, marks=pytest.mark.extended) for n in range(3, 20))],
 )
 def test_node_agrees_with_server(seed):
-    with miniet.ToyNode() as node, miniet.Server(clock="frozen") as etcd:
-        on_server = Player(seed, etcd.client(), etcd.advance)
-        assert_same(node, Player(seed, node, node.advance), on_server)
+    settings = random_settings(Random(seed))
+    with (
+        miniet.ToyNode(**settings) as node,
+        miniet.Server(clock="frozen", **settings) as etcd,
+    ):
+        on_server = Player(seed, etcd.client(), etcd.restart, etcd.advance)
+        assert_same(node, Player(seed, node, node.restart, node.advance), on_server)
         index = etcd._server._driver.engine.store.index
         assert generations(node.key_index) == generations(index)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(12))
+def test_raft_log_is_truncated_as_on_a_server(seed, tmp_path):
+    settings = random_settings(Random(seed))
+    with (
+        miniet.ToyNode(**settings) as node,
+        miniet.Server(tmp_path, unsafe_no_fsync=True, **settings) as etcd,
+    ):
+
+        def server_log():
+            etcd.client().get("key")  # a read waits for a truncation that is due
+            return etcd.statistics().raft.storage
+
+        def assert_same_first_entry():
+            # A server drops entry 1 with its first snapshot, which frees nothing.
+            assert max(node.raft_log.first_index(), 2) == max(
+                server_log().first_index, 2
+            )
+
+        while node.raft_log.last_index() < server_log().last_index:
+            node.put("key")  # a server's startup adds more entries
+        while node.raft_log.last_index() < 321:
+            node.put("key")
+            etcd.client().put("key")
+            assert_same_first_entry()
+        if settings["snapshot_count"]:  # otherwise, 3.6 reloads entries from its WAL
+            node.restart()
+            etcd.restart()
+            assert_same_first_entry()
 
 
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcd", "3.6") is None, reason="no etcd 3.6")
 @pytest.mark.parametrize("seed", range(100, 104))
-def test_node_agrees_with_etcd(seed, tmp_path):
-    binary = find_binary("etcd", "3.6")
+def test_node_agrees_with_etcd(seed):
+    command = [find_binary("etcd", "3.6"), "--unsafe-no-fsync"]
     with (
         miniet.ToyNode() as node,
-        RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd,
-        EtcdClient(etcd.endpoint) as client,
+        miniet.Cluster(1, command=command, has_gates=False) as cluster,
     ):
-        assert_same(node, Player(seed, node), Player(seed, client))
+        on_etcd = Player(seed, cluster.client(), cluster.leader.restart)
+        assert_same(node, Player(seed, node, node.restart), on_etcd)

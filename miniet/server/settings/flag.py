@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from miniet.releases import CURRENT, release_of
+from miniet.releases import CURRENT, can_emulate
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
 from miniet.server.settings.urls import parse_url, parse_urls
 
@@ -175,12 +175,7 @@ def choice(*values: str, ignore_case: bool = False) -> Kind:
 
 def _check_release(value: object) -> None:
     _check_text(value)
-    assert isinstance(value, str)
-    try:
-        is_current = release_of(value).line in CURRENT
-    except ValueError:
-        is_current = False
-    _refuse_unless(is_current, " or ".join(CURRENT), value)
+    _refuse_unless(can_emulate(value), " or ".join(CURRENT), value)
 
 
 def _parse_release(text: str) -> str:
