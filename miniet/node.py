@@ -12,8 +12,8 @@ A write takes the numbered steps below, and leaves something in each structure:
 `put`, `get` and the other calls are the client's own (`client/calls.py`). Each builds
 etcd's request and passes it to `call`, which here needs no network.
 
-The full server has the same five structures. It adds gRPC, the WAL, peers, comparisons,
-auth, a quota and flags, and runs long work in steps.
+The full server has the same five structures. It adds gRPC, the WAL, peers, auth,
+a quota and flags, and runs long work in steps.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,18 +28,28 @@ from weakref import WeakValueDictionary
 from google.protobuf.message import Message
 
 from miniet import clock, lease, mvcc, node_settings, raft, releases, system, watch
-from miniet import node_requests as requests
+from miniet import node_requests as messages
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
-from miniet.client.calls import Calls, Response, interval
+from miniet.client.calls import Calls, Response, check_request, interval
 from miniet.client.errors import ClientError, error_of
+from miniet.engine import request_codec, txn, validation
+from miniet.engine.errors import RequestTooLargeError
 from miniet.engine.lease_store import BackendLeaseStore
+from miniet.engine.requests import (
+    CompactionRequest,
+    DeleteRangeRequest,
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+    TxnRequest,
+)
 from miniet.errors import MinietError, RequestError
 from miniet.memory.counts import Counts
 from miniet.memory.structures import NodeSizes, measure
 from miniet.node_estimate import EtcdEstimate
 from miniet.node_events import Events
-from miniet.pb import kv_pb2
+from miniet.node_limits import PointsToServer, unknown_argument, unsupported
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 from miniet.steps import finish
@@ -50,7 +60,7 @@ ELECTION_TIMEOUT_S = 1
 _live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
 
 
-class ToyNode(Calls, requests.PointsToServer):
+class ToyNode(Calls, PointsToServer):
     """One member of etcd without a network, for experiments and properties.
 
         with miniet.ToyNode() as node:
@@ -85,7 +95,7 @@ class ToyNode(Calls, requests.PointsToServer):
         **other: Never,
     ) -> None:
         if other:
-            raise TypeError(requests.unsupported(f"the argument {next(iter(other))}"))
+            raise unknown_argument(next(iter(other)))
         if reason := system.unsupported("the toy node"):
             raise MinietError(reason)
         release = node_settings.emulated(emulate)
@@ -139,11 +149,13 @@ class ToyNode(Calls, requests.PointsToServer):
         timeout_s: float | None = None,
     ) -> Response:
         """Run one of etcd's requests to its end; the other calls use this one."""
+        check_request(method, request)
         try:
+            request = messages.received(request)
             with self._calling():
                 response = self._handle(request)
         except RequestError as error:
-            code, text = requests.status_of(error)
+            code, text = messages.status_of(error)
             name = method.rpartition("/")[2]
             raise error_of(f"the toy node refused {name}: {text}", code) from error
         response.header.revision = self.store.current_revision
@@ -151,20 +163,24 @@ class ToyNode(Calls, requests.PointsToServer):
 
     def _handle(self, request: Message) -> Any:
         """1. Request. A write goes through raft; other calls add nothing to the log."""
-        requests.check(request)
         match request:
             case pb.PutRequest():
+                validation.check_put(request_codec.put_request(request))
                 return self._propose(InternalRaftRequest(put=request))
             case pb.DeleteRangeRequest():
+                validation.check_range(request_codec.delete_range_request(request))
                 return self._propose(InternalRaftRequest(delete_range=request))
-            case pb.TxnRequest(success=writes):
-                if not writes:
-                    return pb.TxnResponse(succeeded=True)
+            case pb.TxnRequest():
+                decoded = request_codec.txn_request(request)
+                validation.check_txn(decoded, releases.MAX_TXN_OPS)
+                if txn.is_read_only(decoded):
+                    return self._run_txn(decoded)
                 return self._propose(InternalRaftRequest(txn=request))
             case pb.CompactionRequest():
                 return self._propose(InternalRaftRequest(compaction=request))
             case pb.LeaseGrantRequest():
-                grant = {"ID": request.ID or next(self._lease_ids), "TTL": request.TTL}
+                unused = (id for id in self._lease_ids if id not in self.lessor)
+                grant = {"ID": request.ID or next(unused), "TTL": request.TTL}
                 return self._propose(InternalRaftRequest(lease_grant=grant))
             case pb.LeaseRevokeRequest():
                 return self._propose(InternalRaftRequest(lease_revoke=request))
@@ -172,22 +188,27 @@ class ToyNode(Calls, requests.PointsToServer):
                 with suppress(lease.LeaseNotFoundError):
                     return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
                 return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
-            case pb.RangeRequest():  # may load far more values: see mvcc/etcd_range.py
-                found = self.store.read().range(requests.range_query(request))
-                kvs = (kv_pb2.KeyValue.FromString(bytes(kv)) for kv in found.kvs)
-                return pb.RangeResponse(kvs=kvs, count=found.count, more=found.more)
+            case pb.LeaseTimeToLiveRequest():
+                return messages.time_to_live(self.lessor, request)
+            case pb.RangeRequest():
+                query = request_codec.range_query(request)
+                validation.check_range(query)
+                # It can load far more values than it returns; see mvcc/etcd_range.py.
+                return messages.fill(pb.RangeResponse(), self.store.read().range(query))
+            case pb.HashKVRequest():
+                return messages.hash_kv(self.store, request)
             case pb.DefragmentRequest():  # rewrites the backend without its free pages
                 self.backend.defragment()
                 preload(self.backend.path)  # etcd makes the whole new file resident
                 return pb.DefragmentResponse()
         name = type(request).__name__
-        raise NotImplementedError(requests.unsupported(f"this {name}"))
+        raise NotImplementedError(unsupported(f"this {name}"))
 
     def _propose(self, request: InternalRaftRequest) -> Any:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
         data = request.SerializeToString()
-        if len(data) > requests.REQUEST_BYTES_MAX:
-            raise RequestError("request is too large")
+        if len(data) > messages.REQUEST_BYTES_MAX:
+            raise RequestTooLargeError(len(data), messages.REQUEST_BYTES_MAX)
         self._raft.propose(data)
         (entry,) = self._handle_ready()  # one member is a quorum, so nothing waits
         try:
@@ -210,17 +231,23 @@ class ToyNode(Calls, requests.PointsToServer):
 
     def _apply(self, entry: raft.Entry) -> Any:
         """5. Apply. A committed entry changes the other four structures."""
-        request = requests.unwrap(InternalRaftRequest.FromString(entry.data))
+        _, request, _ = request_codec.decode(entry.data)
         match request:
-            case pb.PutRequest() | pb.DeleteRangeRequest():
-                with self.store.write() as txn:
-                    return self._write(txn, request)
-            case pb.TxnRequest():  # all its writes share one main revision
-                writes = map(requests.unwrap, request.success)
-                with self.store.write() as txn:
-                    done = [self._write(txn, each) for each in writes]
-                return requests.txn_response(done)
-            case pb.CompactionRequest():
+            case PutRequest():
+                txn.check_lease(request.lease, self.lessor)
+                txn.check_put_applies(self.store.read(), request, self.lessor)
+                # The keyIndex gains a revision, and the backend the value; old ones
+                # stay. The key is attached to its lease, and its watchers get an event.
+                with self.store.write() as write:
+                    return messages.fill(pb.PutResponse(), txn.put(write, request))
+            case DeleteRangeRequest():
+                # A delete frees nothing: the keyIndex and the backend gain a tombstone.
+                with self.store.write() as write:
+                    deleted = finish(txn.delete_range_steps(write, request))
+                return messages.fill(pb.DeleteRangeResponse(), deleted)
+            case TxnRequest():  # even if its comparisons fail, the log keeps its values
+                return self._run_txn(request)
+            case CompactionRequest():
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
@@ -228,25 +255,18 @@ class ToyNode(Calls, requests.PointsToServer):
                     while self.store.compaction_pending:
                         self.store.step_compaction()
                 return pb.CompactionResponse()
-            case pb.LeaseGrantRequest():  # goes to the lease heap and to the backend
-                new = self.lessor.grant(request.ID, request.TTL)
+            case LeaseGrantRequest():  # goes to the lease heap and to the backend
+                new = self.lessor.grant(request.lease_id, request.ttl_s)
                 return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
-            case pb.LeaseRevokeRequest():  # also deletes the lease's keys
-                self.lessor.revoke(request.ID)
+            case LeaseRevokeRequest():  # also deletes the lease's keys
+                self.lessor.revoke(request.lease_id)
                 return pb.LeaseRevokeResponse()
         raise ValueError(f"no branch applies a {type(request).__name__}")
 
-    def _write(
-        self, txn: mvcc.WriteTxn, request: pb.PutRequest | pb.DeleteRangeRequest
-    ) -> Message:
-        if isinstance(request, pb.PutRequest):
-            # The keyIndex gains a revision, and the backend the value; old ones stay.
-            # The key is attached to its lease, and each of its watchers gets an event.
-            revision = txn.put(request.key, request.value, request.lease)
-            return pb.PutResponse(header={"revision": revision})
-        # A delete frees nothing: it adds a tombstone to the keyIndex and the backend.
-        deleted, revision = txn.delete_range(request.key, request.range_end)
-        return pb.DeleteRangeResponse(header={"revision": revision}, deleted=deleted)
+    def _run_txn(self, request: TxnRequest) -> Any:
+        """Compare, and run one branch. All its writes share one main revision."""
+        result = txn.execute(request, self.store, self.lessor, self.store.release)
+        return messages.fill(pb.TxnResponse(), result)
 
     def _truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
@@ -286,7 +306,7 @@ class ToyNode(Calls, requests.PointsToServer):
             start_revision: the first revision to report; by default, the next write.
         """
         if isinstance(key, Iterable) and not isinstance(key, str | bytes):
-            raise NotImplementedError(requests.unsupported("a list of watchers"))
+            raise NotImplementedError(unsupported("a list of watchers"))
         start, end = interval(key, b"", prefix)
         request = pb.WatchCreateRequest(start_revision=start_revision)
         with self._calling():
@@ -388,4 +408,4 @@ class ToyNode(Calls, requests.PointsToServer):
         if not self._file.close.alive:
             raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
         if get_native_id() != self._file.thread_id:
-            raise RuntimeError(requests.unsupported("other threads or processes"))
+            raise RuntimeError(unsupported("other threads or processes"))

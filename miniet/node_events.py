@@ -7,9 +7,9 @@ from typing import Self
 
 from miniet.client.calls import Event, event_of
 from miniet.client.errors import ClientError, CompactedError
-from miniet.node_requests import PointsToServer
+from miniet.node_limits import PointsToServer
 from miniet.pb import kv_pb2
-from miniet.watch import WatchStream
+from miniet.watch import WatchResponse, WatchStream
 
 
 class Events(PointsToServer):
@@ -22,6 +22,8 @@ class Events(PointsToServer):
             stream, or frees a closed one's events.
     """
 
+    _only_on_server = frozenset(("receive", "wait_created", "watcher_count"))
+
     def __init__(
         self, stream: WatchStream, calling: Callable[[], AbstractContextManager[None]]
     ) -> None:
@@ -29,7 +31,7 @@ class Events(PointsToServer):
         self._calling = calling
         (self._watcher,) = stream.watchers()
         self._taken: deque[bytes] = deque()  # the rest of the current response
-        self._compact_revision = 0
+        self._notice: WatchResponse | None = None  # if the node has ended the watch
         self._is_cancelled = False
 
     def __iter__(self) -> Self:
@@ -41,13 +43,15 @@ class Events(PointsToServer):
             if not self._taken and self._stream.has_output:
                 (response,) = self._stream.take(limit=1)
                 self._taken += response.events
-                self._compact_revision = response.compact_revision
+                self._notice = response if response.canceled else None
         if self._is_cancelled:
             raise ClientError("the watch was cancelled", "CANCELLED")
         if self._stream.watcher(self._watcher.watch_id) is None:
             raise ClientError("a restart has ended the watch", "UNAVAILABLE")
-        if self._compact_revision:
-            raise CompactedError(self._compact_revision)
+        if notice := self._notice:
+            if notice.compact_revision:
+                raise CompactedError(notice.compact_revision)
+            raise ClientError(f"the watch was cancelled: {notice.cancel_reason}")
         if not self._taken:
             raise StopIteration
         return event_of(kv_pb2.Event.FromString(self._taken.popleft()))

@@ -71,7 +71,7 @@ def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> N
         # The garbage collector can run on any thread, but LMDB's write lock belongs to
         # one. If another thread unmapped the lock, its owner would later crash.
         # A collection inside this loop can run it again, and close `each` first.
-        if owner_id == get_native_id() and _unclosed.pop(each, None):
+        if owner_id == get_native_id() and _unclosed.pop(each, False):
             try:
                 each.close(commit=False)
             except BackendBusyError:  # the user still has a read transaction

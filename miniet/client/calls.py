@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
+from miniet.client.errors import ClientError
 from miniet.keys import prefix_range, to_bytes
 from miniet.pb import kv_pb2, rpc_pb2
 
@@ -17,6 +18,12 @@ LONG_TIMEOUT_S = 600.0
 
 Response = TypeVar("Response", bound=Message)
 Values = Mapping[Any, str | bytes | None]
+
+_REQUEST_NAMES = {
+    f"{service.name}/{method.name}": method.input_type.name
+    for service in rpc_pb2.DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+}
 
 
 class Calls(ABC):
@@ -69,6 +76,17 @@ class Calls(ABC):
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
         return self.call("KV/Range", request, rpc_pb2.RangeResponse)
 
+    def revision(self) -> int:
+        """Return the current revision, which includes every acknowledged write."""
+        try:
+            return int(self.range(b"\0", count_only=True).header.revision)
+        except ClientError as error:
+            if error.code != "PERMISSION_DENIED":
+                raise
+        # Any user may send an empty txn. It reads the member's own state, which caught
+        # up with the leader before the range was denied.
+        return int(self.txn().header.revision)
+
     def delete(
         self, key: str | bytes, range_end: str | bytes = b"", *, prefix: bool = False
     ) -> int:
@@ -85,6 +103,7 @@ class Calls(ABC):
         compare: Values | None = None,
         success: Values | None = None,
         failure: Values | None = None,
+        lease: int = 0,
     ) -> rpc_pb2.TxnResponse:
         """Run a transaction and return the TxnResponse.
 
@@ -95,12 +114,13 @@ class Calls(ABC):
             compare: expected values by key; None expects that the key does not exist.
             success: values to write if all comparisons hold; None deletes the key.
             failure: values to write otherwise.
+            lease: the ID of a lease, to which the puts of both branches are attached.
         """
         if request is None:
             request = rpc_pb2.TxnRequest(
                 compare=[_comparison(*each) for each in _items(compare)],
-                success=[_operation(*each) for each in _items(success)],
-                failure=[_operation(*each) for each in _items(failure)],
+                success=[_operation(*each, lease) for each in _items(success)],
+                failure=[_operation(*each, lease) for each in _items(failure)],
             )
         elif isinstance(request, Mapping):
             raise TypeError("txn() takes its writes as success={key: value}")
@@ -109,6 +129,8 @@ class Calls(ABC):
                 "txn() takes either a request or compare, success and failure, but "
                 "not both"
             )
+        elif lease:
+            raise TypeError("txn() cannot add a lease to a request; set it in each put")
         return self.call("KV/Txn", request, rpc_pb2.TxnResponse)
 
     def compact(self, revision: int, *, physical: bool = True) -> None:
@@ -143,6 +165,12 @@ class Calls(ABC):
         request = rpc_pb2.LeaseGrantRequest(TTL=ttl_s)
         return self.call("Lease/LeaseGrant", request, rpc_pb2.LeaseGrantResponse).ID
 
+    def ttl(self, lease: int) -> int:
+        """Return a lease's remaining whole seconds; -1 if it does not exist."""
+        request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease)
+        response_type = rpc_pb2.LeaseTimeToLiveResponse
+        return int(self.call("Lease/LeaseTimeToLive", request, response_type).TTL)
+
     def keep_alive(self, lease: int) -> int:
         """Renew a lease once and return its TTL; 0 if it has expired."""
         request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
@@ -171,6 +199,21 @@ def event_of(message: kv_pb2.Event) -> Event:
     return Event("DELETE" if message.type else "PUT", kv.key, kv.value, kv.mod_revision)
 
 
+def check_request(method: str, request: object) -> None:
+    """Raise `TypeError` if a request has the wrong type for one of etcd's methods.
+
+    Types are compared by name, because other etcd clients have their own classes.
+    """
+    expected = _REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
+    if isinstance(request, Message):
+        fits = request.DESCRIPTOR.name == expected
+    else:  # an object that encodes itself may stand in for any message
+        fits = hasattr(request, "SerializeToString") and not isinstance(request, type)
+    if expected and not fits:
+        given = type(request).__name__
+        raise TypeError(f"{method} takes a miniet.pb.rpc_pb2.{expected}, not {given}")
+
+
 def interval(
     key: str | bytes, range_end: str | bytes, prefix: bool
 ) -> tuple[bytes, bytes]:
@@ -194,9 +237,11 @@ def _comparison(key: str | bytes, value: str | bytes | None) -> rpc_pb2.Compare:
     return rpc_pb2.Compare(key=to_bytes(key), target="VALUE", value=to_bytes(value))
 
 
-def _operation(key: str | bytes, value: str | bytes | None) -> rpc_pb2.RequestOp:
+def _operation(
+    key: str | bytes, value: str | bytes | None, lease: int
+) -> rpc_pb2.RequestOp:
     if value is None:
         return rpc_pb2.RequestOp(request_delete_range={"key": to_bytes(key)})
     return rpc_pb2.RequestOp(
-        request_put={"key": to_bytes(key), "value": to_bytes(value)}
+        request_put={"key": to_bytes(key), "value": to_bytes(value), "lease": lease}
     )

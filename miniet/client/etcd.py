@@ -13,7 +13,7 @@ import grpc
 from google.protobuf.message import Message
 
 from miniet.client.calls import LONG_TIMEOUT_S as LONG_TIMEOUT_S
-from miniet.client.calls import Calls, Response, interval
+from miniet.client.calls import Calls, Response, check_request, interval
 from miniet.client.channel import open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
@@ -164,12 +164,6 @@ class EtcdClient(Calls):
         """Wait for a future of `begin_range` and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
-    def ttl(self, lease: int) -> int:
-        """Return a lease's remaining whole seconds; -1 if it does not exist."""
-        request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease)
-        response_type = rpc_pb2.LeaseTimeToLiveResponse
-        return int(self.call("Lease/LeaseTimeToLive", request, response_type).TTL)
-
     def grant(self, ttl_s: int, *, lease: int = 0) -> int:
         """Create a lease and return its id; if `lease` is 0, the server chooses it."""
         request = rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s)
@@ -296,6 +290,7 @@ class EtcdClient(Calls):
         Args:
             method: an etcd method such as `KV/Put`, or a full gRPC method path.
         """
+        check_request(method, request)
         call = self._unary(method, response_type)
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
 

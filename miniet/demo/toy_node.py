@@ -85,7 +85,8 @@ from miniet.errors import RequestError
 from miniet.memory.process import read_process
 from miniet.memory.structures import heap_sizes
 from miniet.node import ToyNode
-from miniet.node_requests import fields, reject_unsupported, status_of, unsupported
+from miniet.node_limits import unsupported
+from miniet.node_requests import fields, reject_unsupported, status_of
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.kv_pb2 import Event
 from miniet.units import MIB
@@ -97,11 +98,14 @@ METHODS: dict[str, type[Message]] = {
     "Put": pb.PutRequest,
     "Range": pb.RangeRequest,
     "DeleteRange": pb.DeleteRangeRequest,
+    "Txn": pb.TxnRequest,
     "Compact": pb.CompactionRequest,
     "Watch": pb.WatchRequest,
     "LeaseGrant": pb.LeaseGrantRequest,
     "LeaseRevoke": pb.LeaseRevokeRequest,
     "LeaseKeepAlive": pb.LeaseKeepAliveRequest,
+    "LeaseTimeToLive": pb.LeaseTimeToLiveRequest,
+    "HashKV": pb.HashKVRequest,
     "Defragment": pb.DefragmentRequest,
     "Status": pb.StatusRequest,
     "MemberList": pb.MemberListRequest,

@@ -50,7 +50,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"client", "cluster", "embedded", "inspection", "memory", "pb", "predict"}
     | {"engine.compactor", "report", "server.errors", "server.rpc.statistics"}
     | {"directories", "view.local"},
-    "testing": LEAVES | {"client", "cluster", "directories", "embedded", "pb"},
+    "testing": LEAVES
+    | {"client", "cluster", "directories", "embedded", "pb"}
+    | {"node", "node_limits"},
     "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
     "client": LEAVES | {"inspection.model", "pb"},
     "evidence": LEAVES
@@ -95,11 +97,13 @@ MAY_IMPORT: dict[str, set[str]] = {
     "node": LEAVES
     | {"backend", "lease", "mvcc", "raft", "watch", "pb", "memory.structures"}
     | {"client.calls", "client.errors", "node_events", "node_requests"}
-    | {"engine", "memory.counts", "node_estimate", "node_settings"},
+    | {"engine", "memory.counts", "node_estimate", "node_limits", "node_settings"},
     "node_estimate": LEAVES | {"memory", "mvcc", "node_requests", "predict"},
     "node_settings": LEAVES,
-    "node_events": {"client.calls", "client.errors", "node_requests", "pb", "watch"},
-    "node_requests": LEAVES | {"lease", "mvcc", "pb"},
+    "node_events": {"client.calls", "client.errors", "node_limits", "pb", "watch"},
+    "node_limits": {"server.settings.config"},
+    "node_requests": LEAVES
+    | {"engine.results", "lease", "mvcc", "node_limits", "pb", "server.rpc.rpc_errors"},
     "wire": LEAVES,
     "server": LEAVES
     | COMPONENTS
@@ -119,6 +123,8 @@ SERVER_MAY_IMPORT: dict[str, set[str]] = {
 }
 # Decoding an entry's data or a batch of pairs: the message dies inside the function.
 ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
+# It reads the node's watch streams. The model still imports nothing of the core.
+ALSO_MAY_IMPORT["testing.node_target"] = {"watch"}
 
 # Who may use which library. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {

@@ -20,10 +20,22 @@ KEYS = st.sampled_from([b"a", b"ab", b"b", b"\xff", b""])
 RANGES = {"key": KEYS, "range_end": st.sampled_from([b"", b"b", b"\0"])}
 LEASES = st.integers(1, 2)
 REVISIONS = st.integers(-1, 10)
+COMPARISONS = st.lists(st.fixed_dictionaries(RANGES), max_size=1)
+OPERATIONS = st.lists(
+    st.builds(
+        lambda kind, key: {kind: {"key": key}},
+        st.sampled_from(["request_put", "request_range", "request_delete_range"]),
+        KEYS,
+    ),
+    max_size=2,
+)
 CALLS = st.one_of(
+    calls("Txn", compare=COMPARISONS, success=OPERATIONS, failure=OPERATIONS),
+    calls("HashKV", revision=REVISIONS),
+    calls("Put", key=KEYS, prev_kv=st.booleans(), ignore_value=st.booleans()),
     calls("Put", key=KEYS, value=st.binary(max_size=4)),
     calls("Put", key=KEYS, lease=st.just(0) | LEASES),
-    calls("DeleteRange", **RANGES),
+    calls("DeleteRange", **RANGES, prev_kv=st.booleans()),
     calls("Range", **RANGES, revision=REVISIONS, limit=st.integers(0, 2)),
     calls("Range", **RANGES, keys_only=st.booleans(), count_only=st.booleans()),
     calls("Range", **RANGES, sort_order=st.integers(0, 3), sort_target=st.just("MOD")),

@@ -118,19 +118,12 @@ def test_expired_lease_deletes_its_key(client):
     assert (put.type, delete.type) == (put.PUT, delete.DELETE)
 
 
-@pytest.mark.parametrize(
-    ("call", "option"),
-    [
-        *((call, "") for call in ("Txn", "MemberAdd", "LeaseTimeToLive", "Lock")),
-        *(("Put", each) for each in ("prev_kv", "ignore_value", "ignore_lease")),
-        ("DeleteRange", "prev_kv"),
-    ],
-)
-def test_unsupported_request_names_the_full_server(client, call, option):
+@pytest.mark.parametrize("call", ["MemberAdd", "LeaseLeases", "Lock"])
+def test_unsupported_request_names_the_full_server(client, call):
     before = client.status().raftIndex
-    error = client.refusal(call, **({"key": b"a", option: 1} if option else {}))
+    error = client.refusal(call)
     assert error.code == "UNIMPLEMENTED"
-    assert error.text.endswith(f"{option or call}; use `miniet serve`")
+    assert error.text.endswith(f"{call}; use `miniet serve`")
     assert client.status().raftIndex == before
 
 

@@ -80,6 +80,51 @@ def test_advance_expires_more_leases_than_one_batch(node):
     assert len(node.lease_heap) == node.range("", prefix=True).count == 0
 
 
+def put_many(node, count):
+    for first in range(0, count, 125):
+        node.txn(success={f"{first + n:05}": "" for n in range(125)})
+
+
+def test_compaction_restart_and_range_go_beyond_one_batch(node):
+    for _ in range(2):
+        put_many(node, 2_500)
+    node.delete("02000", "03000")
+    node.compact(node.put("last"))
+    assert node.key_index.revision_count == len(node.backend) == 2_001
+    node.defragment()
+    node.restart()
+    assert node.key_index.revision_count == len(node.backend) == 2_001
+    assert len(node.range("", prefix=True).kvs) == 2_001
+
+
+def test_new_watcher_is_served_beyond_one_pass_before_it_reads(node):
+    put_many(node, 6_000)
+    events = node.watch("05999", start_revision=2)
+    assert node.watchers[0].state.value == "synced"
+    assert [event.key for event in events] == [b"05999"]
+
+
+def test_new_lease_skips_the_ids_that_requests_have_chosen(node):
+    for lease in 1, 2:
+        grant = rpc_pb2.LeaseGrantRequest(ID=lease, TTL=60)
+        node.call("Lease/LeaseGrant", grant, rpc_pb2.LeaseGrantResponse)
+    assert node.lease(60) == 3
+
+
+def test_only_a_txn_that_may_write_enters_the_raft_log(node):
+    node.txn(compare={"key": None})
+    node.txn(rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"key"}}]))
+    assert len(node.raft_log) == 1
+    assert not node.txn(compare={"key": "old"}, success={"key": bytes(999)}).succeeded
+    assert (node.revision(), len(node.raft_log[1].data) > 999) == (1, True)
+
+
+def test_restart_restores_more_leases_than_one_batch(node):
+    leases = [node.lease(10) for _ in range(1_100)]
+    node.restart()
+    assert sorted(node.lease_heap) == leases
+
+
 def test_fractions_of_a_second_add_up(node):
     node.put("key", lease=node.lease(10))
     for _ in range(100):
@@ -200,8 +245,7 @@ def test_compaction_ends_a_slow_watcher_after_its_queued_events(node):
 
 
 def test_cancel_frees_a_very_large_batch(node):
-    for first in range(0, 20_000, 125):
-        node.txn(success={str(first + n): "" for n in range(125)})
+    put_many(node, 20_000)
     with node.watch("", prefix=True) as events:
         node.delete("", prefix=True)
         assert node.watchers.statistics().held_event_count == 20_000
@@ -213,10 +257,13 @@ def test_cancel_frees_a_very_large_batch(node):
 
 # ---- errors
 
-PUT_WITH_LEASE = rpc_pb2.TxnRequest(
-    success=[{"request_put": {"key": b"k", "lease": 9}}]
-)
-RANGE_IN_TXN = rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"k"}}])
+
+def nested_txn(depth):
+    request = inner = rpc_pb2.TxnRequest()
+    for _ in range(depth):
+        inner = inner.success.add().request_txn
+    inner.success.add().request_put.key = b"k"
+    return request
 
 
 @pytest.mark.parametrize(
@@ -236,10 +283,10 @@ RANGE_IN_TXN = rpc_pb2.TxnRequest(success=[{"request_range": {"key": b"k"}}])
         (lambda n: n.watch("k", start_revision=-1), ClientError, "compacted"),
         (lambda n: n.advance(-1), ValueError, "at least 0"),
         (lambda n: n.advance(float("nan")), ValueError, "finite"),
-        (lambda n: n.txn(compare={"k": None}), NotImplementedError, "compare.*Server"),
-        (lambda n: n.txn(failure={"k": "v"}), NotImplementedError, "Server"),
-        (lambda n: n.txn(PUT_WITH_LEASE), NotImplementedError, "Server"),
-        (lambda n: n.txn(RANGE_IN_TXN), NotImplementedError, "Server"),
+        (lambda n: n.txn(nested_txn(60)), ClientError, "unmarshalling"),
+        (lambda n: n.txn(nested_txn(0), lease=1), TypeError, "lease"),
+        (lambda n: n.defrag(), AttributeError, "object has no attribute 'defrag'$"),
+        (lambda n: type(n)(emulates="3.4"), TypeError, "unexpected.*'emulates'$"),
         (lambda n: n.watch([]), NotImplementedError, "Server"),
         (lambda n: n.no_space(), AttributeError, "'no_space'.*Server"),
         (lambda n: type(n)(data_dir="data"), TypeError, "data_dir.*Server"),
@@ -281,9 +328,19 @@ def test_closed_node_says_so(node, call):
     assert str(node).startswith("ToyNode at revision 2, closed")
 
 
-def test_watcher_names_server_for_what_it_lacks(node):
-    with pytest.raises(AttributeError, match=r"'receive'.*Server"):
-        node.watch("k").receive()
+def test_errors_name_server_for_exactly_what_only_it_has(node, etcd):
+    def public(*objects):
+        return {name for each in objects for name in dir(each) if name[0] != "_"}
+
+    with etcd.client().watch("k") as stream, node.watch("k") as events:
+        assert node._only_on_server == public(etcd, etcd.client()) - public(node)
+        assert events._only_on_server == public(stream) - public(events)
+        with pytest.raises(AttributeError, match=r"'receive'.*Server"):
+            events.receive()
+    arguments = inspect.signature(miniet.Server).parameters.keys()
+    for name in arguments - {"emulate", "settings"} | {"quota_backend_bytes"}:
+        with pytest.raises(TypeError, match=f"{name}; use miniet.Server"):
+            miniet.ToyNode(**{name: None})
 
 
 @pytest.mark.traced  # it follows Python's frames

@@ -9,6 +9,7 @@ import miniet
 from miniet.client import ClientError
 from miniet.mvcc import KeyValue
 from miniet.mvcc.revision import parse_revision_key
+from miniet.pb import rpc_pb2
 from tests.support.binaries import find_binary
 from tests.support.bolt_reader import BoltFile
 
@@ -33,6 +34,7 @@ class Player:
         calls = [self.put] * 6 + [self.get, self.range, self.delete, self.txn] * 2
         calls += [self.lease, self.lease, self.keep_alive, self.revoke, self.wait]
         calls += [self.compact, self.defragment, self.watch, self.read, self.invalid]
+        calls += [self.nested_txn, self.ttl]
         chosen = self.random.choices(calls, k=CALL_COUNT)
         for _ in range(2):
             chosen.insert(self.random.randrange(CALL_COUNT), self.restart)
@@ -61,11 +63,8 @@ class Player:
     def value(self):
         return self.random.randbytes(self.random.choice([0, 1, 10, 10, 500, 9000]))
 
-    def current(self):
-        return self.client.range("any").header.revision
-
     def revision(self):
-        return self.current() - self.random.choice([-1, 0, 0, 1, 2, 5, 20, 200])
+        return self.client.revision() - self.random.choice([-1, 0, 0, 1, 2, 5, 20, 200])
 
     def some_lease(self):
         return self.random.choice(self.leases[-3:])
@@ -98,12 +97,31 @@ class Player:
     def delete(self):
         return self.client.delete(self.key(), **self.interval())
 
-    def txn(self):
-        writes = {
+    def values(self, count_max):
+        return {
             self.key(): self.random.choice([None, self.value()])
-            for _ in range(self.random.randint(0, 5))
+            for _ in range(self.random.randint(0, count_max))
         }
-        return self.client.txn(success=writes)
+
+    def txn(self):
+        return self.client.txn(
+            compare=self.values(1),
+            success=self.values(5),
+            failure=self.values(2),
+            lease=self.random.choice([0, self.some_lease()]),
+        )
+
+    def nested_txn(self):
+        put = {
+            "request_put": {"key": b"nested", "value": self.value(), "prev_kv": True}
+        }
+        read = {"request_range": {"key": b"nested"}}
+        operations = [read, {"request_txn": {"success": [put, read]}}]
+        return self.client.txn(rpc_pb2.TxnRequest(success=operations))
+
+    def ttl(self):
+        remaining_s = self.client.ttl(self.some_lease())
+        return remaining_s if self.advance else remaining_s > 0
 
     def pause(self):
         """Keep expiry times distinct: the order of ties depends on etcd's timers."""
