@@ -9,11 +9,13 @@ import statistics
 import time
 import tracemalloc
 from contextlib import contextmanager
+from functools import cache
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniet import Server, ToyNode
+from miniet.testing import check_history, histories
 
 ROUNDS = 5
 WRITES = st.lists(
@@ -46,6 +48,26 @@ def check_property(start) -> None:
     holds()
 
 
+@cache
+def drawn_histories():
+    """Return 100 default histories. The warm-up round draws them."""
+    drawn = []
+
+    @settings(deadline=None, derandomize=True, database=None, max_examples=100)
+    @given(histories())
+    def draw(history):
+        drawn.append(history)
+
+    draw()
+    return drawn
+
+
+def play_histories(start) -> None:
+    for history in drawn_histories():
+        with start() as member:
+            check_history(history, member)
+
+
 def put_keys(etcd) -> None:
     for number in range(2000):
         etcd.put(f"/app/{number}", bytes(100))
@@ -69,6 +91,10 @@ WORK = {
     "A property, 100 examples": (
         lambda: check_property(ToyNode),
         lambda: check_property(server_client),
+    ),
+    "Playing 100 histories": (
+        lambda: play_histories(ToyNode),
+        lambda: play_histories(Server),
     ),
     "2,000 traced puts of 100 B": (trace_node, trace_server),
 }

@@ -198,6 +198,7 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.report.series:split": "miniet.retired:split",
     "miniet.server.settings:Settings": "miniet.server.settings.flags:Settings",
     "miniet.testing.remote:check_history": "miniet.testing:check_history",
+    "miniet.testing.remote:is_empty": "miniet.testing.targets:is_empty",
     "miniet.wal.segment:make_directory": "miniet.directories:make_directory",
     "miniet.wal.segment:sync_directory": "miniet.directories:sync_directory",
     "miniet.wal:make_directory": "miniet.directories:make_directory",

@@ -1,9 +1,9 @@
 """Property-based tests of compaction, for miniet or any other etcd v3 server.
 
     @given(histories())
-    def test_compaction(etcd_server, history):
-        etcd_server.reset()
-        check_history(history, etcd_server)
+    def test_compaction(history):
+        with miniet.ToyNode() as node:  # or miniet.Server()
+            check_history(history, node)
 
 A history is a list of the requests in `miniet.testing.api`.
 
@@ -11,6 +11,7 @@ A history is a list of the requests in `miniet.testing.api`.
     generator, strategies    random histories
     properties, watchers     play a history, and name the property that it violates
     wire, remote, servers    protobuf, gRPC, and server processes
+    node_target, targets     the toy node in place of a server, and what both share
     shrinking, etcdctl, counterexample, known_issues    what a person reads
     checking                 `check_history`
     caches, outages          `check_cache`, and the outages that it uses

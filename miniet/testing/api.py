@@ -6,9 +6,30 @@ They are the API's, without protobuf and without miniet's records.
 import re
 from dataclasses import dataclass, fields
 from enum import Enum, IntEnum
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, dataclass_transform
 
 from miniet.keys import to_bytes
+
+_Class = TypeVar("_Class")
+_Stored = TypeVar("_Stored")
+
+if TYPE_CHECKING:
+
+    class _AcceptsText(Generic[_Stored]):
+        """Tells a type checker that a field also takes `str`, but never returns it."""
+
+        def __get__(self, request: object, kind: object) -> _Stored: ...
+        def __set__(self, request: object, value: _Stored | str) -> None: ...
+
+    _Text: TypeAlias = _AcceptsText[bytes]
+    _Operand: TypeAlias = _AcceptsText[int | bytes]
+else:
+    _Text = bytes | str
+    _Operand = int | bytes | str
+
+# The defaults of such fields.
+_EMPTY: Any = b""
+_ZERO: Any = 0
 
 
 class Reason(Enum):
@@ -102,7 +123,13 @@ def _source(value: object) -> str:
     return repr(value)
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass_transform()
+def _request(kind: type[_Class]) -> type[_Class]:
+    """Make a frozen dataclass. Under `@dataclass`, mypy would ignore `_AcceptsText`."""
+    return dataclass(frozen=True, repr=False)(kind)
+
+
+@_request
 class _Request:
     """Prints only the fields that are set, so that a history is easy to read."""
 
@@ -127,12 +154,12 @@ class _Request:
         printer.text(repr(self))  # Hypothesis ignores a dataclass's __repr__
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Range(_Request):
     """0 and empty mean what they mean in the API: one key, now, no limit, no filter."""
 
-    key: bytes
-    range_end: bytes = b""
+    key: _Text
+    range_end: _Text = _EMPTY
     limit: int = 0
     revision: int = 0
     sort_order: int = SortOrder.NONE
@@ -146,35 +173,35 @@ class Range(_Request):
     serializable: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Put(_Request):
-    key: bytes
-    value: bytes = b""
+    key: _Text
+    value: _Text = _EMPTY
     lease: int = 0
     prev_kv: bool = False
     ignore_value: bool = False
     ignore_lease: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class DeleteRange(_Request):
-    key: bytes
-    range_end: bytes = b""
+    key: _Text
+    range_end: _Text = _EMPTY
     prev_kv: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Compare(_Request):
     """A condition on every pair of a range; `operand` is bytes for target VALUE."""
 
-    key: bytes
-    range_end: bytes = b""
+    key: _Text
+    range_end: _Text = _EMPTY
     result: int = CompareResult.EQUAL
     target: int = CompareTarget.VERSION
-    operand: int | bytes = 0
+    operand: _Operand = _ZERO
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Txn(_Request):
     compare: tuple[Compare, ...] = ()
     success: "tuple[Operation, ...]" = ()
@@ -217,30 +244,30 @@ class TxnAnswer:
 Answer: TypeAlias = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Watch(_Request):
     """Who wants to hear what; `start_revision` is resolved: never 0."""
 
-    key: bytes
-    range_end: bytes = b""
+    key: _Text
+    range_end: _Text = _EMPTY
     start_revision: int = 1
     no_put: bool = False
     no_delete: bool = False
     prev_kv: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Grant(_Request):
     lease_id: int
     ttl_s: int = 3600
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Revoke(_Request):
     lease_id: int
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Compact(_Request):
     """With `physical`, the response waits until the old revisions are deleted."""
 
@@ -248,29 +275,29 @@ class Compact(_Request):
     physical: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class HashKV(_Request):
     revision: int = 0
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Defragment(_Request):
     pass
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class MeasureSpace(_Request):
     """Defragment, and get the size of the database from Status."""
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class Restart(_Request):
     """Stop the server with SIGTERM or SIGKILL, and start it on the same data."""
 
     kill: bool = False
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class OpenWatcher(_Request):
     """Open `count` equal watchers that stay open, all on the client's one stream.
 
@@ -279,29 +306,29 @@ class OpenWatcher(_Request):
     """
 
     watcher_id: int
-    key: bytes
-    range_end: bytes = b""
+    key: _Text
+    range_end: _Text = _EMPTY
     start_revision: int = 0
     prev_kv: bool = False
     count: int = 1
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class CancelWatcher(_Request):
     watcher_id: int
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class RequestProgress(_Request):
     pass
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class StopReading(_Request):
     """Leave the stream unread until the next `ReadEvents`, `OpenWatcher` or restart."""
 
 
-@dataclass(frozen=True, repr=False)
+@_request
 class ReadEvents(_Request):
     """Read the stream until each open watcher is up to date, and check what it got."""
 

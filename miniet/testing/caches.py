@@ -52,8 +52,9 @@ from miniet.testing.outages import (
     patience,
     wait_for_watcher,
 )
-from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote
+from miniet.testing.remote import EmbeddedHost, Remote
 from miniet.testing.responses import describe
+from miniet.testing.targets import UNUSED_KEY
 
 if TYPE_CHECKING:
     from miniet.embedded.second_endpoint import SecondEndpoint

@@ -1,16 +1,18 @@
-"""`check_history`: plays one history on the server of a user's test."""
+"""`check_history`: plays one history on the server or toy node of a user's test."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING
 
-from miniet.releases import release_of
+from miniet.node import ToyNode
+from miniet.releases import Release, release_of
 from miniet.testing.api import History, Range, RangeAnswer, Reason
 from miniet.testing.counterexample import issue_notes, violation_text
 from miniet.testing.known_issues import EARLY_PROGRESS, LOST_DELETION, SKIPPED_EVENTS
 from miniet.testing.model import Model
-from miniet.testing.properties import InvalidRequestError, play
-from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote, is_empty
+from miniet.testing.node_target import NodeTarget, check_playable
+from miniet.testing.properties import InvalidRequestError, Property, Target, play
+from miniet.testing.targets import UNUSED_KEY, is_empty
 
 if TYPE_CHECKING:
     from miniet.embedded.server import Server
@@ -21,12 +23,12 @@ _HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
 
 def check_history(
     history: History,
-    server: "Server",
+    server: "Server | ToyNode",
     *,
     after: Callable[[int], object] | None = None,
     outage: Callable[[], AbstractContextManager[object]] | None = None,
 ) -> None:
-    """Play a history on an empty `miniet.Server`, and compare it with the `Model`.
+    """Play a history on an empty `Server` or `ToyNode`, and compare it with `Model`.
 
     The model follows the server's release. Nothing else may write or compact meanwhile.
 
@@ -41,12 +43,13 @@ def check_history(
         AssertionError: a property is violated; the message is the counterexample.
         ValueError: something else has written or compacted, or a request is invalid.
         MinietError: a request timed out.
+        NotImplementedError: a toy node got `outage`, or watchers that stay open.
     """
     __tracebackhide__ = True
-    if not is_empty(server.client()):
-        raise ValueError("check_history needs an empty server; call reset() first")
-    release = release_of(server.client().status().version)
-    remote, model = Remote(EmbeddedHost(server)), Model(release=release)
+    if isinstance(server, ToyNode):
+        check_playable(history, has_outage=outage is not None)
+    target, release = _empty_target(server)
+    model = Model(release=release)
     states = _states(history, model)
     begin, end = _outage_span(states, model)
 
@@ -58,20 +61,34 @@ def check_history(
         if after and position >= 0:
             after(position)
             if position + 1 < len(history):
-                _require_no_other_writer(remote, *states[position])
+                _require_no_other_writer(target, *states[position])
 
     with ExitStack() as block:
         between(-1)
         try:
-            for found in play(history, remote, after=between, release=release):
+            for found in play(history, target, after=between, release=release):
                 if found.issue in _HARMLESS:
                     continue
-                if found.issue is None and server.is_running:
-                    _require_no_other_writer(remote, *states[len(found.history) - 1])
+                if found.issue is None and found.property is not Property.AVAILABILITY:
+                    _require_no_other_writer(target, *states[len(found.history) - 1])
                 text = violation_text(found, issue_notes(found.issue))
                 raise AssertionError(f"\n{text}")
         except InvalidRequestError as error:
             raise ValueError(f"the history is not valid: {error}") from None
+
+
+def _empty_target(server: "Server | ToyNode") -> tuple[Target, Release]:
+    """Return the target that sends a history's requests, and the server's release."""
+    if isinstance(server, ToyNode):
+        if not is_empty(server):
+            raise ValueError("check_history needs an empty toy node; create a new one")
+        return NodeTarget(server), server.store.release
+
+    from miniet.testing.remote import EmbeddedHost, Remote  # only these need grpcio
+
+    if not is_empty(server.client()):
+        raise ValueError("check_history needs an empty server; call reset() first")
+    return Remote(EmbeddedHost(server)), release_of(server.client().status().version)
 
 
 def _states(history: History, model: Model) -> list[tuple[int, int]]:
@@ -97,8 +114,8 @@ def _outage_span(
     return revisions.index(missed), compactions.index(last)
 
 
-def _require_no_other_writer(remote: Remote, revision: int, compacted: int) -> None:
-    found = remote.send(Range(UNUSED_KEY, revision=max(compacted, 1)))
+def _require_no_other_writer(target: Target, revision: int, compacted: int) -> None:
+    found = target.send(Range(UNUSED_KEY, revision=max(compacted, 1)))
     if found is Reason.COMPACTED:
         problem = "has compacted more than the history"
     elif isinstance(found, RangeAnswer) and found.revision > revision:

@@ -225,6 +225,24 @@ class Generator:
         }
         self._run_one(weights)
 
+    def discard_a_revision(self, choose: Callable[[int], int], steps_max: int) -> None:
+        """Append a compaction that discards a revision, unless the history has one.
+
+        It may need up to two puts first. Each is a step, and so is the compaction.
+        If they exceed `steps_max`, nothing is appended.
+        """
+        self._choose, model = choose, self._model
+        longest = max(model.histories.values(), key=len, default=[])
+        put_count = max(0, 2 - len(longest))
+        if put_count + 1 > steps_max:
+            return
+        for _ in range(put_count):
+            self._add(self._new_put(longest[0].key if longest else self._keys[0]))
+        # A compaction at a key's second change, or later, discards its first change.
+        first = min(each[1].revision for each in model.histories.values() if each[1:])
+        if first > model.compact_revision:
+            self._compact_at(self._pick(range(model.revision, first - 1, -1)))
+
     def _run_one(self, weights: Mapping[Callable[[], None], int]) -> None:
         self._pick([step for step, count in weights.items() for _ in range(count)])()
 

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from math import ceil
 from typing import Any, cast
 
-from miniet.releases import BASE_RELEASE, Release
+from miniet.releases import BASE_RELEASE, Release, release_of
 from miniet.testing.api import (
     Answer,
     CancelWatcher,
@@ -81,6 +81,7 @@ class Model:
     now_s: what the clock says; move it forward as you like.
     is_primary: whether the time of leases runs here.
     watchers: those that are open, by id.
+    release: the etcd release whose rules apply, such as `"3.6"`; by default, 3.4.
     may_be_compacting: whether the last compaction that `apply` accepted was logical.
     """
 
@@ -94,6 +95,13 @@ class Model:
     watchers: dict[int, Watch] = field(default_factory=dict)
     release: Release = field(default=BASE_RELEASE, repr=False)
     may_be_compacting: bool = False
+
+    def __post_init__(self) -> None:
+        given: object = self.release
+        if isinstance(given, str):
+            self.release = release_of(given)
+        elif not isinstance(given, Release):
+            raise TypeError(f"release must be a version such as '3.6', not {given!r}")
 
     def copy(self) -> "Model":
         """Return a state of its own, to be led elsewhere."""

@@ -23,20 +23,17 @@ from miniet.testing.api import (
     Request,
     Restart,
     SizeAnswer,
-    Txn,
     Watch,
     WatchAnswer,
     WatchEvent,
 )
-from miniet.testing.generator import writes_a_key_twice
 from miniet.testing.properties import (
     CrashError,
-    InvalidRequestError,
-    StricterServerError,
     UndecidedError,
     UnsupportedRequestError,
 )
 from miniet.testing.responses import describe
+from miniet.testing.targets import UNUSED_KEY, refusal, rejected_watcher
 
 if TYPE_CHECKING:
     from miniet.embedded.server import Server
@@ -44,19 +41,6 @@ if TYPE_CHECKING:
 TIMEOUT_S = 5.0
 """For a response to a request on a few small keys."""
 _MEASURE_INTERVAL_S = 0.05
-
-UNUSED_KEY = b"-"
-"""No generated history has this key, so that a read of it cannot crash a server."""
-
-_REASONS = {
-    "required revision has been compacted": (Reason.COMPACTED, "OUT_OF_RANGE"),
-    "required revision is a future revision": (Reason.FUTURE_REVISION, "OUT_OF_RANGE"),
-    "key not found": (Reason.KEY_NOT_FOUND, "INVALID_ARGUMENT"),
-    "requested lease not found": (Reason.LEASE_NOT_FOUND, "NOT_FOUND"),
-    "lease already exists": (Reason.LEASE_EXISTS, "FAILED_PRECONDITION"),
-    "too large lease TTL": (Reason.LEASE_TTL_TOO_LARGE, "OUT_OF_RANGE"),
-}
-"""The ends of etcd's error texts, with their gRPC codes. Clients rely on both."""
 
 
 class Host(Protocol):
@@ -109,7 +93,7 @@ class Remote:
                     if response.compact_revision:
                         return WatchAnswer(events, response.compact_revision)
                     if response.created and response.canceled:
-                        raise InvalidRequestError(request, _refusal(response))
+                        raise rejected_watcher(request, response.cancel_reason)
                     if response.canceled:
                         return f"canceled: {response.cancel_reason}"
                     if (events[-1][0].revision if events else 0) >= until:
@@ -143,16 +127,8 @@ class Remote:
         code, details = "", str(error)
         if isinstance(status, grpc.Call):
             code, details = status.code().name, status.details()
-        for text, (reason, its_code) in _REASONS.items():
-            if details.endswith(text):
-                wrong = f"error with the gRPC code {code}, not {its_code}: {details}"
-                return reason if code == its_code else wrong
-        if code == "UNIMPLEMENTED":
-            raise UnsupportedRequestError(request, details)
-        if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED"):
-            is_stricter = isinstance(request, Txn) and writes_a_key_twice(request)
-            kind = StricterServerError if is_stricter else InvalidRequestError
-            raise kind(request, f"the server rejects {request!r:.80}: {details}")
+        if refused := refusal(request, code, details):
+            return refused
         if (output := self._host.last_output()) is not None:
             raise CrashError(output)
         if code in ("DEADLINE_EXCEEDED", "CANCELLED"):
@@ -211,7 +187,7 @@ class _Stream:
         if isinstance(response, Exception):
             return describe(self._remote._failure(ReadEvents(), response))[0]
         if response is not None and response.created and response.canceled:
-            raise InvalidRequestError(ReadEvents(), _refusal(response))
+            raise rejected_watcher(ReadEvents(), response.cancel_reason)
         return response
 
     def _next(self, timeout_s: float) -> rpc_pb2.WatchResponse | Exception | None:
@@ -228,10 +204,6 @@ class _Stream:
         self._channel.close()
 
 
-def _refusal(response: rpc_pb2.WatchResponse) -> str:
-    return f"the server rejects a watcher: {response.cancel_reason}"
-
-
 def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:
     user, password = client.credentials.user, client.credentials.password
     if not user:
@@ -239,12 +211,6 @@ def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:
     login = rpc_pb2.AuthenticateRequest(name=user, password=password)
     response = client.call("Auth/Authenticate", login, rpc_pb2.AuthenticateResponse)
     return (("token", response.token),)
-
-
-def is_empty(client: EtcdClient) -> bool:
-    """Return whether a server has never been written to."""
-    found = client.range(b"", prefix=True, count_only=True)
-    return found.header.revision <= 1 and not found.count
 
 
 class EmbeddedHost:

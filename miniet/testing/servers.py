@@ -15,7 +15,8 @@ from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.properties import CrashError, UndecidedError
-from miniet.testing.remote import TIMEOUT_S, UNUSED_KEY, is_empty
+from miniet.testing.remote import TIMEOUT_S
+from miniet.testing.targets import UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
 _EXIT_S = 1.0

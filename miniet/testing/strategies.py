@@ -1,5 +1,6 @@
 """`histories`: the generator as a Hypothesis strategy."""
 
+from functools import partial
 from typing import Any
 
 from hypothesis import strategies as st
@@ -26,6 +27,9 @@ def histories(
     values: st.SearchStrategy[str | bytes] | None = None,
 ) -> History:
     """Draw a list of requests for an empty server. It leaves a revision to compact.
+
+    Most histories have a compaction that discards a revision. If the random steps lack
+    one, it is usually added at the end, as far as `max_steps` leaves room.
 
     Args:
         min_steps, max_steps: a step is a request, with the reads that check it.
@@ -67,8 +71,11 @@ def histories(
     )
     if own:
         generator.put()  # `check_cache` repeats the puts of a history
+    has_ending = _choose(draw, 16) > 0  # Hypothesis shrinks this to False
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
-    draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
+    steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
+    if has_ending:
+        generator.discard_a_revision(partial(_choose, draw), max_steps - len(steps))
     generator.finish()
     if generator.is_compacted:
         generator.put()
@@ -78,4 +85,8 @@ def histories(
 @st.composite
 def _step(draw: st.DrawFn, generator: Generator) -> None:
     """Not `st.builds`: while it shrinks, Hypothesis may call that target once more."""
-    generator.step(lambda count: draw(st.integers(0, count - 1)))
+    generator.step(partial(_choose, draw))
+
+
+def _choose(draw: st.DrawFn, count: int) -> int:
+    return draw(st.integers(0, count - 1))

@@ -104,6 +104,12 @@ def test_script_output(name, tmp_path):
 def test_scripts_pass_a_strict_type_check(tmp_path):
     for number, script in enumerate(SCRIPTS.values()):
         (tmp_path / f"script_{number}.py").write_text(script.text)
+    (tmp_path / "history.py").write_text(
+        "from miniet.testing.api import Compare, DeleteRange, Put\n"
+        "key: bytes = Put('key', 'value').key + DeleteRange('a', b'b').range_end\n"
+        "Compare('key', operand='value')\n"
+        "Put(1)  # type: ignore[arg-type]\n"
+    )
     line = ["python", "-m", "mypy", "--strict", str(tmp_path)]
     line += ["--config-file=", f"--cache-dir={ROOT}/.mypy_cache"]
     assert "Success" in run(line, ROOT)

@@ -243,3 +243,15 @@ def test_table_mentions_another_node_only_while_it_is_alive(run):
         del old
         assert "node" not in str(node.memory())
     """)
+
+
+@pytest.mark.extended
+def test_history_on_a_node_needs_no_grpcio(run):
+    run("""
+        import sys
+        from miniet import ToyNode
+        from miniet.testing import api, check_history, histories
+
+        check_history([api.Put("a"), api.Restart(), api.Watch("a")], ToyNode())
+        assert "grpc" not in sys.modules
+    """)

@@ -4,7 +4,7 @@ from contextlib import contextmanager
 from random import Random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
 from miniet.releases import CURRENT
@@ -17,13 +17,14 @@ from miniet.testing.api import (
     Put,
     Range,
     ReadEvents,
+    Reason,
     Restart,
     SortTarget,
     StopReading,
     Txn,
     Watch,
 )
-from miniet.testing.generator import random_history
+from miniet.testing.generator import Generator, random_history
 from tests.support.binaries import find_binary
 
 BY_RELEASE = [
@@ -153,6 +154,59 @@ def test_histories_can_leave_out_double_writes(history):
         model.apply(request)
     places = [(each.key, each.revision) for each in model.changes()]
     assert len(places) == len({*places})
+
+
+def discards_a_revision(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    later = (each for changes in model.histories.values() for each in changes[1:])
+    return any(each.revision <= model.compact_revision for each in later)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("options", [{}, {"restarts": False}])
+def test_most_histories_discard_a_revision(options):
+    results = []
+
+    @settings(max_examples=100)
+    @given(histories(**options))
+    def record(history):
+        results.append(discards_a_revision(history))
+
+    record()
+    assert 70 <= sum(results) < len(results) == 100
+
+
+@pytest.mark.extended
+def test_ending_shrinks_away():
+    def puts_c(history):
+        return any(isinstance(each, Put) and each.key == b"c" for each in history)
+
+    assert find(histories(), puts_c, random=Random(0)) == [Put("c", "v1")]
+
+
+@pytest.mark.parametrize("max_steps", range(5))
+def test_ending_counts_toward_max_steps(monkeypatch, max_steps):
+    monkeypatch.setattr(Generator, "step", lambda generator, choose: generator.put())
+    monkeypatch.setattr(Generator, "_check_boundary", lambda generator: None)
+    monkeypatch.setattr(Generator, "is_compacted", False)
+    counts = set()
+
+    @given(histories(min_steps=0, max_steps=max_steps))
+    def record(history):
+        counts.add(sum(isinstance(each, Put | Compact) for each in history))
+
+    record()
+    assert max(counts) == max_steps
+
+
+def test_model_takes_a_version_as_its_release():
+    assert Model(release="3.6").apply(BY_RELEASE[0]) is Reason.FUTURE_REVISION
+    assert Model(release="3.5").apply(BY_RELEASE[0]) is Reason.LEASE_NOT_FOUND
+    for wrong in "latest", 3.6:
+        with pytest.raises((TypeError, ValueError), match="release"):
+            Model(release=wrong)
 
 
 @given(histories(min_steps=0, max_steps=4, watchers=True))

@@ -1,0 +1,53 @@
+"""What `Remote` and `NodeTarget`, the two targets of a history, share."""
+
+from miniet.client.calls import Calls
+from miniet.testing.api import Reason, Request, Txn
+from miniet.testing.generator import writes_a_key_twice
+from miniet.testing.properties import (
+    InvalidRequestError,
+    StricterServerError,
+    UnsupportedRequestError,
+)
+
+UNUSED_KEY = b"-"
+"""No generated history has this key, so that a read of it cannot crash a server."""
+
+_REASONS = {
+    "required revision has been compacted": (Reason.COMPACTED, "OUT_OF_RANGE"),
+    "required revision is a future revision": (Reason.FUTURE_REVISION, "OUT_OF_RANGE"),
+    "key not found": (Reason.KEY_NOT_FOUND, "INVALID_ARGUMENT"),
+    "requested lease not found": (Reason.LEASE_NOT_FOUND, "NOT_FOUND"),
+    "lease already exists": (Reason.LEASE_EXISTS, "FAILED_PRECONDITION"),
+    "too large lease TTL": (Reason.LEASE_TTL_TOO_LARGE, "OUT_OF_RANGE"),
+}
+"""The ends of etcd's error texts, with their gRPC codes. Clients rely on both."""
+
+
+def is_empty(client: Calls) -> bool:
+    """Return whether a server has never been written to."""
+    found = client.range(b"", prefix=True, count_only=True)
+    return found.header.revision <= 1 and not found.count
+
+
+def refusal(request: Request, code: str, details: str) -> Reason | str | None:
+    """Return a gRPC status in the model's terms; None if the model has no such error.
+
+    Raises:
+        UndecidedError: the server would refuse this request whatever its data is.
+    """
+    for text, (reason, its_code) in _REASONS.items():
+        if details.endswith(text):
+            wrong = f"error with the gRPC code {code}, not {its_code}: {details}"
+            return reason if code == its_code else wrong
+    if code == "UNIMPLEMENTED":
+        raise UnsupportedRequestError(request, details)
+    if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED"):
+        is_stricter = isinstance(request, Txn) and writes_a_key_twice(request)
+        kind = StricterServerError if is_stricter else InvalidRequestError
+        raise kind(request, f"the server rejects {request!r:.80}: {details}")
+    return None
+
+
+def rejected_watcher(request: Request, reason: str) -> InvalidRequestError:
+    """Return the error for a watcher that the server did not create."""
+    return InvalidRequestError(request, f"the server rejects a watcher: {reason}")
