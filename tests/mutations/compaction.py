@@ -78,6 +78,16 @@ ETCD_BUGS = (
         tests=(f"{_FOLDER}/test_defragmentation.py",),
     ),
     _bug(
+        name="backend/defragment-skips-a-mostly-used-file",
+        breaks="a few free pages survive a defragmentation",
+        file="miniet/backend/backend.py",
+        old="        fd = yield from replace_file_steps(",
+        new="        if self._size_in_use_bytes > 0.9 * self._size_bytes:\n"
+        "            return\n"
+        "        fd = yield from replace_file_steps(",
+        tests=(f"{_FOLDER}/test_defragmentation.py",),
+    ),
+    _bug(
         name="engine/physical-responds-early",
         breaks="a physical compaction responds before it has deleted anything",
         file="miniet/engine/apply.py",

@@ -100,14 +100,14 @@ class ClusterTarget(EngineTarget):
         cluster = self.cluster
         ids = cluster.rigs.keys() - cluster.cut_off
         engines = [cluster.rigs[each].engine for each in ids]
-        while cluster._turn() or any(rig.outbox for rig in cluster.rigs.values()):
-            pass
+        cluster.exchange_messages()
         cluster.run_until(
             lambda: all(
                 each.applied_index == self.leader.engine.committed_index
                 and not each.is_applying
                 for each in engines
-            )
+            ),
+            what="the applied indexes of the connected members",
         )
 
     def _remembered_hashes(self):

@@ -4,6 +4,7 @@ from collections import deque
 
 from miniet.pb import kv_pb2, rpc_pb2
 from miniet.watch import WatchCreate
+from tests.support.settling import rounds
 
 _PASSES_MAX = 10_000
 
@@ -48,21 +49,25 @@ class EngineStream:
         watch = self.engine.watch
         for _ in range(passes):
             count = len(self.received)
-            while self.is_reading and self.stream.has_output:
+            for _ in rounds(
+                lambda: self.is_reading and self.stream.has_output, "the watch stream"
+            ):
                 for response in self.stream.take(128):
                     self.received += _messages(response)
             is_moving = watch.has_unsynced or watch.can_resume_victims
             watch.step_victims()
             with self.engine.store.pin():
                 watch.step_unsynced()
-            while watch.has_backlog:
+            for _ in rounds(lambda: watch.has_backlog, "the backlog of events"):
                 watch.step_backlog()
             if not is_moving and count == len(self.received):
                 return
 
     def receive(self, *, is_creating):
         self.is_reading = True
-        while self.stream.has_output and not self.received:
+        for _ in rounds(
+            lambda: self.stream.has_output and not self.received, "the watch stream"
+        ):
             for response in self.stream.take(1):
                 self.received += _messages(response)
         if not self.received:

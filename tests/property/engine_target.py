@@ -34,6 +34,7 @@ from tests.property.reports import describe_error
 from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import REFUSALS, query
 from tests.support.retained import retained_counts, retained_names
+from tests.support.settling import settle
 from tests.support.small_steps import small_steps
 from tests.support.stores import new_store, stored_revisions
 
@@ -194,8 +195,7 @@ class EngineTarget:
 
     def _apply(self):
         """Let the engine apply what was proposed."""
-        while self.rig.turn():
-            pass
+        settle(self.rig.turn, "raft's Ready loop")
 
     def _await_compaction(self, request, answers):
         if answers and isinstance(answers[0], RequestError):

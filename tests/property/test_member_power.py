@@ -34,6 +34,7 @@ from tests.property.requests import (
 from tests.support.crash_files import Disk, PowerFailure
 from tests.support.driven_member import DrivenMember
 from tests.support.invariants import check_invariants
+from tests.support.settling import settle
 from tests.support.small_segments import small_segments
 
 SEGMENT_BYTES = 4096
@@ -72,8 +73,7 @@ class PoweredMember(DrivenMember):
         assert self.engine.is_serving
 
     def run(self) -> None:
-        while self.turn():
-            pass
+        settle(self.turn, "raft's Ready loop")
 
     def ask(self, kind: RequestKind, message: Message) -> list[Any]:
         answers: list[Any] = []
@@ -161,8 +161,7 @@ class MemberMachine(RuleBasedStateMachine):
             self.member.run()
             self.model.compact(revision)
             self.disk.calls_left = calls_left
-            while self.member.engine.step_compaction():
-                pass
+            settle(self.member.engine.step_compaction, "the compaction")
 
         self.call(calls_left, seed, act)
 

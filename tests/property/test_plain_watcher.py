@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from tests.docs.examples import class_of_tour
 from tests.property.machines import effort
+from tests.support.settling import settle
 from tests.support.stores import ETCD_3_6
 from tests.support.watch_rig import Rig
 
@@ -68,8 +69,7 @@ def test_watchers_agree_with_the_tour(steps, room, batch_max):
             for plain in plains.values():
                 plain.retry(now)
         elif step == "catch up":  # a real pass serves only some watchers, so run all
-            while rig.watch.step_unsynced():
-                pass
+            settle(rig.watch.step_unsynced, "the unsynced watchers")
             for plain in list(plains.values()) * now:
                 plain.catch_up(now, compacted)
         elif now - number > compacted:

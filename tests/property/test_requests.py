@@ -31,6 +31,7 @@ from tests.property.requests import (
 from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts, retained_names
+from tests.support.settling import rounds, settle
 from tests.support.stores import stored_revisions
 from tests.support.strategies import ranges
 
@@ -39,7 +40,7 @@ ELECTION_TIMEOUT_S = 1.0
 
 def turn_by_parts(rig: EngineRig) -> Iterator[None]:
     """Do turns for ever, and stop wherever the power may go."""
-    while (ready := rig.engine.ready()) is not None:
+    for ready in rounds(rig.engine.ready, "raft's Ready loop"):
         yield
         rig.log.write(ready)
         yield
@@ -93,8 +94,7 @@ class RequestMachine(RuleBasedStateMachine):
         )
         self.rig.run()
         if physical:
-            while self.rig.engine.step_compaction():
-                pass
+            settle(self.rig.engine.step_compaction, "the compaction")
         for _ in range(steps):
             self.rig.engine.step_compaction()
         [answer] = answers

@@ -17,6 +17,7 @@ from miniet.steps import Work
 from miniet.watch import WatchCreate
 from tests.property.machines import effort
 from tests.support.engine_rig import EngineRig
+from tests.support.settling import pauses, rounds, settle
 from tests.support.small_steps import small_steps
 from tests.support.watch_rig import Client, Rig, decode
 
@@ -69,7 +70,7 @@ class WatchDelivery(RuleBasedStateMachine):
     def step_unsynced_between_writes(self, between, place) -> None:
         with small_steps(1):
             work = Work(self.rig.watch.unsynced_steps())
-            while not work.step():
+            for _ in pauses(work, "the pass over the history"):
                 if between:
                     self.rig.write(between.pop())
                     self.client(place).read(1)
@@ -151,9 +152,7 @@ class WatchDelivery(RuleBasedStateMachine):
     @rule()
     def quiet(self) -> None:
         """Everybody reads until nothing more comes."""
-        busy = True
-        while busy:
-            busy = any(client.drain() for client in self.clients)
+        settle(lambda: any(each.drain() for each in self.clients), "the watch streams")
         assert not self.rig.watch.has_unsynced
         assert not self.rig.watch.has_victims
         assert self.rig.watch.statistics().held_event_count == 0
@@ -209,11 +208,11 @@ def test_stream_that_keeps_up_gets_each_revision_alone_and_in_order(
         else:
             rig.ask(RequestKind.DELETE_RANGE, rpc_pb2.DeleteRangeRequest(key=key))
     responses = []
-    while ready := engine.ready():
+    for ready in rounds(engine.ready, "raft's Ready loop"):
         rig.log.write(ready)
         engine.begin_apply(ready)
         responses += stream.take(1000)
-        while engine.is_applying:
+        for _ in rounds(lambda: engine.is_applying, "the apply of an entry"):
             engine.step_apply()
             responses += stream.take(1000)
         engine.persisted(ready)
@@ -245,7 +244,7 @@ def test_reading_watchers_become_synced_while_writes_continue(
         client.create(key, end, start_revision=2)
     with small_steps(4):
         work = Work(rig.watch.unsynced_steps())
-        while not work.step():
+        for _ in pauses(work, "the pass over the history"):
             rig.put(written)
             client.read()
     assert rig.watch.statistics().synced_count == len(watched)

@@ -161,7 +161,7 @@ class ApiClient:
             answer = self.call(name, **fields)
         except CallRefused as error:
             return error.refusal
-        raise AssertionError(f"{name} was answered: {answer}")
+        raise AssertionError(f"{name} should fail, but it succeeded: {answer}")
 
     def attempt(self, path: str, request: Message | bytes) -> Refusal | None:
         """Send a request to any path; return how it was refused, None: it was not."""

@@ -14,6 +14,7 @@ from miniet.errors import RequestError
 from miniet.server.member.bootstrap import BuiltMember, build_member
 from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
+from tests.support.settling import rounds, settle
 
 
 class DrivenMember:
@@ -42,8 +43,7 @@ class DrivenMember:
             snapshot = engine.make_snapshot()
             log.save_snapshot(snapshot)
             engine.snapshot_saved(snapshot)
-        while engine.step_compaction():
-            pass
+        settle(engine.step_compaction, "the compaction")
         return ready is not None
 
     def propose_all(self, kind: RequestKind, messages: list[Message]) -> None:
@@ -51,7 +51,7 @@ class DrivenMember:
         self._answered = 0
         for message in messages:
             self.engine.propose(kind, message.SerializeToString(), self._take)
-        while self._answered < len(messages):
+        for _ in rounds(lambda: self._answered < len(messages), "the proposals"):
             self.turn()
         self.engine.tick()
 
@@ -75,6 +75,6 @@ def driven_member(data_dir: Path, **settings: Any) -> Iterator[DrivenMember]:
     with closing(built):
         member = DrivenMember(built)
         member.engine.campaign_soon()
-        while not member.engine.is_serving:
+        for _ in rounds(lambda: not member.engine.is_serving, "the startup"):
             member.turn()
         yield member

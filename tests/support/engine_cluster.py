@@ -9,8 +9,11 @@ from miniet.engine.membership import Member
 from miniet.raft import Message, MessageType
 from tests.support.engine_rig import EngineRig
 from tests.support.memory_backend import _copy
+from tests.support.settling import rounds, settle
 
 TICK_S = 0.1
+_MESSAGES = "the raft messages between the members"
+_EXCHANGES_MAX = 1000
 
 
 def member(number: int) -> Member:
@@ -93,13 +96,20 @@ class EngineCluster:
         delayed, self._delayed = self._delayed, []
         for message, database in delayed:
             self._deliver(message, database)
-        while self._turn():
-            pass
+        settle(self._turn, _MESSAGES, _EXCHANGES_MAX)
+
+    def exchange_messages(self) -> None:
+        """Run until every message is delivered, without moving the clock."""
+        settle(
+            lambda: self._turn() or any(rig.outbox for rig in self.rigs.values()),
+            _MESSAGES,
+            _EXCHANGES_MAX,
+        )
 
     def _turn(self) -> bool:
         busy = False
         for rig in self.random.sample(list(self.rigs.values()), len(self.rigs)):
-            while rig.turn():
+            for _ in rounds(rig.turn, "raft's Ready loop"):
                 busy = True
             messages: list[tuple[Message, Any]] = [(each, None) for each in rig.outbox]
             rig.outbox.clear()
@@ -142,13 +152,18 @@ class EngineCluster:
         elif not is_sent:
             sender.engine.peers.report_unreachable(message.to)
 
-    def run_until(self, claim: Callable[[], object], ticks_max: int = 300) -> None:
+    def run_until(
+        self,
+        claim: Callable[[], object],
+        ticks_max: int = 300,
+        what: str = "the cluster",
+    ) -> None:
         """Let time pass until `claim` holds."""
         for _ in range(ticks_max):
             if claim():
                 return
             self.tick()
-        raise AssertionError(f"does not happen within {ticks_max} ticks")
+        raise AssertionError(f"{what} did not settle within {ticks_max} ticks")
 
     # ---- the cluster as a whole
 

@@ -16,6 +16,7 @@ from miniet.raft import Entry, HardState, MemoryStorage, Message, Ready, Snapsho
 from miniet.schema import ALARM_BUCKET, MEMBERS_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
+from tests.support.settling import settle
 from tests.support.stores import ETCD_3_4
 
 CLUSTER_ID = 0xCDF818194E3A8C32
@@ -152,8 +153,7 @@ class EngineRig:
 
     def run(self) -> None:
         """Turn until there is nothing to do, then check everything."""
-        while self.turn():
-            pass
+        settle(self.turn, "raft's Ready loop")
         self.check()
 
     def restarted(self, *, crash: bool = True) -> "EngineRig":

@@ -24,6 +24,7 @@ from miniet.server.member.ports import Answer
 from miniet.server.peers.network import PeerNetwork
 from miniet.server.peers.tls import PeerTls
 from miniet.server.transport.listening import listen
+from tests.support.settling import rounds
 
 WAIT_S = 20.0
 POLL_S = 0.002
@@ -155,7 +156,7 @@ class RaftMember:
 
     def _work(self) -> None:
         """Do what raft asks for, in the order of `Ready`."""
-        while self.node.has_ready():
+        for _ in rounds(self.node.has_ready, "raft's Ready loop"):
             ready = self.node.ready()
             if ready.snapshot is not None:
                 self._storage.apply_snapshot(ready.snapshot)

@@ -9,6 +9,7 @@ from miniet.schema import KEY_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
+from tests.support.settling import rounds
 
 
 def everything(revision: int = 0) -> RangeQuery:
@@ -52,7 +53,7 @@ def delete(store: Store, key: bytes, range_end: bytes = b"") -> int:
 
 def finish_compactions(store: Store, batch_limit: int = 1000) -> None:
     check_invariants(store)
-    while store.step_compaction(batch_limit):
+    for _ in rounds(lambda: store.step_compaction(batch_limit), "the compaction"):
         check_invariants(store)
     check_invariants(store)
 

@@ -18,6 +18,7 @@ from miniet.watch import (
     WatchStream,
 )
 from tests.support.invariants import check_invariants
+from tests.support.settling import settle
 from tests.support.stores import ETCD_3_4, new_store
 
 
@@ -99,8 +100,7 @@ class Rig:
     def compact(self, revision: int) -> None:
         """Compact, down to the last record."""
         self.begin_compaction(revision)
-        while self.store.step_compaction():
-            pass
+        settle(self.store.step_compaction, "the compaction")
 
     def value_before(self, change: Change) -> bytes | None:
         """The value of the key before the change, None for none."""
@@ -197,13 +197,16 @@ class Client:
     def drain(self) -> list[WatchResponse]:
         """Read and let the store work until nothing more comes."""
         watch, responses = self.rig.watch, []
-        while True:
+
+        def step() -> bool:
             before = watch.statistics()
             has_more = watch.step_unsynced() or watch.step_victims()
             new = self.read()
-            responses += new
-            if not (new or has_more) and watch.statistics() == before:
-                return responses
+            responses.extend(new)
+            return bool(new or has_more) or watch.statistics() != before
+
+        settle(step, "the delivery of watch events")
+        return responses
 
     def changes(self, watch_id: int) -> list[Change]:
         return self.heard[watch_id].changes

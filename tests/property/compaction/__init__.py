@@ -6,8 +6,9 @@ state to the tests that reach it.
 
     test_memory_laws      what each structure keeps, frees, and rebuilds at a restart
     test_basics           reads, writes and crashes during a compaction
+    test_node             random histories on the toy node, and what they leave in it
     test_crashes          a compaction or defragmentation is stopped, and then repeated
-    test_defragmentation  every bucket is kept, including alarms, leases and users
+    test_defragmentation  every bucket is kept, and any share of free pages is removed
     test_leftovers        leaked objects, files and mappings
 
 `tests/property/shortcuts` covers the code that runs only beyond a size or a count.

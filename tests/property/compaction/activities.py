@@ -27,6 +27,7 @@ from tests.property import server_views as views
 from tests.support.api_client import ApiClient
 from tests.support.kill_points import KillPoints
 from tests.support.served import wait_until
+from tests.support.settling import rounds
 from tests.support.small_steps import small_steps
 
 ALL = {"key": b"k", "range_end": b"l"}
@@ -151,7 +152,10 @@ def slow_watchers(rig, count):
         for stream in streams:
             stream.wait_created()
         rig.client.put(key, LARGE)
-        while rig.etcd.statistics().watch.victim_count <= len(creates):
+        for _ in rounds(
+            lambda: rig.etcd.statistics().watch.victim_count <= len(creates),
+            "the number of victims",
+        ):
             rig.client.put(key + b"2")
         last = rig.client.put(key)
         while streams[0].receive().events[-1].kv.mod_revision < last:

@@ -1,9 +1,9 @@
-"""A defragmentation keeps every bucket, not only that of the keys."""
+"""A defragmentation keeps every bucket, and removes every free page."""
 
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.schema import BUCKETS
+from miniet.schema import BUCKETS, KEY_BUCKET
 from tests.property.machines import effort
 from tests.property.shortcuts.member import copied, open_backend
 from tests.support.invariants.messages import difference
@@ -36,3 +36,29 @@ def test_defragmentation_keeps_every_bucket(buckets, step_items):
         backend.close(commit=False)
         backend.open()
         check_buckets(backend, buckets, "after a restart")
+
+
+@effort(20)
+@given(st.integers(0, 100))
+@example(1)
+@example(100)
+def test_defragmentation_removes_any_share_of_free_pages(deleted_percent):
+    keys = [number.to_bytes(2) for number in range(100)]
+    with open_backend() as backend:
+        page_bytes = backend.statistics().page_size_bytes
+        for key in keys:
+            backend.batch_tx.put(KEY_BUCKET, key, bytes(20 * page_bytes))
+        backend.commit()
+        for key in keys[:deleted_percent]:
+            backend.batch_tx.delete(KEY_BUCKET, key)
+        backend.commit()
+        used_bytes = backend.size_in_use_bytes
+
+        backend.defragment()
+
+        # The copy's own commits free a few pages, but fewer than one record takes.
+        free_pages = (backend.path.stat().st_size - used_bytes) // page_bytes
+        assert free_pages < 20, (
+            f"with {deleted_percent}% of the records deleted, the defragmented file "
+            f"still has {free_pages} free pages"
+        )

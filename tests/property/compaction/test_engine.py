@@ -26,6 +26,7 @@ from tests.property.compaction.rigs import (
 from tests.property.engine_target import Setup
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
+from tests.support.settling import rounds, settle
 from tests.support.stores import (
     new_store,
 )
@@ -43,10 +44,10 @@ def ask_to_compact(rig, revision):
 def test_each_physical_compaction_responds_when_its_own_deletions_are_durable(chosen):
     rig = engine_with_writes(8)
     waiting = {revision: ask_to_compact(rig, revision) for revision in sorted(chosen)}
-    store, is_more = rig.engine.store, True
-    while is_more:
-        assert store.compaction_pending
-        is_more = rig.engine.step_compaction()
+    store = rig.engine.store
+    assert store.compaction_pending
+    for _ in rounds(lambda: store.compaction_pending, "the compaction"):
+        assert rig.engine.step_compaction() == store.compaction_pending
         durable = new_store(rig.backend.crashed())
         for revision, answers in waiting.items():
             is_done = revision <= store.finished_compact_revision
@@ -59,7 +60,7 @@ def test_batches_leave_the_commit_to_the_periodic_one():
     rig = engine_with_writes(8)
     rig.compact(9)
     commit_count = rig.backend.commit_count
-    while rig.engine.step_compaction():
+    for _ in rounds(rig.engine.step_compaction, "the compaction"):
         assert rig.backend.commit_count == commit_count
 
 
@@ -80,8 +81,7 @@ def test_only_the_corrupt_alarm_stops_a_compaction(alarm):
     rig.alarm(AlarmAction.ACTIVATE, alarm)
     is_stopped = alarm is AlarmType.CORRUPT
     assert isinstance(rig.compact(4), CorruptError if is_stopped else CompactionResult)
-    while rig.engine.step_compaction():
-        pass
+    settle(rig.engine.step_compaction, "the compaction")
     rig.check()
     assert rig.engine.store.finished_compact_revision == (-1 if is_stopped else 4)
     assert rig.engine.alarms.is_up(alarm)

@@ -17,6 +17,7 @@ from tests.property.machines import effort
 from tests.property.reports import TRACE
 from tests.support.engine_rig import EngineRig
 from tests.support.served import eventually
+from tests.support.settling import settle
 from tests.support.stores import ETCD_3_6
 
 TICKS = st.lists(st.sampled_from([1, 0, 0, 2]), min_size=1, max_size=7)
@@ -42,13 +43,11 @@ def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_re
             rig.started()
         for _ in range(count if rig.engine.is_leader else 0):
             rig.ask(RequestKind.PUT, wire.message(Put(b"a")))
-        while rig.turn():
-            pass
+        settle(rig.turn, "raft's Ready loop")
         before = rig.engine.statistics()
         rig.engine.step_auto_compaction()
         is_proposed = rig.engine.statistics().proposals_pending
-        while rig.turn():
-            pass
+        settle(rig.turn, "raft's Ready loop")
         store = rig.engine.store
         TRACE.note(f"Tick {tick}: revision {store.current_revision}.")
         proposed = store.compact_revision if is_proposed else None

@@ -15,6 +15,7 @@ from tests.property.interrupted.member import SNAPSHOT_COUNT
 from tests.property.interrupted.rig import Rig, Violation
 from tests.support.crash_files import SECTOR_BYTES
 from tests.support.kill_points import KillPoints
+from tests.support.settling import rounds
 
 
 async def _nothing(rig):
@@ -93,7 +94,11 @@ async def _rotate_log(rig):
     rig.story.append("Put until a WAL segment is cut and a raft snapshot is saved.")
     log, snapshots = rig.member.built.log, rig.member.engine.log_snapshots
     cut_count, index = log.statistics().cut_count, snapshots.disk_index
-    while log.statistics().cut_count == cut_count or snapshots.disk_index == index:
+
+    def is_pending():
+        return log.statistics().cut_count == cut_count or snapshots.disk_index == index
+
+    for _ in rounds(is_pending, "the wait for a WAL segment and a raft snapshot"):
         await rig.send(api.Put(b"large", b"." * 1500))
     await rig.send(api.DeleteRange(b"large"))  # waits for the snapshot
     rig.story.append("Purge old WAL segments and raft snapshots.")

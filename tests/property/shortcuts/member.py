@@ -20,6 +20,7 @@ from miniet.testing.model import Model
 from tests.property.shortcuts.histories import LEASE_IDS
 from tests.support.invariants import check_invariants
 from tests.support.retained import retained_by_key
+from tests.support.settling import rounds
 from tests.support.small_steps import small_steps
 
 
@@ -116,7 +117,10 @@ class Member:
         record_count = len(list(self.store.batch_tx.keys(KEY_BUCKET, b"", end)))
         batch_limit, pause_count = self.rng.choice([1, 7, 1000, 1000]), 0
         self.store.compact(revision)
-        while self.store.step_compaction(batch_limit, commit=False):
+        for _ in rounds(
+            lambda: self.store.step_compaction(batch_limit, commit=False),
+            "the compaction",
+        ):
             pause_count += self.store.is_compaction_pause_due
             yield 1
         assert pause_count == record_count // batch_limit

@@ -27,6 +27,7 @@ from tests.property.shortcuts.histories import (
 )
 from tests.property.shortcuts.member import message, open_member
 from tests.support.invariants import check_invariants
+from tests.support.settling import pauses, rounds
 
 SMALL_LIMITS = {
     "buffer_responses_max": 3,
@@ -155,7 +156,7 @@ def test_live_watchers_match_the_model(history, limits):
             if isinstance(request, Compact):
                 watchers.check()
             work = Work(member.apply_steps(request))
-            while not work.step():
+            for _ in pauses(work, "the write"):
                 watchers.read(0)
                 watchers.store.step_victims()
             watchers.read(0)
@@ -192,7 +193,7 @@ def test_watchers_that_catch_up_together_match_the_model(history, limits):
         for watch in watches:
             watchers.add(watch, stream=rng.randrange(2), fragment=rng.random() < 0.5)
         work, waiting = Work(watchers.store.unsynced_steps()), len(watches)
-        while not work.step():
+        for _ in pauses(work, "the pass over the history"):
             if watchers.store.statistics().unsynced_count < waiting:
                 waiting = watchers.store.statistics().unsynced_count
                 put_keys(member, rng.sample(history.keys, 2))
@@ -373,7 +374,7 @@ def test_cached_previous_values_match_the_model(sizes, back):
         member.apply(DeleteRange(*ALL_KEYS))
         events = model.watch(watch).events
         cache = watchers.store.undelivered.previous_pairs
-        while watchers.streams[0].has_output:
+        for _ in rounds(lambda: watchers.streams[0].has_output, "the watch stream"):
             watchers.read(0, limit=1)
             assert sum(map(len, cache._pairs.values())) <= cache.byte_count <= BYTES_MAX
         assert cache.byte_count
