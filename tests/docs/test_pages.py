@@ -6,6 +6,7 @@ import pytest
 
 import miniet
 from miniet.lab.scenarios import SCENARIOS
+from miniet.quantities import parse_size
 from tests.docs.cli import all_commands
 from tests.docs.examples import ROOT
 
@@ -74,12 +75,20 @@ def test_readme_links_to_every_page():
 
 def test_readme_repeats_the_headline_results_of_the_manual():
     readme = read("README.md").partition("## Accuracy and speed")[2].partition("##")[0]
-    readme, manual = " ".join(readme.split()), read("docs/performance.md")
-    claims = r"median error of [\d.]+%|[\d.]+ to [\d.]+ times etcd's speed"
-    assert len(re.findall(claims, readme)) == 2
-    assert set(re.findall(claims, readme)) == set(re.findall(claims, manual))
-    assert all("ten times too high" in page for page in (readme, manual))
-    assert not re.search(r"\d", re.sub(claims, "", readme))
+    manual = read("docs/performance.md")
+    speed = r"[\d.]+ to [\d.]+ times etcd's speed"
+    assert set() < set(re.findall(speed, readme)) == set(re.findall(speed, manual))
+
+    def sizes(page):
+        rows = (re.findall(r"\| ([\d.]+ [KM]iB)", row) for row in page.splitlines())
+        return [[*map(parse_size, row)] for row in rows if len(row) > 1]
+
+    def error(row):
+        *_, shown, etcd = row
+        return max(shown / etcd, etcd / shown)
+
+    assert all(row in sizes(manual) for row in sizes(readme))
+    assert max(sizes(manual), key=error) in sizes(readme)
 
 
 def test_headline_speed_spans_its_table():

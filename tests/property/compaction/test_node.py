@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from miniet import ToyNode
 from miniet.testing import check_history, histories
 
-law = settings(max_examples=settings().max_examples // 2, deadline=None)
+law = settings(deadline=None)
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
