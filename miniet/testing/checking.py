@@ -1,12 +1,12 @@
 """`check_history`: plays one history on the server or toy node of a user's test."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING
 
 from miniet.node import ToyNode
 from miniet.releases import Release, release_of
-from miniet.testing.api import History, Range, RangeAnswer, Reason
+from miniet.testing.api import History, Range, RangeAnswer, Reason, Request
 from miniet.testing.counterexample import issue_notes, violation_text
 from miniet.testing.known_issues import EARLY_PROGRESS, LOST_DELETION, SKIPPED_EVENTS
 from miniet.testing.model import Model
@@ -22,7 +22,7 @@ _HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
 
 
 def check_history(
-    history: History,
+    history: Iterable[Request],
     server: "Server | ToyNode",
     *,
     after: Callable[[int], object] | None = None,
@@ -46,6 +46,10 @@ def check_history(
         NotImplementedError: a toy node got `outage`, or watchers that stay open.
     """
     __tracebackhide__ = True
+    history = list(history)  # an iterator could be read only once
+    for request in history:
+        if not isinstance(request, Request):
+            raise TypeError(f"{request!r:.80} is not a request of miniet.testing.api")
     if isinstance(server, ToyNode):
         check_playable(history, has_outage=outage is not None)
     target, release = _empty_target(server)
@@ -80,7 +84,8 @@ def check_history(
 def _empty_target(server: "Server | ToyNode") -> tuple[Target, Release]:
     """Return the target that sends a history's requests, and the server's release."""
     if isinstance(server, ToyNode):
-        if not is_empty(server):
+        # A node numbers its leases from 1, as histories do.
+        if not is_empty(server) or len(server.lessor):
             raise ValueError("check_history needs an empty toy node; create a new one")
         return NodeTarget(server), server.store.release
 

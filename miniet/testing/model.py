@@ -93,11 +93,12 @@ class Model:
     now_s: float = 0.0
     is_primary: bool = False
     watchers: dict[int, Watch] = field(default_factory=dict)
-    release: Release = field(default=BASE_RELEASE, repr=False)
+    # `Any` lets callers pass a version; after `__post_init__`, it is a `Release`.
+    release: Release | Any = field(default=BASE_RELEASE, repr=False)
     may_be_compacting: bool = False
 
     def __post_init__(self) -> None:
-        given: object = self.release
+        given = self.release
         if isinstance(given, str):
             self.release = release_of(given)
         elif not isinstance(given, Release):

@@ -26,10 +26,11 @@ def histories(
     keys: st.SearchStrategy[str | bytes] | None = None,
     values: st.SearchStrategy[str | bytes] | None = None,
 ) -> History:
-    """Draw a list of requests for an empty server. It leaves a revision to compact.
+    """Draw a list of requests for an empty server.
 
     Most histories have a compaction that discards a revision. If the random steps lack
-    one, it is usually added at the end, as far as `max_steps` leaves room.
+    one, it is usually added at the end, as far as `max_steps` leaves room. The last
+    revision is never compacted, so your test can compact it.
 
     Args:
         min_steps, max_steps: a step is a request, with the reads that check it.

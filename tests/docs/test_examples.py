@@ -108,6 +108,8 @@ def test_scripts_pass_a_strict_type_check(tmp_path):
         "from miniet.testing.api import Compare, DeleteRange, Put\n"
         "key: bytes = Put('key', 'value').key + DeleteRange('a', b'b').range_end\n"
         "Compare('key', operand='value')\n"
+        "from miniet.testing import Model\n"
+        "Model(release='3.6')\n"
         "Put(1)  # type: ignore[arg-type]\n"
     )
     line = ["python", "-m", "mypy", "--strict", str(tmp_path)]

@@ -79,3 +79,16 @@ def test_users_mistakes_are_no_violations(node):
         check_history(OVERWRITE, node, after=lambda position: node.put("other"))
     with pytest.raises(ValueError, match="empty toy node"):
         check_history(OVERWRITE, node)
+
+
+def test_node_with_a_lease_is_not_empty(node):
+    node.lease(60)
+    with pytest.raises(ValueError, match="empty toy node"):
+        check_history(OVERWRITE, node)
+
+
+def test_history_is_any_iterable_of_requests(node):
+    with pytest.raises(TypeError, match="not a request"):
+        check_history([*OVERWRITE, Put], node)
+    check_history(iter(OVERWRITE), node)
+    assert node.revision() == 3
