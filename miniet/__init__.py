@@ -107,6 +107,11 @@ def __getattr__(name: str) -> object:
         return import_module(f"miniet.{name}")
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
+    if name == "ToyNode":  # under pyfakefs, its import fails with an unrelated error
+        from miniet.errors import MinietError
+        from miniet.system import require_real_files
+
+        require_real_files("load the toy node", MinietError)
     value = getattr(import_module(_MODULE_OF[name]), name)
     globals()[name] = value
     return value

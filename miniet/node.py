@@ -49,7 +49,12 @@ from miniet.memory.counts import Counts
 from miniet.memory.structures import NodeSizes, measure
 from miniet.node_estimate import EtcdEstimate
 from miniet.node_events import Events
-from miniet.node_limits import PointsToServer, unknown_argument, unsupported
+from miniet.node_limits import (
+    PointsToServer,
+    adapt_remedy,
+    unknown_argument,
+    unsupported,
+)
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 from miniet.steps import finish
@@ -73,8 +78,8 @@ class ToyNode(Calls, PointsToServer):
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
 
-    Python's memory is not Go's, so `memory` also estimates etcd's. For what remains,
-    see "Where the node differs from etcd" in docs/experiments.md.
+    Python's memory is not Go's, so `memory` also estimates etcd's. For the other
+    differences, see "Where the node differs from etcd" in docs/experiments.md.
 
     Args:
         emulate: the etcd release to behave as, such as `"3.4.9"`; by default, 3.6.
@@ -364,8 +369,7 @@ class ToyNode(Calls, PointsToServer):
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
         )
-        etcd = self._estimate.sizes(counts)
-        return NodeSizes(measured, etcd, self.store.release.name, len(_live_nodes) - 1)
+        return NodeSizes(measured, self._estimate.sizes(counts), len(_live_nodes) - 1)
 
     def close(self) -> None:
         """Delete the backend's file. Without this call, Python's cleanup does it."""
@@ -400,6 +404,7 @@ class ToyNode(Calls, PointsToServer):
             self._failure = ""
             raise
         except Exception as error:
+            adapt_remedy(error)
             self._failure = f"failed ({type(error).__name__}: {error})"
             raise
         self._failure = ""

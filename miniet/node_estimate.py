@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.memory.structures import Sizes
+from miniet.memory.structures import EtcdSizes
 from miniet.mvcc import TreeIndex
 from miniet.mvcc.key_index import KeyIndex
 from miniet.node_requests import ENTRY_HEADER_BYTES
@@ -15,11 +15,7 @@ from miniet.predict.history import KeyArray
 from miniet.predict.live_heap import REVISION_BYTES
 from miniet.releases import Release
 
-# The counts have no connection and no range in flight. So the last two components have
-# only the watchers' HTTP/2 streams, and the events that those have already encoded.
-_OF_WATCHERS = GoComponent.WATCH, GoComponent.CONNECTIONS, GoComponent.REQUESTS
-
-# To follow a shorter array would take more memory than its compaction frees in Python.
+# Tracking a shorter array would take more memory than its compaction frees in Python.
 _FOLLOWED_REVISIONS_MIN = 8
 
 
@@ -48,7 +44,7 @@ class EtcdEstimate:
             array.cut(array.length - len(entry))
         self._arrays = {each: arrays[each] for each in arrays if not each.is_empty}
 
-    def sizes(self, counts: Counts) -> Sizes:
+    def sizes(self, counts: Counts) -> EtcdSizes:
         """Return the bytes of the four structures on the heap."""
         headers = ENTRY_HEADER_BYTES * counts.raft_entry_count
         counts = replace(counts, raft_payload_bytes=counts.raft_payload_bytes + headers)
@@ -56,14 +52,17 @@ class EtcdEstimate:
         # `heap` misses the earlier compactions, and `followed` the short arrays.
         uncut = self._heap(replace(counts, index_cut_revision_count=0))
         followed = uncut[GoComponent.MVCC] + self._unused_array_bytes()
-        return Sizes(
-            {
-                "raft log": heap[GoComponent.RAFT],
-                "keyIndex": max(heap[GoComponent.MVCC], followed),
-                "lease heap": heap[GoComponent.LEASE],
-                "watchers": sum(heap[each] for each in _OF_WATCHERS),
-            }
-        )
+        # The counts have no connection, so that component has only the HTTP/2 streams.
+        watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
+        if counts.pending_response_count >= self._profile.release.watch_channel_slots:
+            watchers += heap[GoComponent.REQUESTS]  # encoded ahead of a full queue
+        sizes = {
+            "raft log": heap[GoComponent.RAFT],
+            "keyIndex": max(heap[GoComponent.MVCC], followed),
+            "lease heap": heap[GoComponent.LEASE],
+            "watchers": watchers,
+        }
+        return EtcdSizes(sizes, self._profile.name)
 
     def _heap(self, counts: Counts) -> dict[str, int]:
         components = GoModel(self._profile).step(counts).components

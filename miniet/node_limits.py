@@ -3,6 +3,8 @@
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from miniet.backend.errors import BackendFailedError, BackendFullError
+
 # Listed here, because `hasattr(node, name)` must not import grpcio and the server.
 # tests/node/test_calls.py compares the lists with the real classes.
 _SERVER_ATTRIBUTES = """
@@ -31,6 +33,14 @@ def unknown_argument(name: str) -> TypeError:
     if name in _SERVER_ARGUMENTS | {each.name for each in fields(Config)}:
         return TypeError(unsupported(f"the argument {name}"))
     return TypeError(f"ToyNode.__init__() got an unexpected keyword argument {name!r}")
+
+
+def adapt_remedy(error: Exception) -> None:
+    """Replace a backend's advice for a server, which has a quota and a WAL."""
+    if isinstance(error, BackendFullError):
+        error.remedy = "store less, or raise the limit on address space (ulimit -v)"
+    elif isinstance(error, BackendFailedError) and error.remedy:
+        error.remedy = error.remedy.removesuffix(", then restart")
 
 
 class PointsToServer:

@@ -39,26 +39,37 @@ class Sizes(dict[str, int]):
         )
 
 
+class EtcdSizes(Sizes):
+    """Estimated bytes of etcd's heap."""
+
+    def __init__(self, sizes: dict[str, int], version: str) -> None:
+        super().__init__(sizes)
+        self._version = version
+
+    def __repr__(self) -> str:
+        return "\n".join(f"{name:14}{self.cell(name)}" for name in self)
+
+    def cell(self, name: str) -> str:
+        """Return a size with the label that marks it as an estimate."""
+        return f"{'~' + size(self[name]):>13}  estimate for etcd {self._version}"
+
+
 class NodeSizes(Sizes):
     """A node's measured bytes; it prints them beside the estimate for etcd.
 
     etcd: the estimated bytes of the four structures on the heap, under the same names.
     """
 
-    def __init__(
-        self, measured: Sizes, etcd: Sizes, version: str, other_node_count: int
-    ) -> None:
+    def __init__(self, measured: Sizes, etcd: EtcdSizes, other_node_count: int) -> None:
         super().__init__(measured)
         self.etcd = etcd
-        self._version = version
         self._other_node_count = other_node_count
 
     def __repr__(self) -> str:
         lines = super().__repr__().splitlines()
         for position, name in enumerate(self):
             if name in self.etcd:
-                estimate = f"~{size(self.etcd[name])}"
-                lines[position] += f"{estimate:>13}  estimate for etcd {self._version}"
+                lines[position] += self.etcd.cell(name)
         if count := self._other_node_count:
             nodes = "1 other node" if count == 1 else f"{count} other nodes"
             lines.append(

@@ -101,7 +101,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "node_estimate": LEAVES | {"memory", "mvcc", "node_requests", "predict"},
     "node_settings": LEAVES,
     "node_events": {"client.calls", "client.errors", "node_limits", "pb", "watch"},
-    "node_limits": {"server.settings.config"},
+    "node_limits": {"backend.errors", "server.settings.config"},
     "node_requests": LEAVES
     | {"engine.results", "lease", "mvcc", "node_limits", "pb", "server.rpc.rpc_errors"},
     "wire": LEAVES,

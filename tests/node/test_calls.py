@@ -328,6 +328,13 @@ def test_closed_node_says_so(node, call):
     assert str(node).startswith("ToyNode at revision 2, closed")
 
 
+@pytest.mark.patching
+def test_full_map_names_the_address_limit(monkeypatch):
+    monkeypatch.setattr("miniet.backend.temporary.can_map", lambda size_bytes: False)
+    with miniet.ToyNode() as node, pytest.raises(miniet.DataError, match="ulimit -v"):
+        [node.put("key", bytes(1 << 20)) for _ in range(17)]
+
+
 def test_errors_name_server_for_exactly_what_only_it_has(node, etcd):
     def public(*objects):
         return {name for each in objects for name in dir(each) if name[0] != "_"}

@@ -76,6 +76,7 @@ def test_unread_events_count_for_the_watchers(node, start_revision):
         events = node.watch("key", start_revision=start_revision)
     truncate_log(node)
     assert large(node) == {"watchers": pytest.approx(1_000_000, rel=0.02)}
+    assert node.memory().etcd["watchers"] == pytest.approx(1_100_000, rel=0.1)
     kept = list(events)
     assert (len(kept), large(node)) == (20, {})
 
@@ -100,6 +101,7 @@ def test_table_names_every_size(node):
     assert rows[0].split()[:5] == ["raft", "log", "1.0", "MiB", "heap"]
     assert rows[0].endswith(" ~1.0 MiB  estimate for etcd 3.6.14")
     assert [*sizes.etcd] == HEAP
+    assert str(sizes.etcd).count("estimate for etcd") == 4
     assert 0 < sizes["mapped backend"] <= sizes["backend"]
     with pytest.raises(KeyError, match="use one of 'raft log', 'keyIndex'"):
         sizes["raft_log"]

@@ -141,7 +141,11 @@ def test_pyfakefs_is_named_and_no_open_file_changes(run):
     run("""
         import os, tempfile, pytest
         from pyfakefs.fake_filesystem_unittest import Patcher
-        from miniet import MinietError, ToyNode
+        from miniet import MinietError
+
+        with Patcher(), pytest.raises(MinietError, match="pyfakefs is active"):
+            from miniet import ToyNode
+        from miniet import ToyNode
         from miniet.backend import Backend
 
         files = [tempfile.TemporaryFile() for _ in range(8)]
@@ -218,7 +222,7 @@ def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
 
             tempfile.tempdir = {str(disk.path)!r}
             node = ToyNode()
-            with pytest.raises(DataError, match="No space left"):
+            with pytest.raises(DataError, match="No space left.*the disk$"):
                 for _ in range(3):
                     node.put("key", bytes(1 << 20))
             for _ in range(2):
