@@ -21,6 +21,7 @@ DOCUMENTED = (
     "miniet.lease:Lessor",
     "miniet.memory.compare:compare",
     "miniet.mvcc:TreeIndex",
+    "miniet.pb.rpc_pb2:TxnRequest",
     "miniet.raft:Entry",
     "miniet.raft:MemoryStorage",
 )

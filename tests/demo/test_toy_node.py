@@ -45,10 +45,11 @@ def changed_copy(directory, changes, name="my_node.py"):
     return ToyNode(directory, [sys.executable, copy])
 
 
-def test_full_server_is_not_imported():
+def test_only_the_error_table_of_the_full_server_is_imported():
     script = "import sys, miniet.demo.toy_node; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", script], text=True)
-    assert not re.findall(r"miniet\.(engine|server|wire|embedded)", modules)
+    loaded = re.findall(r"miniet\.((?:server|wire|wal|embedded)\S*)", modules)
+    assert sorted(loaded) == ["server", "server.rpc", "server.rpc.rpc_errors"]
 
 
 @pytest.mark.etcd
