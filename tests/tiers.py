@@ -36,6 +36,7 @@ EXTENDED_SUITES = (
     "tests/mutations/test_mutations.py::test_generic_",
     "tests/property/compaction/test_abandoned.py",
     "tests/property/compaction/test_histories.py",
+    "tests/property/compaction/test_node.py::test_key_index_and_backend_",
     "tests/property/test_member_power.py",
     "tests/property/test_requests.py",
     "tests/property/test_wal_power.py",

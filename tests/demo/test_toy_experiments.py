@@ -23,7 +23,7 @@ CHANGES_MIN = {"entries": 30, "keyIndex": 1.8 * MIB, "leases": 8 * KIB}
 # A log of 5,000 entries would need minutes of etcdctl, so the last step shortens it.
 SHORTER_LOG = {
     "return response\n": "if self.raft_log.last_index() >= 600:\n"
-    "            self._catchup_entries = 10\n"
+    "            self._truncation = self.store.release.truncation(None, 10)\n"
     "        return response\n"
 }
 
