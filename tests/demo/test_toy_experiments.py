@@ -21,10 +21,12 @@ COMMAND = re.compile(r"(?m)^  (setup|grow|keep|shrink): +(.*)")
 CHANGES_MIN = {"entries": 30, "keyIndex": 1.8 * MIB, "leases": 8 * KIB}
 """Each other column must change by 15 MiB."""
 # A log of 5,000 entries would need minutes of etcdctl, so the last step shortens it.
+# `replace` reads the private attribute, so renaming it fails instead of hanging.
 SHORTER_LOG = {
+    "import asyncio\n": "import asyncio\nfrom dataclasses import replace\n",
     "return response\n": "if self.raft_log.last_index() >= 600:\n"
-    "            self._truncation = self.store.release.truncation(None, 10)\n"
-    "        return response\n"
+    "            self._truncation = replace(self._truncation, catchup_entries=10)\n"
+    "        return response\n",
 }
 
 
