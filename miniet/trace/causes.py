@@ -61,9 +61,17 @@ class Causes:
         """Return the causes that no table shows."""
         causes = (
             *(self.ranges(), self.events(), self.history() or self._backlog()),
-            *(self._watchers(), self._leases(), self._connections()),
+            *self.by_level().values(),
         )
         return [*filter(None, causes)]
+
+    def by_level(self) -> dict[str, Cause]:
+        """Return the causes that state a highest count, by the noun that they count."""
+        return {
+            "watcher": self._watchers(),
+            "lease": self._leases(),
+            "connection": self._connections(),
+        }
 
     def remedy(self, component: Component) -> str:
         """Return what frees a component that none of the causes explains."""

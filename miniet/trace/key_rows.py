@@ -2,12 +2,13 @@
 
 From the root of the `key_tree`, follow the largest child that stands out from its
 siblings. The name where that ends gets a row. Then repeat on what is left.
+The root's children need not stand out if they all fit into the table.
 """
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from operator import truediv
+from operator import sub, truediv
 from statistics import median_low
 
 from miniet.trace.key_tally import Kind, Name
@@ -50,13 +51,18 @@ class Cell:
 
 
 def choose_names(
-    sizes: Sequence[_Column], key_counts: _Column = (), mean_counts: _Column = ()
+    sizes: Sequence[_Column],
+    key_counts: _Column = (),
+    mean_counts: _Column = (),
+    *,
+    splits_shared_prefix: bool = False,
 ) -> list[Name]:
     """Return the names of the rows.
 
     Args:
         sizes: the columns of bytes.
         key_counts, mean_counts: the number of keys at the end, and its mean over time.
+        splits_shared_prefix: treat the prefix that all keys share as a root too.
     """
     columns = [*sizes, key_counts, mean_counts]
     entries = [(name, c, n) for c, each in enumerate(columns) for name, n in each if n]
@@ -66,12 +72,15 @@ def choose_names(
     # A large share of a nearly empty column must not earn a row.
     least_bytes = min(max(totals) / 10, NOTICED_BYTES) or 1
     scales = [max(total, least_bytes) for total in totals]
+    roots = {root.name}
+    if splits_shared_prefix:
+        roots.add(_shared_prefix(root, [*scales, KEYS_MIN / _ROW_SHARE, inf]))
     names: list[Name] = []
     while len(names) < _ROWS_MAX:
         # Half of the remaining keys earn a row, so a bulk load hides no small leak.
         keys_left = _sums(root.entries(), len(columns))[_KEYS]
         needed = max(min(_ROW_SHARE * key_count, keys_left / 2), KEYS_MIN)
-        if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf])):
+        if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf], roots)):
             break
         names.append(name)
     return names[: _ROWS_MAX - 1] if root.entries() else names
@@ -97,10 +106,20 @@ def covers(row: Name, name: Name) -> bool:
     return name[0].startswith(row[0]) if is_prefix else name == row
 
 
-def _take(root: Node, scales: list[float]) -> Name | None:
+def _shared_prefix(node: Node, scales: list[float]) -> Name:
+    """Return the longest prefix of all keys, ignoring strays that cannot earn a row."""
+    parts = [_sums(child.entries(), len(scales)) for child in node.children]
+    totals = [*map(sum, zip(*parts, strict=True))]
+    for child, sums in zip(node.children, parts, strict=True):
+        if max(map(truediv, map(sub, totals, sums), scales)) < _ROW_SHARE:
+            return _shared_prefix(child, scales)
+    return node.name
+
+
+def _take(root: Node, scales: list[float], roots: set[Name]) -> Name | None:
     """Empty the next row's node; a share is an amount over its column's scale."""
     path = [root]
-    while child := _largest_child(path[-1], scales):
+    while child := _largest_child(path[-1], scales, roots):
         path.append(child)
     if len(path) == 1:
         return None
@@ -111,13 +130,13 @@ def _take(root: Node, scales: list[float]) -> Name | None:
     return node.name
 
 
-def _largest_child(node: Node, scales: list[float]) -> Node | None:
+def _largest_child(node: Node, scales: list[float], roots: set[Name]) -> Node | None:
     """Return the child with the largest share, of those that deserve a row."""
     children = [child for child in node.children if child.entries()]
     siblings = [_sums(child.entries(), len(scales)) for child in children]
     shares = [max(map(truediv, sums, scales)) for sums in siblings]
-    # The root has no name that could stand for its children.
-    all_fit = node.name == _ALL_KEYS and len(children) <= _ROWS_MAX
+    # A single row for a root would only repeat the totals.
+    all_fit = node.name in roots and len(children) <= _ROWS_MAX
     for n in sorted(range(len(children)), key=lambda n: -shares[n]):
         if shares[n] >= _ROW_SHARE and (all_fit or _stands_out(siblings[n], siblings)):
             return children[n]

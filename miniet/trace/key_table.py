@@ -15,7 +15,7 @@ from miniet.units import rough_size, size
 SIZES = ("Written", "Sent", "Live", "History")
 NEW_KEYS = "New keys"
 COLUMNS = ("Writes", *SIZES, "Live keys", NEW_KEYS)
-_COSTS = "Written fills the raft log, Sent the responses, Live and History the backend."
+_COSTS = "Written: to the raft log. Sent: to clients. Live and History: in the backend."
 _NET = "Net subtracts deleted older keys: at net 0, the new keys only replaced them."
 _WRITTEN_SHARE_MIN = 0.8
 """A row with less `Written` than this share of its stored bytes has lost writes."""
@@ -34,6 +34,11 @@ class KeyRow:
     """Its live keys that were created during the trace; empty if too few remain."""
     has_net: bool
     """Whether some of its older keys were deleted."""
+    is_named: bool
+    """False for `other`."""
+    new_count: int
+    new_bytes: int
+    """The part of `Live` in new keys, assuming that all its keys have the same size."""
 
 
 def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
@@ -52,6 +57,7 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
         [columns[column] for column in SIZES],
         key_counts=[*columns["created"], *columns["deleted"]],
         mean_counts=usage.new_keys.mean_counts(),
+        splits_shared_prefix=True,
     )
     divided = {column: divide(names, amounts) for column, amounts in columns.items()}
     names.sort(key=lambda name: -sum(divided[column][name].total for column in SIZES))
@@ -63,7 +69,17 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
             points = usage.new_keys.points((each for each, _ in new.amounts), end_s)
         if any(cell.total for cell in cells.values()):
             figures = _sizes(cells, usage.stored) | _key_counts(cells, usage.stored)
-            rows.append(KeyRow(label, figures, points, cells["deleted"].total > 0))
+            live_count = new.total + cells["rewritten"].total
+            row = KeyRow(
+                label,
+                figures,
+                points,
+                has_net=cells["deleted"].total > 0,
+                is_named=name is not None,
+                new_count=new.total,
+                new_bytes=cells["Live"].total * new.total // max(live_count, 1),
+            )
+            rows.append(row)
     return rows
 
 

@@ -1,18 +1,19 @@
 """The summary of a trace: what frees its memory, and what that would cost etcd.
 
-It has only what the tables cannot show. It blames a component's growth on a cause only
-if that cause accounts for at least half.
+It blames a component's growth on a cause only if that cause accounts for at least half.
 """
 
 from collections.abc import Iterator
+from itertools import takewhile
 
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
 from miniet.trace.key_rows import KEYS_MIN, NOTICED_BYTES
+from miniet.trace.key_table import NEW_KEYS, KeyRow
 from miniet.trace.marks import COMPACTION, NOSPACE, TRUNCATION
 from miniet.trace.result import Result
-from miniet.trace.samples import FILE, MAPPED
+from miniet.trace.samples import FILE, IN_USE, MAPPED
 from miniet.units import KIB, MIB, counted, rough_size, size
 
 _SMALL_BYTES = 10 * MIB
@@ -21,7 +22,6 @@ _RECORD_BYTES = 50
 _STORE_SHARE, _STORE_BYTES_MIN = 0.25, 64 * KIB
 """A part of the backend is mentioned from this share of its growth, and this size."""
 _TOMBSTONES_MIN = 100
-_LIVE = "A key stays in the backend and the keyIndex until it is deleted and compacted."
 _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
@@ -32,7 +32,7 @@ _LEADS = {
 def summarize(result: Result) -> list[str]:
     """Return the paragraphs: largest first, but the store's first if it is full."""
     estimate, costliest = _estimate(result)
-    heap, store = [*_heap(result, costliest)], [*_store(result)]
+    heap, store = [*_heap(result, costliest)], _ranked_store(result)
     if result.event_count(NOSPACE):
         return [_nospace(result), *_by_size(store), *_by_size(heap), estimate]
     return [*_by_size(heap + store), estimate]
@@ -60,16 +60,30 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
             yield max(cause.rows.values()), cause.text
 
 
+def _ranked_store(result: Result) -> list[tuple[int, str]]:
+    """Scale the store's parts, so that the main one ranks as the backend's growth.
+
+    The parts count payload, while the rows that they are ranked against have overhead.
+    """
+    parts, growth = [*_store(result)], result.backend_growth()
+    grown_bytes = max(growth[FILE] or 0, growth[IN_USE] or 0, 1)
+    main_bytes = max([_STORE_SHARE * grown_bytes, *(n for n, _ in parts)])
+    factor = max(grown_bytes / main_bytes, 1)
+    return [(round(factor * n), text) for n, text in parts]
+
+
 def _store(result: Result) -> Iterator[tuple[int, str]]:
-    """Yield the bytes of each large part of the store, and what frees it."""
+    """Yield the bytes of each large part of the store, and its description."""
     stored, end = result.usage.stored, result.end.sizes.counts
     share_bytes = _STORE_SHARE * result.rises[FILE]
     least_bytes = min(max(share_bytes, _STORE_BYTES_MIN), NOTICED_BYTES)
 
+    rows = [row for row in result.key_rows if row.new_count]
     live_bytes = sum(n for _, n in stored.live) - stored.older_bytes
-    # A leak of small keys needs this remedy too.
-    if live_bytes >= least_bytes or result.usage.key_count.final >= KEYS_MIN:
-        yield live_bytes, _LIVE
+    new_bytes = min(live_bytes, sum(row.new_bytes for row in rows))
+    key_growth = result.usage.key_count.final
+    if rows and (new_bytes >= least_bytes or key_growth >= KEYS_MIN):
+        yield new_bytes + _RECORD_BYTES * max(key_growth, 0), _new_keys(rows)
 
     (before, revisions), kept = result.old_revisions(), result.kept_tombstone_count
     history_bytes = sum(n for _, n in stored.history)
@@ -88,6 +102,19 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     has_grown = result.rises[FILE] >= NOTICED_BYTES or result.event_count(NOSPACE)
     if has_grown and free_bytes >= max(share_bytes, _STORE_BYTES_MIN):
         yield free_bytes, _free_pages(free_bytes)
+
+
+def _new_keys(rows: list[KeyRow]) -> str:
+    """Count the new keys, and name the one or two rows that have the most."""
+    text = f"{counted(sum(row.new_count for row in rows), 'new key')} remained"
+    largest = sorted(rows, key=lambda row: -row.new_count)[:2]
+    named = [*takewhile(lambda r: r.is_named and r.new_count >= KEYS_MIN, largest)]
+    parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in named]
+    if not parts:
+        return f"{text}."
+    if len(rows) == 1 and not rows[0].has_net:
+        return f"{text}, all in {rows[0].label}."
+    return f"{text}, including {' and '.join(p.replace('+', '', 1) for p in parts)}."
 
 
 def _history(revisions: int, compactions: int) -> str:

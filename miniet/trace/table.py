@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace import layout
+from miniet.trace.causes import Causes
 from miniet.trace.key_rows import NOTICED_BYTES
 from miniet.trace.key_table import NEW_KEYS, SIZES
 from miniet.trace.layout import Row
@@ -40,10 +41,11 @@ def text_of(result: Result) -> str:
     # The backend's Python objects are easily mistaken for its file.
     rows = rows_of(result, backend_bytes_min=NOTICED_BYTES)
     lines = layout.component_lines(rows, result.samples, result.marks)
-    lines += layout.wrapped(notes_of(result))
+    summary = summarize(result)
+    lines += layout.wrapped(notes_of(result) + _highest_note(result, summary))
     if result.key_rows:
         lines += ["", *layout.key_lines(result.key_rows)]
-    lines += [*_estimate_note(result, rows), "", *layout.wrapped(summarize(result))]
+    lines += [*_estimate_note(result, rows), "", *layout.wrapped(summary)]
     return "\n".join(line.rstrip() for line in lines)
 
 
@@ -113,6 +115,17 @@ def notes_of(result: Result) -> list[str]:
         "compacting, so it may hold memory that it frees later."
         for moment in result.lagged_at
     ]
+
+
+def _highest_note(result: Result, summary: list[str]) -> list[str]:
+    """Return the line of highest counts that `Contents` and the summary do not show."""
+    counts = []
+    for noun, cause in Causes(result).by_level().items():
+        first, most = result.first[f"{noun}s"], result.highest[f"{noun}s"]
+        last = first + result.count_growth(f"{noun}_count")
+        if most > max(first, last, 1) and cause.text not in summary:
+            counts.append(counted(most, noun))
+    return [f"At most: {', '.join(counts)} at once."] if counts else []
 
 
 def _estimate_note(result: Result, rows: list[Row]) -> list[str]:

@@ -34,6 +34,8 @@ ACCUSATIONS = (
     *("free pages", "NOSPACE"),
 )
 """A summary may have one of these only if an expected sentence does."""
+PAGE_ONLY = ("a mean length of {}.", "{} requests, ")
+"""The further counts that the guide leaves to the page. All else must be printed."""
 FIGURE = r"(?:at least |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
 
 
@@ -141,7 +143,12 @@ class HiddenCauses(Loads):
     def live_keys(self):
         self.start()
         yield self.write()
-        yield ("until it is deleted and compacted",)
+        total = self.count + 2 * self.noise_count
+        yield (
+            f"{{}} new keys remained, including {{}} in {self.prefix}*",
+            total,
+            self.count,
+        )
 
     def live_keys_and_history(self):
         self.start()
@@ -324,7 +331,7 @@ class HiddenCauses(Loads):
         text = f"{{}} watchers of {self.prefix}* received up to {{}} each"
         yield text, self.count, about(3 * self.size)
         yield row(f"{self.prefix}* (rest)", Sent=2 * self.count * size)
-        yield "{} watchers, ", self.count + 1
+        yield "At most: {} watchers", self.count + 1
 
     def previous_values(self):
         self.write()
@@ -421,14 +428,17 @@ def errors_of(seed):
         load = HiddenCauses(etcd, seed, stack)
         expected = [*getattr(load, cause)()]
     summary = str(load.trace).rpartition("\n\n")[2]
+    # The count of new keys blames nothing, so it may name the noise.
+    summary = re.sub(r"(?m)^\S+ new keys remained.*(\n  .*)*", "", summary)
     text, errors = " ".join(summary.split()), []
-    table, page = table_of(load.trace), f"{text} {page_notes_of(load.trace)}"
+    table, printed = table_of(load.trace), " ".join(str(load.trace).split())
     errors += load.key_load.errors(table) if load.key_load else []
     for each in expected:
         errors += row_errors(each, table) if isinstance(each, dict) else []
     expected = [each for each in expected if isinstance(each, tuple)]
     for sentence, *figures in expected:
-        found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), page)
+        place = page_notes_of(load.trace) if sentence in PAGE_ONLY else printed
+        found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), place)
         if (
             not found
             or [parse_size(n.replace(",", "")) for n in found.groups()] != figures

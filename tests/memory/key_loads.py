@@ -110,7 +110,7 @@ def table_of(trace):
     """Return the page's table of keys, after checking that the text agrees with it."""
     sheet, *_ = page_of(result_of(trace)).tracks[0].notes
     table = {name: dict(zip(COLUMNS, row, strict=True)) for name, *row in sheet.rows}
-    found = re.search(r"(?s)\n\n(Keys .*?)\n(.*)\nWritten fills", str(trace))
+    found = re.search(r"(?s)\n\n(Keys .*?)\n(.*)\nWritten: ", str(trace))
     printed = re.split(r"\n(?! )", found[2]) if found else []
     for (name, cells), lines in zip(table.items(), printed, strict=True):
         assert lines.startswith(name)

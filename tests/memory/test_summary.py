@@ -18,6 +18,7 @@ from miniet.trace.page import page_of
 from miniet.units import KIB, MIB
 from tests.memory.key_loads import is_close, page_notes_of, table_of
 from tests.memory.trace_clock import trace_clock
+from tests.support.served import wait_until
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -251,7 +252,7 @@ def test_rewriting_older_keys_grows_history_and_not_live_data():
             fill(etcd.client(), "/old/", 30)
     text = " ".join(str(trace).split())
     assert "30 old revisions remained" in text
-    assert "A key stays" not in text
+    assert "new key" not in text
     assert re.search(r"(?m)^~ Estimated: .*older values\.$", str(trace))
 
 
@@ -330,7 +331,7 @@ def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
             fill(etcd.client(), "/v2/", 30)
             for n in range(deleted_count):
                 etcd.delete(f"/v1/{n}")
-    assert ("A key stays" in text_of(trace)) == is_live
+    assert ("30 new keys remained" in text_of(trace)) == is_live
     assert table_of(trace)["/v1/*"]["New keys"] == f"0 (net -{deleted_count})"
     assert is_close(table_of(trace)["/v1/*"]["History"], deleted_count * 100 * KIB)
     assert table_of(trace)["/v2/*"]["Live"] == "2.9 MiB"
@@ -423,3 +424,57 @@ def test_log_of_lease_grants_is_not_blamed_on_keys():
         etcd.client().put("key")
     text = Causes(result_of(trace)).remedy(Component.RAFT)
     assert text.startswith("50 raft entries had no key")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("key_count", "is_defragmented", "lead"),
+    [
+        (120, False, "120 new keys remained, all in /tokens/*."),
+        (10, False, "110 old revisions remained"),
+        (70, False, "70 new keys remained"),
+        (10, True, "Compaction does not free the raft log"),
+    ],
+)
+def test_text_and_page_begin_with_the_row_that_grew_most(
+    key_count, is_defragmented, lead
+):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for n in range(120):
+            etcd.client().put(f"/tokens/{n % key_count}", bytes(21_000))
+        if is_defragmented:
+            etcd.compact()
+            etcd.client().defragment()
+    assert (trace["raft log"] > trace["backend size"]) == is_defragmented
+    assert str(trace).rpartition("\n\n")[2].startswith(lead)
+    assert page_of(result_of(trace)).summary[0].text.startswith(lead)
+
+
+def test_one_new_key_is_not_blamed_for_older_keys_that_grew():
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(30)})
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/old/", 30)
+            etcd.client().put("/done")
+    assert "new key" not in text_of(trace)
+
+
+@pytest.mark.parametrize(
+    ("count", "are_closed", "line"),
+    [
+        (60, True, "At most: 60 watchers at once."),
+        (60, False, "+60 watchers"),
+        (250, True, "Up to 250 watchers"),
+    ],
+)
+def test_highest_count_of_watchers_is_printed_once(count, are_closed, line):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        watch = etcd.client().watch(
+            [watcher_of(b"/tasks/%d" % n, b"") for n in range(count)]
+        )
+        watch.wait_created()
+        if are_closed:
+            watch.cancel()
+            wait_until(lambda: not etcd.statistics().watch.open_count, "the closes")
+    assert line in str(trace)
+    assert str(trace).count(f"{count} watchers") == 1

@@ -16,7 +16,7 @@ def tenants_load(seed, difference):
     """Tenants create and delete jobs; return the rows and the one that may differ."""
     rng, recorder = Random(seed), Recorder()
     pool = rng.choice([TEAMS, series(b"%d", 40)])
-    tenants = [b"/t/%b/" % n for n in rng.sample(pool, rng.randint(4, len(pool)))]
+    tenants = [b"/t/%b/" % n for n in rng.sample(pool, rng.randint(7, len(pool)))]
     all_leak, interval = rng.random() < 0.5, rng.choice([70, 190, 1000])
     for n in range(400):
         recorder.usage.new_keys.advance(n)
@@ -34,7 +34,7 @@ def tenants_load(seed, difference):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_similar_tenants_share_a_row(seed):
+def test_many_similar_tenants_share_a_row(seed):
     assert tenants_load(seed, None)[0] == ["/t/*"]
 
 
@@ -58,7 +58,7 @@ def test_newest_batches_of_a_queue_get_no_row(seed):
 
 def test_leak_that_begins_late_stands_out_from_older_siblings():
     recorder = Recorder()
-    for team in TEAMS[:4]:
+    for team in TEAMS[:7]:
         recorder.put_each(series(b"/app/%b/%%d" % team, 20))
     for n in range(100):
         recorder.usage.new_keys.advance(n)
@@ -84,3 +84,33 @@ def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
 def test_only_a_tiny_column_promotes_nothing(large, small, count):
     columns = [((b"/read", Kind.KEY), large)], [((b"/written", Kind.KEY), small)]
     assert len(choose_names(columns)) == count
+
+
+def application_load(seed):
+    """One of four to six kinds of keys leaks; return the rows and that kind's name."""
+    rng, recorder = Random(seed), Recorder()
+    layout = rng.choice([b"/app/%b/", b"/com/shop/prod/%b/", b"app:%b:", b"app.%b."])
+    leak, *steady = (layout % kind for kind in rng.sample(TEAMS, rng.randint(4, 6)))
+    for prefix in steady:
+        keys = series(prefix + b"%d", rng.randint(40, 100))
+        recorder.put_each(keys * 2, rng.randint(300, 900))
+    recorder.put_each([b"health"] * rng.randint(0, 1), 1)
+    for n in range(rng.randint(200, 250)):
+        recorder.usage.new_keys.advance(n)
+        recorder.put_each([leak + b"%d" % n], 500)
+    return [*recorder.table()], f"{leak.decode()}*"
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_kinds_of_keys_under_the_shared_prefix_get_rows(seed):
+    rows, leak = application_load(seed)
+    assert leak in rows
+
+
+@pytest.mark.parametrize("count", [4, 6, 7])
+def test_equal_tenants_get_a_row_each_if_they_fit(count):
+    recorder = Recorder()
+    for team in TEAMS[:count]:
+        recorder.put_each(series(b"/t/%b/%%d" % team, 20))
+    each = [f"/t/{team.decode()}/*" for team in TEAMS[:count]]
+    assert sorted(recorder.table()) == (each if count <= 6 else ["/t/*"])

@@ -102,7 +102,7 @@ def random_keys(prefix, count=300):
     [
         ([], []),
         (series(b"k%d"), ["k*"]),
-        (series(b"/a/node-%d/status", 5) * 9, ["/a/node-*"]),
+        (series(b"/a/node-%d/status", 7) * 9, ["/a/node-*"]),
         (series(b"/hosts/10.0.0.%d", 200), ["/hosts/10.0.0.*"]),
         (series(b"/t/%d/x") + series(b"/t/7/%d"), ["/t/* (rest)", "/t/7/*"]),
         (series(b"/jobs/%d") + [b"/jobs/1"] * 300, ["/jobs/* (rest)", "/jobs/1"]),
