@@ -14,7 +14,7 @@ _SERVER_ATTRIBUTES = """
     second_endpoint set_tracing slow start statistics stop trace_memory unreachable url
 """
 _CLIENT_ATTRIBUTES = """
-    add_learner attach_all begin_range credentials detach grant grant_all leases members
+    add_learner attach_all begin_range credentials detach grant_all leases members
     put_all put_together remove_member result revoke_all server_thread sibling snapshot
     status
 """

@@ -3,7 +3,7 @@
 Each one builds etcd's request, passes it to `call`, and unpacks the response.
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
@@ -26,7 +26,8 @@ _REQUEST_NAMES = {
 }
 
 
-class Calls(ABC):
+# Not an ABC, whose metaclass would conflict with that of a user's subclass.
+class Calls:
     """Keys, leases and maintenance. Text is encoded as UTF-8, and results are bytes."""
 
     @abstractmethod
@@ -162,7 +163,11 @@ class Calls(ABC):
             ttl_s = ttl
         elif ttl is not None or ttl_s is None:
             raise TypeError("lease() takes exactly one ttl")
-        request = rpc_pb2.LeaseGrantRequest(TTL=ttl_s)
+        return self.grant(ttl_s)
+
+    def grant(self, ttl_s: int, *, lease: int = 0) -> int:
+        """Create a lease and return its ID; if `lease` is 0, the server chooses it."""
+        request = rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s)
         return self.call("Lease/LeaseGrant", request, rpc_pb2.LeaseGrantResponse).ID
 
     def ttl(self, lease: int) -> int:

@@ -164,13 +164,6 @@ class EtcdClient(Calls):
         """Wait for a future of `begin_range` and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
-    def grant(self, ttl_s: int, *, lease: int = 0) -> int:
-        """Create a lease and return its id; if `lease` is 0, the server chooses it."""
-        request = rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s)
-        return int(
-            self.call("Lease/LeaseGrant", request, rpc_pb2.LeaseGrantResponse).ID
-        )
-
     def grant_all(self, ttl_s: int, leases: Iterable[int]) -> list[int]:
         """Create leases concurrently, and return their ids.
 
