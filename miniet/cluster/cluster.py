@@ -230,6 +230,7 @@ class Cluster:
             member._advance(seconds)
         for member in self._majority():
             member._link().call("is_serving", ELECTION_S_MAX)  # it has caught up
+            member._link().call("commit_due", seconds)
 
     def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
         """Put each key of a mapping through the leader; see `Server.load`."""

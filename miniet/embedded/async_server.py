@@ -131,12 +131,16 @@ class AsyncServer(Node):
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
         self._check_running()
+        seconds = to_seconds(seconds)
         await time_travel.advance(
-            self._driver,
-            self._movable_clock,
-            to_seconds(seconds),
-            is_held=self._is_held,
+            self._driver, self._movable_clock, seconds, is_held=self._is_held
         )
+        self._commit_due(seconds)
+
+    def _commit_due(self, advanced_s: float) -> None:
+        """Commit the backend if the clock has jumped over a whole batch interval."""
+        if advanced_s >= self.config.backend_batch_interval_s:
+            self._faults.holds.commit()
 
     # ---- data
 

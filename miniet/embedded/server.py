@@ -227,6 +227,10 @@ class Server(Controls):
         backoff ends. As in etcd, leases start over, and simple auth tokens become
         invalid. Faults, holds and tracing end; recordings continue.
 
+        Without a `data_dir`, there is no WAL to replay. The raft log then keeps only
+        the entries since its last snapshot in memory, which can be far fewer than etcd
+        reads back. Pass a `data_dir` if you measure memory after a restart.
+
         During the restart, other threads' controls raise `NotRunningError`. Like
         `reset`, this waits for grpcio's reconnect backoff to end, but only for
         plaintext clients with default options.
@@ -242,6 +246,9 @@ class Server(Controls):
         On return, due leases and auth tokens have expired, automatic compaction has
         run, and watch events are queued. Clients get no chance to renew a lease during
         the jump.
+
+        A jump of at least the backend's batch interval (100 ms by default) also commits
+        the backend, except under `hold("commit")`. The database size is then current.
         """
         self._link().call("advance", to_seconds(seconds))
 

@@ -119,3 +119,35 @@ def test_auth_tokens_expire_after_their_ttl(etcd_factory):
         etcd.advance(21)
         with pytest.raises(grpc.RpcError, match="invalid auth token"):
             get(request, metadata=token)
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_advance_commits_the_backend_only_if_that_is_due_and_not_held(
+    etcd_factory, tmp_path, is_durable
+):
+    etcd = etcd_factory(
+        tmp_path if is_durable else None, clock="frozen", backend_batch_interval_s=30
+    )
+    client = etcd.client()
+    client.put("first")  # starts the batch interval
+    client.put("a", bytes(100_000))
+    etcd.advance(1)
+    assert client.status().dbSizeInUse < 100_000
+    etcd.advance(60)
+    assert (size := client.status().dbSizeInUse) > 100_000
+    with etcd.hold("commit"):
+        client.put("b", bytes(100_000))
+        etcd.advance(60)
+        assert client.status().dbSizeInUse == size
+
+
+@pytest.mark.extended
+def test_advance_commits_the_backend_of_every_member():
+    with miniet.Cluster(
+        3, clock="frozen", flags=["--backend-batch-interval=30s"]
+    ) as cluster:
+        for count in range(1, 4):
+            cluster.load({f"/{count}/{n}": bytes(10_000) for n in range(10)})
+            cluster.advance(60)
+            for member in cluster.members:
+                assert member.client().status().dbSizeInUse > count * 100_000

@@ -209,6 +209,12 @@ class HostedServer(AsyncServer):
             await self.advance(seconds)
         else:
             time_travel.advance_follower(self._driver, self._movable_clock, seconds)
+            self._commit_due(seconds)
+
+    async def commit_due(self, advanced_s: float) -> None:
+        """Also commit the entries that a follower has applied since its clock moved."""
+        if self.is_running:
+            self._commit_due(advanced_s)
 
     async def restore_member(self) -> None:
         """Undo faults and clock changes."""
