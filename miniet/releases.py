@@ -322,6 +322,9 @@ class Release:
     """Maintenance has the method Downgrade."""
     has_auth_status: bool = False
     """Auth has the method AuthStatus."""
+    stalls_after_snapshot: bool = False
+    """A member that catches up on many entries from a snapshot may not finish its
+    startup until another entry is committed."""
     auth_status_needs_root: bool = True
     """Only root may call AuthStatus while authentication is on; later, everybody."""
     maps_errors_of_file_calls: bool = False
@@ -572,6 +575,7 @@ _CHANGES = (
         {
             "snapshot_count": 10_000,
             "memory_snapshot_count": 100,
+            "stalls_after_snapshot": True,
             "catch_up_flag": "snapshot-catchup-entries",
             "old_catch_up_flag": "experimental-snapshot-catchup-entries",
             "has_default_mode_in_file": True,

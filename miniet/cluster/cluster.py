@@ -450,6 +450,7 @@ class Cluster:
             lambda member: member in self._majority(),
             clients=clients,
             faults=faults,
+            peer_endpoint=f"127.0.0.1:{listen_port}",
             members=lambda: self.members,
             is_tls=self.certificates is not None,
             is_frozen=self._is_frozen,

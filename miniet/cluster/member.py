@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
-from miniet.cluster.status import MemberStatus
+from miniet.cluster.status import MemberStatus, read_release
 from miniet.embedded.controls import Controls
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
@@ -72,6 +72,7 @@ class Member(Controls):
         is_frozen: bool = False,
         faults: GateFaults | None = None,
         members: Callable[[], Sequence["Member"]] = tuple,
+        peer_endpoint: str = "",
     ) -> None:
         """Prepare a member.
 
@@ -84,6 +85,7 @@ class Member(Controls):
             can_serve: returns whether this member is part of a quorum.
             faults: those of the gate on `endpoint`, if a real etcd listens behind one.
             members: returns the members of its cluster.
+            peer_endpoint: `host:port` on which the process listens for peers.
         """
         self.name = name
         self.endpoint = endpoint
@@ -97,6 +99,7 @@ class Member(Controls):
         self._process_group = process_group
         self._can_serve = can_serve
         self._members = members
+        self._peer_endpoint = peer_endpoint
         self._url = f"http{'s' if is_tls else ''}://{endpoint}"
         self._faults = faults
         self._own_url = self._url  # where the process listens
@@ -241,7 +244,7 @@ class Member(Controls):
         self._repeat_conversion_warning()
 
     def _unblock_startup(self) -> None:
-        """Commit a raft entry through a peer, if the members are real etcds.
+        """Commit a raft entry through a peer, if this real etcd may be waiting for one.
 
         etcd serves clients once it has applied its own startup proposal. If that entry
         arrives inside a snapshot, it proposes again. But a snapshot does not advance
@@ -249,9 +252,17 @@ class Member(Controls):
         was over 5,000 entries behind therefore rejects each retry with "too many
         requests" until it applies another entry. An idle cluster commits none.
         """
+        if self._has_pipe or not self._peer_endpoint:
+            return
+        own = read_release(self._peer_endpoint)
+        if not (own and own.stalls_after_snapshot):
+            return
         for peer in self._members():
-            if peer is self or peer._has_pipe:
+            if peer is self or peer.state != "running":
                 continue
+            oldest = read_release(peer._peer_endpoint, of_cluster=True)
+            if not (oldest and oldest.has_auth_status):
+                continue  # etcd 3.4 panics when it applies the entry
             with suppress(MinietError):  # the peer may stop, or deny the request
                 status = peer.raft_status()
                 if status and status.applied_index > APPLY_LAG_MAX:

@@ -12,6 +12,8 @@ from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 
+from miniet.releases import Release, release_of
+
 UNKNOWN = -1
 """For a leader or term that a member does not reveal without a login."""
 _TIMEOUT_S = 1.0
@@ -51,6 +53,17 @@ def is_serving(endpoint: str, tls: ssl.SSLContext | None = None) -> bool:
     """Return whether a member serves linearizable reads, which needs a quorum."""
     answer = _ask(endpoint, tls, "/health?exclude=NOSPACE")
     return answer is not None and answer.get("health") == "true"
+
+
+def read_release(peer_endpoint: str, *, of_cluster: bool = False) -> Release | None:
+    """Return a member's release, or its cluster's oldest; None if it is unknown.
+
+    The peer port reports both before the member serves clients.
+    """
+    versions = _ask(peer_endpoint, None, "/version") or {}
+    with suppress(KeyError, ValueError):
+        return release_of(versions["etcdcluster" if of_cluster else "etcdserver"])
+    return None
 
 
 def _status_from_metrics(

@@ -1,8 +1,11 @@
-"""A `Cluster` of real etcds starts a member that has to receive a snapshot."""
+"""A `Cluster` of real etcds unblocks a member's startup, and harms no other member."""
+
+from functools import partial
 
 import pytest
 
 import miniet
+from miniet.cluster.status import read_release
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 
@@ -13,11 +16,12 @@ pytestmark = pytest.mark.etcd
     ("release", "settings"),
     [
         pytest.param("3.4", {}, marks=pytest.mark.slow),
+        pytest.param("3.5", {}, marks=pytest.mark.slow),
         ("3.6", {}),
         ("3.6", {"tls": True, "users": {"app": "secret"}}),
         pytest.param("3.7", {}, marks=pytest.mark.slow),
     ],
-    ids=["3.4", "3.6", "3.6-secured", "3.7"],
+    ids=["3.4", "3.5", "3.6", "3.6-secured", "3.7"],
 )
 def test_member_serves_although_the_snapshot_includes_its_startup_proposal(
     release, settings
@@ -41,3 +45,40 @@ def test_member_serves_although_the_snapshot_includes_its_startup_proposal(
 
         follower.wait_serving()
         assert follower.client().put("key") == revision + 1
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "entry_count"),
+    [
+        ("3.4", "3.5", 0),
+        pytest.param("3.5", "3.5", 0, marks=pytest.mark.slow),
+        ("3.5", "3.6", 1),
+    ],
+)
+def test_slow_start_in_a_rolling_upgrade_commits_an_entry_only_if_needed(
+    tmp_path, monkeypatch, old, new, entry_count
+):
+    binaries = [find_binary("etcd", release) for release in (old, new)]
+    if not all(binaries):
+        pytest.skip(f"needs etcd {old} and {new}")
+    monkeypatch.setattr("miniet.cluster.member.APPLY_LAG_MAX", 0)
+    program = tmp_path / "etcd"
+    program.symlink_to(binaries[0])
+    with miniet.Cluster(3, command=[str(program)]) as cluster:
+        for member in cluster.members:
+            read = partial(read_release, member._peer_endpoint, of_cluster=True)
+            wait_until(read, "the cluster version")
+        program.unlink()
+        program.symlink_to(binaries[1])
+        first, second, _ = cluster.members
+        first.restart()
+        second.restart()
+        client = cluster.client()
+        client.put("before")
+        index = client.status().raftIndex
+
+        second._unblock_startup()
+
+        client.put("after")
+        assert client.status().raftIndex == index + entry_count + 1
+        assert all(member.is_running for member in cluster.members)
