@@ -7,6 +7,7 @@ is an integer of nanoseconds. etcd ignores unknown keys without a word; miniet w
 Source: etcd v3.6.14, tried.
 """
 
+import json
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
@@ -72,7 +73,7 @@ def read_file(
     kinds: Mapping[str, Kind],
     has_flag: Callable[[str], bool],
     own_flags: Collection[str] = (),
-) -> tuple[list[tuple[str, str]], list[str]]:
+) -> tuple[list[tuple[str, Any]], list[str]]:
     """Read a file.
 
     Args:
@@ -80,10 +81,9 @@ def read_file(
         has_flag: says whether the emulated release has a flag.
         own_flags: miniet's own flags; they are accepted only outside the file.
     Returns:
-        Pairs (flag name, value as on a command line), and a warning for each key that
-        is ignored.
+        Pairs (flag name, parsed value), and a warning for each key that is ignored.
     Raises:
-        ConfigError: the file cannot be read, or a value has the wrong type.
+        ConfigError: the file cannot be read, or a value is invalid.
     """
     pairs, warnings = [], []
     for key, name, value in _entries(_load(path)):
@@ -96,10 +96,20 @@ def read_file(
             warnings.append(f"{path}: unknown key {key} is ignored")
         elif value is not None and value != "":
             try:
-                pairs.append((name, _text(name, kinds[name], value)))
+                text = _text(name, kinds[name], value)
             except ValueError as error:
                 raise ConfigError(f"{path}: {key} must be {error}") from None
+            pairs.append((name, _parse(kinds[name], text, f"{key} in {path}")))
     return pairs, warnings
+
+
+def _parse(kind: Kind, text: str, place: str) -> Any:
+    try:
+        return kind.parse(text)
+    except ValueError as error:
+        reason = f"use one of {', '.join(kind.choices)}" if kind.choices else error
+        value = json.dumps(text, ensure_ascii=False)
+        raise ConfigError(f"invalid value {value} for {place}: {reason}") from None
 
 
 def _load(path: str) -> dict[Any, Any]:

@@ -23,6 +23,8 @@ class Kind:
     """Parse the text of a value from the command line or the environment."""
     check: Callable[[Any], None]
     """Refuse a value from a program if no text could be parsed to it."""
+    choices: tuple[str, ...] = ()
+    """The accepted values, if they are a fixed set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +172,7 @@ def choice(*values: str, ignore_case: bool = False) -> Kind:
     def check(value: object) -> None:
         _refuse_unless(value in values, " or ".join(values), value)
 
-    return Kind("|".join(values), parse, check)
+    return Kind("|".join(values), parse, check, choices=values)
 
 
 def _check_release(value: object) -> None:

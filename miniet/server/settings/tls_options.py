@@ -56,10 +56,11 @@ def check_versions(lowest: str, highest: str, suites: str) -> None:
     Raises:
         ConfigError: in etcd's words.
     """
-    for version in (lowest, highest):
+    for flag, version in ("tls-min-version", lowest), ("tls-max-version", highest):
         if version and version not in VERSIONS:
             raise ConfigError(
-                f'unexpected TLS version "{version}" (must be one of: TLS1.2, TLS1.3)'
+                f'unexpected TLS version "{version}" (must be one of: TLS1.2, TLS1.3) '
+                f"for {flag}"
             )
     if highest and lowest > highest:
         raise ConfigError(
