@@ -228,8 +228,9 @@ def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
         "raft-log",
         f"The raft log still holds {usage.amount} from before the restart",
         evidence=(
-            "At startup, etcd reads the whole WAL since its last raft snapshot. New "
-            f"writes shrink the log to at most {number(count)} entries.",
+            "At startup, etcd reads the whole WAL since its last raft snapshot. It "
+            "truncates the log as new writes arrive, and then keeps at most "
+            f"{number(count)} entries.",
         ),
         steps=[
             by_hand(
@@ -384,8 +385,8 @@ def _is_rate_premature(case: Case) -> bool:
 def _effect(case: Case, shorter: LogLength) -> str:
     full = _kept_entry_bytes(case) * shorter.longest
     text = (
-        "After the restart, new writes shrink the log to at most "
-        f"{number(shorter.longest)} entries (about {rough_size(full)})."
+        "After the restart, etcd truncates the log as new writes arrive, and then "
+        f"keeps at most {number(shorter.longest)} entries (about {rough_size(full)})."
     )
     if (burst := burst_bytes(case, shorter.longest)) > 2 * full:
         text += (
