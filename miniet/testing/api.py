@@ -1,6 +1,6 @@
-"""The words of the model of etcd: what it is asked and what it answers.
+"""The request and response types that `Model` and histories use.
 
-They are the API's, without protobuf and without miniet's records.
+They mirror etcd's API, but depend on neither protobuf nor miniet's internal types.
 """
 
 import re
@@ -16,7 +16,7 @@ _Stored = TypeVar("_Stored")
 if TYPE_CHECKING:
 
     class _AcceptsText(Generic[_Stored]):
-        """Tells a type checker that a field also takes `str`, but never returns it."""
+        """Tells a type checker that a field accepts `str`, but never reads as `str`."""
 
         def __get__(self, request: object, kind: object) -> _Stored: ...
         def __set__(self, request: object, value: _Stored | str) -> None: ...
@@ -27,13 +27,13 @@ else:
     _Text = bytes | str
     _Operand = int | bytes | str
 
-# The defaults of such fields.
+# Defaults for the fields of type `_Text` and `_Operand`.
 _EMPTY: Any = b""
 _ZERO: Any = 0
 
 
 class Reason(Enum):
-    """Why a request changes nothing."""
+    """The reason why a request was rejected without changing anything."""
 
     COMPACTED = "the revision is compacted"
     FUTURE_REVISION = "the revision is in the future"
@@ -46,7 +46,7 @@ class Reason(Enum):
 
 
 class Refused(Exception):
-    """The answer to a request that is refused."""
+    """Raised when the model rejects a request; `reason` gives the cause."""
 
     def __init__(self, reason: Reason) -> None:
         super().__init__(reason.value)
@@ -55,11 +55,13 @@ class Refused(Exception):
 
 @dataclass(frozen=True)
 class Change:
-    """One put or deletion of one key; a put is also the pair that readers see.
+    """One put or deletion of one key.
 
-    sub: position in its transaction, from 0.
-    value: None for a deletion; the three fields after it are 0 then.
-    version: puts since the key was created, from 1.
+    The `Change` of a put also serves as the key-value pair that reads return.
+
+    sub: the position of the change in its transaction, starting at 0.
+    value: None for a deletion, whose `create_revision`, `version` and `lease` are 0.
+    version: the number of puts since the key was created, starting at 1.
     """
 
     revision: int
@@ -105,13 +107,16 @@ class CompareTarget(IntEnum):
 
 
 def padded_number(value: bytes) -> int | None:
-    """Return the number that a large value is, with leading zeros; else None."""
+    """Parse a large test value: a positive number with at least 64 leading zeros.
+
+    Return the number, or None if `value` does not have that form.
+    """
     found = re.fullmatch(rb"0{64,}+([1-9]\d{0,8})", value)
     return int(found[1]) if found else None
 
 
 def _source(value: object) -> str:
-    """Return an expression for a value, with long repetitions as products."""
+    """Return Python source for a value, abbreviating repetitions as in `b'x' * 100`."""
     if not isinstance(value, bytes):
         return repr(value)
     if number := padded_number(value):
@@ -131,7 +136,7 @@ def _request(kind: type[_Class]) -> type[_Class]:
 
 @_request
 class _Request:
-    """Prints only the fields that are set, so that a history is easy to read."""
+    """Base class of requests. Its repr omits default values to keep histories short."""
 
     def __post_init__(self) -> None:
         for name in ("key", "range_end", "value", "operand"):
@@ -156,7 +161,11 @@ class _Request:
 
 @_request
 class Range(_Request):
-    """0 and empty mean what they mean in the API: one key, now, no limit, no filter."""
+    """Read a key or a range of keys.
+
+    As in etcd, the defaults read one key at the current revision, with no limit and no
+    filters.
+    """
 
     key: _Text
     range_end: _Text = _EMPTY
@@ -192,7 +201,10 @@ class DeleteRange(_Request):
 
 @_request
 class Compare(_Request):
-    """A condition on every pair of a range; `operand` is bytes for target VALUE."""
+    """A txn condition that must hold for every key in a range.
+
+    `operand` is bytes if `target` is VALUE, and an integer otherwise.
+    """
 
     key: _Text
     range_end: _Text = _EMPTY
@@ -234,7 +246,7 @@ class DeleteAnswer:
 
 @dataclass(frozen=True)
 class TxnAnswer:
-    """`revision` is 0 in the answer of a nested txn, as in etcd's."""
+    """The response to a txn. As in etcd, `revision` is 0 for a nested txn."""
 
     revision: int
     succeeded: bool
@@ -246,7 +258,10 @@ Answer: TypeAlias = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
 
 @_request
 class Watch(_Request):
-    """Who wants to hear what; `start_revision` is resolved: never 0."""
+    """Watch a key or a range of keys, beginning at `start_revision`.
+
+    `start_revision` must be an actual revision, not etcd's shorthand 0 for "next".
+    """
 
     key: _Text
     range_end: _Text = _EMPTY
@@ -269,7 +284,10 @@ class Revoke(_Request):
 
 @_request
 class Compact(_Request):
-    """With `physical`, the response waits until the old revisions are deleted."""
+    """Discard the history before `revision`.
+
+    With `physical`, the server responds only after it has deleted the old revisions.
+    """
 
     revision: int
     physical: bool = False
@@ -299,10 +317,11 @@ class Restart(_Request):
 
 @_request
 class OpenWatcher(_Request):
-    """Open `count` equal watchers that stay open, all on the client's one stream.
+    """Open `count` identical watchers that stay open during the following requests.
 
-    A `start_revision` of 0 is the next revision. After a restart, the client opens each
-    watcher again after its last event.
+    All such watchers share one watch stream. A `start_revision` of 0 means the next
+    revision. After a restart, the client reopens each watcher at the revision that
+    follows the last event it received.
     """
 
     watcher_id: int
@@ -325,12 +344,12 @@ class RequestProgress(_Request):
 
 @_request
 class StopReading(_Request):
-    """Leave the stream unread until the next `ReadEvents`, `OpenWatcher` or restart."""
+    """Stop reading events until the next `ReadEvents`, `OpenWatcher` or restart."""
 
 
 @_request
 class ReadEvents(_Request):
-    """Read the stream until each open watcher is up to date, and check what it got."""
+    """Read the watch stream until every watcher is up to date, and check the events."""
 
 
 StreamRequest: TypeAlias = (
@@ -344,7 +363,7 @@ History: TypeAlias = list[Request]
 
 @dataclass(frozen=True)
 class Done:
-    """The answer to a compaction or a revocation, with the current revision."""
+    """The response to `Compact` or `Revoke`, with the current revision."""
 
     revision: int
 
@@ -357,7 +376,10 @@ class HashAnswer:
 
 @dataclass(frozen=True)
 class SizeAnswer:
-    """The size of a defragmented database, or with `is_limit` its upper bound."""
+    """The size of a defragmented database.
+
+    If `is_limit` is set, `size_bytes` is the largest allowed size, not a measurement.
+    """
 
     size_bytes: int
     is_limit: bool = False
@@ -369,7 +391,10 @@ WatchEvent: TypeAlias = tuple[Change, Change | None]
 
 @dataclass(frozen=True)
 class WatchAnswer:
-    """Events with their previous pairs; `compact_revision` if it was canceled."""
+    """The events that a watcher received, each with the previous key-value pair.
+
+    `compact_revision` is nonzero if the watcher was canceled because of a compaction.
+    """
 
     events: list[WatchEvent]
     compact_revision: int = 0
@@ -377,7 +402,10 @@ class WatchAnswer:
 
 @dataclass(frozen=True)
 class ProgressAnswer:
-    """A progress response, and an event that it covers; `is_early`: it came first."""
+    """A watch progress response at `revision`, and an event at or below that revision.
+
+    `is_early` means that the progress response wrongly arrived before the event.
+    """
 
     revision: int
     event: WatchEvent
@@ -387,4 +415,4 @@ class ProgressAnswer:
 Outcome: TypeAlias = (
     Answer | Done | HashAnswer | SizeAnswer | WatchAnswer | ProgressAnswer
 ) | (Reason | str | None)
-"""What a request led to. `str`: an unexpected error. None: success without data."""
+"""The result of a request. A `str` is an unexpected error; None is a plain success."""

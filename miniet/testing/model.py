@@ -1,17 +1,20 @@
-"""A tiny etcd, written to be read: what the real structures are held against.
+"""A small, readable reference model of etcd, against which servers are checked.
 
-It is a dictionary: key -> all changes that were ever made to it. Nothing is
-forgotten, nothing is indexed, every answer is found by walking over everything. It
-imports nothing from the engine, so the two cannot share a mistake.
+The model is a dictionary from each key to every change ever made to that key. It
+discards nothing and has no index: it computes each response by scanning the changes. It
+imports nothing from miniet's storage engine, so the two cannot share a bug.
 
     model = Model()
     model.put(Put(b"a", b"1"))                  # PutAnswer(revision=2, previous=None)
     model.range(Range(b"a")).pairs              # [Change(revision=2, ...)]
     model.compact(2)                            # from now on reads below 2 are refused
 
-Rules are those of `release`, by default etcd 3.4. Left to the caller: what a server
-refuses before it looks at its data (an empty key, a txn that puts a key twice) and when
-to expire a lease: `expired` names those whose time is over, `revoke` ends one.
+The model follows the rules of its `release`, by default etcd 3.4. It leaves two things
+to the caller:
+
+- Validation. The model skips the checks that a server makes before it reads its data,
+  such as for an empty key or a txn that puts a key twice.
+- Lease expiry. Call `expired` to list the expired leases, and `revoke` to remove each.
 """
 
 from collections.abc import Callable, Iterator
@@ -54,7 +57,12 @@ from miniet.testing.api import (
 
 @dataclass
 class Lease:
-    """`remaining_ttl_s` 0: all of it. `expiry_s` None: no time runs."""
+    """A granted lease.
+
+    remaining_ttl_s: the TTL left at the last checkpoint; 0 means the full TTL.
+    expiry_s: the value of `Model.now_s` at which the lease expires; None while the
+        model is not the primary.
+    """
 
     ttl_s: int
     remaining_ttl_s: int = 0
@@ -65,7 +73,11 @@ LEASE_TTL_S_MAX = 9_000_000_000
 
 
 def in_range(key: bytes, start: bytes, end: bytes) -> bool:
-    """Tell whether [start, end) holds `key`; end empty: one key; 0: no end."""
+    """Return whether `key` is in the range [start, end).
+
+    As in etcd, an empty `end` selects only the key `start`, and a single zero byte
+    selects every key from `start` onward.
+    """
     if not end:
         return key == start
     return key >= start and (end == b"\x00" or key < end)
@@ -73,16 +85,19 @@ def in_range(key: bytes, start: bytes, end: bytes) -> bool:
 
 @dataclass
 class Model:
-    """The whole state. Read any field; change it by the methods alone.
+    """A reference model of one etcd server's keys, leases and watchers.
 
-    histories: key -> its changes, oldest first; of a key never put there is none.
-    compactions: the revisions of all that were accepted, ascending.
-    leases: those granted and not revoked.
-    now_s: what the clock says; move it forward as you like.
-    is_primary: whether the time of leases runs here.
-    watchers: those that are open, by id.
+    You may read any field. Except for `now_s`, change fields only through the methods.
+
+    histories: the changes of each key, oldest first. Keys never written are absent.
+    compactions: the revision of each accepted compaction, in ascending order.
+    leases: the leases that have been granted and not revoked, by ID.
+    now_s: the current time in seconds. Increase it to advance the clock.
+    is_primary: whether lease TTLs count down, as they do on etcd's leader.
+    watchers: the open watchers, by ID.
     release: the etcd release whose rules apply, such as `"3.6"`; by default, 3.4.
-    may_be_compacting: whether the last compaction that `apply` accepted was logical.
+    may_be_compacting: whether a server could still be deleting old revisions, because
+        the last compaction that `apply` accepted did not set `physical`.
     """
 
     min_ttl_s: int = 2
@@ -93,7 +108,7 @@ class Model:
     now_s: float = 0.0
     is_primary: bool = False
     watchers: dict[int, Watch] = field(default_factory=dict)
-    # `Any` lets callers pass a version; after `__post_init__`, it is a `Release`.
+    # `Any` lets callers pass a version string, which `__post_init__` converts.
     release: Release | Any = field(default=BASE_RELEASE, repr=False)
     may_be_compacting: bool = False
 
@@ -105,7 +120,7 @@ class Model:
             raise TypeError(f"release must be a version such as '3.6', not {given!r}")
 
     def copy(self) -> "Model":
-        """Return a state of its own, to be led elsewhere."""
+        """Return an independent copy."""
         return replace(
             self,
             histories={key: list(each) for key, each in self.histories.items()},
@@ -119,10 +134,10 @@ class Model:
         """The oldest revision that can be read; -1 before the first compaction."""
         return self.compactions[-1] if self.compactions else -1
 
-    # ---- what there is
+    # ---- stored data
 
     def pair(self, key: bytes, at: int) -> Change | None:
-        """Return what a reader at revision `at` sees of `key`."""
+        """Return the key-value pair of `key` at revision `at`, or None if absent."""
         for change in reversed(self.histories.get(key, [])):
             if change.revision <= at:
                 return None if change.is_deletion else change
@@ -131,7 +146,7 @@ class Model:
     def pairs(
         self, at: int, key: bytes = b"\x00", end: bytes = b"\x00"
     ) -> list[Change]:
-        """Return what a reader at `at` sees of a range, in key order."""
+        """Return the key-value pairs in a range at revision `at`, in key order."""
         keys = sorted(k for k in self.histories if in_range(k, key, end))
         return [pair for k in keys if (pair := self.pair(k, at)) is not None]
 
@@ -143,19 +158,19 @@ class Model:
     # ---- requests
 
     def range(self, request: Range) -> RangeAnswer:
-        """Answer a range outside of a txn."""
+        """Return the response to a range request that is not part of a txn."""
         at = request.revision if request.revision > 0 else self.revision
         self._check_readable(at)
         return self._range(request, self.revision)
 
     def put(self, request: Put) -> PutAnswer:
-        """Carry out a put; alone it is asked for its lease before its key."""
+        """Apply a put. Outside a txn, etcd checks the lease before the key."""
         if request.lease:
             self._lease(request.lease)
         return cast(PutAnswer, self._alone(request))
 
     def delete_range(self, request: DeleteRange) -> DeleteAnswer:
-        """Carry out a deletion."""
+        """Delete a key or a range of keys."""
         return cast(DeleteAnswer, self._alone(request))
 
     def _alone(self, request: Put | DeleteRange) -> Answer:
@@ -163,7 +178,10 @@ class Model:
         return answer
 
     def txn(self, request: Txn) -> TxnAnswer:
-        """Choose, check, then carry out; refused means that nothing was written."""
+        """Evaluate the comparisons, then validate and apply the chosen operations.
+
+        If this raises `Refused`, nothing has been written.
+        """
         chosen = self._choose(request)
         steps = list(_flat(chosen))
         order = [*enumerate(steps)]
@@ -172,7 +190,7 @@ class Model:
         for position, step in order:
             if isinstance(step, Put):
                 self._check_put(step, steps[:position])
-            # Taken literally here: negative is before everything.
+            # In a txn, a negative revision is checked as given, not treated as current.
             elif isinstance(step, Range) and step.revision != 0:
                 self._check_readable(step.revision)
         begin, changes = self.revision, list[Change]()
@@ -182,7 +200,7 @@ class Model:
         return replace(answer, revision=self.revision)
 
     def compact(self, revision: int) -> int:
-        """Give up what is before `revision`; returns the current revision."""
+        """Make revisions below `revision` unreadable; return the current revision."""
         if revision <= self.compact_revision:
             raise Refused(Reason.COMPACTED)
         if revision > self.revision:
@@ -191,7 +209,10 @@ class Model:
         return self.revision
 
     def apply(self, request: Request) -> Outcome:
-        """Carry out any request of a history; a refusal is returned, not raised."""
+        """Apply a request of any type, and return its response.
+
+        If the request is rejected, return the `Reason` instead of raising `Refused`.
+        """
         try:
             match request:
                 case Range():
@@ -226,7 +247,7 @@ class Model:
             return refused.reason
         return None
 
-    # ---- txn: all choices and all checks are made on the state before it
+    # ---- txn: all comparisons and checks use the state from before the txn
 
     def _choose(self, txn: Txn) -> tuple[bool, list[Any]]:
         holds = all(self._holds(compare) for compare in txn.compare)
@@ -236,7 +257,8 @@ class Model:
     def _holds(self, compare: Compare) -> bool:
         pairs = self.pairs(self.revision, compare.key, compare.range_end)
         if not pairs:
-            # Numbers of a key that is not there are 0; a value it has not.
+            # A missing key has version, revisions and lease 0, and fails every
+            # comparison of its value.
             nothing = Change(0, 0, compare.key, b"")
             return compare.target != CompareTarget.VALUE and _matches(nothing, compare)
         return all(_matches(pair, compare) for pair in pairs)
@@ -328,7 +350,7 @@ class Model:
         if limit > 0 and not query.sort_order and not active:
             pairs = pairs[: limit + 1]
         pairs = [pair for pair in pairs if all(passes(pair) for passes in active)]
-        # Ties stay in key order, which etcd leaves open.
+        # etcd does not specify the order of ties. Here they stay in key order.
         if query.sort_order or query.sort_target:
             down = query.sort_order == SortOrder.DESCEND
             pairs.sort(key=SORT_KEYS[query.sort_target], reverse=down)
@@ -345,17 +367,21 @@ class Model:
     # ---- watches
 
     def events(self, watch: Watch) -> list[Change]:
-        """Return what a watcher has to hear up to now, in order.
+        """Return the changes that a watcher must have received so far, in order.
 
-        Refused if its start is compacted. One that starts at the compact revision
-        itself may miss deletions of that revision: `may_be_missed`.
+        Raise `Refused` if the start revision is compacted. A watcher that starts
+        exactly at the compact revision may miss the deletions at that revision; see
+        `may_be_missed`.
         """
         if watch.start_revision < self.compact_revision:
             raise Refused(Reason.COMPACTED)
         return self.wanted(watch)
 
     def watch(self, watch: Watch) -> WatchAnswer:
-        """Answer a new watcher with its events up to now, or cancel it."""
+        """Return the events that a new watcher receives, up to the current revision.
+
+        If the start revision is compacted, the response cancels the watcher instead.
+        """
         if watch.start_revision < self.compact_revision:
             return WatchAnswer([], self.compact_revision)
         events = []
@@ -366,7 +392,7 @@ class Model:
         return WatchAnswer(events)
 
     def wanted(self, watch: Watch) -> list[Change]:
-        """Return all that a watcher asked for, compacted or not."""
+        """Return every change that matches a watch, including compacted changes."""
         return [
             change
             for change in self.changes()
@@ -376,19 +402,22 @@ class Model:
         ]
 
     def may_be_missed(self, change: Change) -> bool:
-        """Tell whether a compaction may take the change from one who reads there."""
+        """Return whether `change` is a deletion at the exact revision of a compaction.
+
+        The compaction may drop such a deletion, so that a watcher never receives it.
+        """
         return change.is_deletion and change.revision in self.compactions
 
     # ---- leases
 
     def keys_of(self, lease_id: int) -> list[bytes]:
-        """Return the keys that a lease holds: those last put with it."""
+        """Return the keys that are currently attached to a lease."""
         return [
             pair.key for pair in self.pairs(self.revision) if pair.lease == lease_id
         ]
 
     def grant(self, lease_id: int, ttl_s: int) -> int:
-        """Add a lease; returns the TTL that it really gets."""
+        """Create a lease, and return its granted TTL, which is at least `min_ttl_s`."""
         if lease_id == 0:
             raise Refused(Reason.LEASE_NOT_FOUND)
         if ttl_s > LEASE_TTL_S_MAX:
@@ -401,7 +430,7 @@ class Model:
         return lease.ttl_s
 
     def revoke(self, lease_id: int) -> list[bytes]:
-        """End a lease, for whatever reason; returns its keys, all deleted at once."""
+        """Remove a lease, delete its keys in one revision, and return those keys."""
         self._lease(lease_id)
         keys = self.keys_of(lease_id)
         self.txn(Txn(success=tuple(DeleteRange(key) for key in keys)))
@@ -409,7 +438,11 @@ class Model:
         return keys
 
     def renew(self, lease_id: int) -> int:
-        """Let a lease live its TTL, or the rest at its last checkpoint, from now."""
+        """Restart a lease's countdown, and return its granted TTL.
+
+        The countdown starts from the remaining TTL at the lease's last checkpoint, or
+        from the full TTL if there is no checkpoint.
+        """
         if not self.is_primary:
             raise Refused(Reason.NOT_PRIMARY)
         lease = self._lease(lease_id)
@@ -419,34 +452,38 @@ class Model:
         return lease.ttl_s
 
     def checkpoint(self, lease_id: int, remaining_ttl_s: int) -> None:
-        """Note what a lease had left at some moment; 0: all."""
+        """Record a lease's remaining TTL for later countdowns; 0 means the full TTL."""
         if lease_id in self.leases:
             self.leases[lease_id].remaining_ttl_s = remaining_ttl_s
 
     def promote(self, extend_s: float) -> None:
-        """Restart every TTL from now, with some extra time."""
+        """Become the primary, and restart each lease's countdown, adding `extend_s`."""
         self.is_primary = True
         for lease in self.leases.values():
             self._refresh(lease, extend_s)
 
     def demote(self) -> None:
-        """Stop time; also what a restart does."""
+        """Stop being the primary, so that no lease expires. A restart does this too."""
         self.is_primary = False
         for lease in self.leases.values():
             lease.expiry_s = None
 
     def expired(self) -> set[int]:
-        """Return the leases whose time is over."""
+        """Return the IDs of the leases that have expired but are not yet revoked."""
         return {i for i, lease in self.leases.items() if self._is_over(lease)}
 
     def remaining_s(self, lease_id: int) -> float:
-        """Return what a lease has left, below 0 for one that is over."""
+        """Return the seconds until a lease expires; negative if it is overdue."""
         expiry_s = self._lease(lease_id).expiry_s
         assert expiry_s is not None, "no time runs"
         return expiry_s - self.now_s
 
     def checkpoint_rest_s(self, lease_id: int) -> int | None:
-        """Return the rest that a checkpoint notes now; None: it is not worth one."""
+        """Return the remaining TTL that a checkpoint would record now, rounded up.
+
+        Return None if the lease needs no checkpoint, because it has expired or still
+        has its full TTL.
+        """
         rest_s = ceil(self.remaining_s(lease_id))
         return rest_s if 0 < rest_s < self.leases[lease_id].ttl_s else None
 
@@ -491,7 +528,7 @@ def _matches(pair: Change, compare: Compare) -> bool:
 
 
 def _flat(chosen: tuple[bool, list[Any]]) -> "Iterator[Put | DeleteRange | Range]":
-    """Walk the operations that will run, nested ones in their place."""
+    """Yield the chosen operations in execution order, flattening nested txns."""
     for operation in chosen[1]:
         if isinstance(operation, tuple):
             yield from _flat(operation)
