@@ -5,17 +5,22 @@
         with miniet.ToyNode() as node:  # or miniet.Server()
             check_history(history, node)
 
-A history is a list of the requests in `miniet.testing.api`.
+A history is a list of requests, whose types are in `miniet.testing.api`. To play a
+history is to send its requests to a server in order. The modules are:
 
-    api, model, hashes, space    requests, and the responses that they must get
-    generator, strategies    random histories
-    properties, watchers     play a history, and name the property that it violates
-    wire, remote, servers    protobuf, gRPC, and server processes
-    node_target, targets     the toy node in place of a server, and what both share
-    shrinking, etcdctl, counterexample, known_issues    what a person reads
-    checking                 `check_history`
-    caches, outages          `check_cache`, and the outages that it uses
-    search, saved            `miniet check compaction` and its JSON
+api                         request and response types
+    model, hashes, space        expected responses, hashes and database sizes
+    generator, strategies       random histories
+    properties, watchers        playing a history, and reporting violated properties
+    wire, remote, servers       protobuf, gRPC, and server processes
+    node_target                 playing a history on a toy node instead of a server
+    targets                     code shared by `remote` and `node_target`
+    shrinking                   shortening a failing history
+    etcdctl, counterexample     printing a failing history as commands
+    known_issues                recognizing etcd's known bugs
+    checking                    `check_history`
+    caches, outages             `check_cache`, and the outages that it uses
+    search, saved               `miniet check compaction` and its JSON
 """
 
 from importlib import import_module

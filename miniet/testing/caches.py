@@ -9,8 +9,9 @@ The check disconnects the cache's client in four ways, and writes keys meanwhile
   Range fails too. This catches a cache that skips compacted events, or keeps deleted
   keys when it lists again.
 - `compacted_before_watch`: the connection drops, and the client's next Watch is held
-  until after a compaction. So is the Watch after the notice. This catches a cache that
-  ignores a notice right after a list, or does not watch from the list's revision.
+  until after a compaction. The server then cancels that Watch as compacted, and the
+  following Watch is held in the same way. This catches a cache that ignores such a
+  cancellation right after listing the keys, or does not watch from the list's revision.
 - A backlog: the connection drops between two responses of a backlog, which etcd splits
   every 1,000 revisions. This catches a cache that resumes from a header's revision.
 """
@@ -64,7 +65,7 @@ _WRITES = Put, DeleteRange, Txn, Grant, Revoke
 _Block = AbstractContextManager[Any]
 _Change = Put | DeleteRange
 _Write = Callable[[], None]
-"""Sends the writes that a faulty cache loses in an outage."""
+"""A function that writes during an outage. A faulty cache misses these writes."""
 
 
 def check_cache(
@@ -75,40 +76,45 @@ def check_cache(
     *,
     timeout_s: float | None = None,
 ) -> None:
-    """Send the writes of a history, and check that a cache follows them.
+    """Send the writes of a history, and check that a cache stays in sync with them.
 
-    Some writes happen during a plain reconnection. Others happen during `cannot_resume`
-    and `compacted_before_watch`, and are compacted there. Each outage occurs at least
-    once. If the writes allow it, the connection also drops between two responses of a
-    backlog. After each outage, and after every other write, the client must be
-    watching, and the cache must equal the server. The same history always gets the same
-    outages.
+    The check disconnects the cache's client in several kinds of outage. Some writes
+    happen during a plain reconnection. Others happen during `cannot_resume` and
+    `compacted_before_watch`, and are compacted before the outage ends. Each of these
+    outages occurs at least once. If the history has enough writes, the connection also
+    drops while the client is catching up on a backlog of events. After each outage, and
+    after each write between outages, the client must be watching, and the cache must
+    match the server. The same history always gets the same outages.
 
-    An outage with too few writes repeats some of the history's. It puts the key `-`
-    instead if all keys and values look like the defaults of `histories`, such as `a`
-    and `v1`. A key is deleted only if the history deletes it, and ends with the value
-    and the lease that the history leaves it. For every outage to have a change to lose,
-    a history needs two keys and a second value or a delete, or else four keys, each in
-    its own request.
+    If too few writes are left for an outage, the check repeats earlier writes. If all
+    keys and values look like the defaults of `histories`, such as `a` and `v1`, it puts
+    the filler key `-` instead. The check deletes only keys that the history deletes. In
+    the end, each key has the value and lease that the history alone would give it.
+
+    An outage can only expose a bug if a key changes during it. To supply a change for
+    every outage, a history must either write two keys and also update or delete a key,
+    or write four keys in separate requests.
 
     The cache need not contain the filler key `-`. Leases on the history's keys do not
     expire before the last outage. A txn that reads an old revision fails if the check
     has compacted that revision.
 
-    It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
+    This function blocks. If the cache runs on an event loop, call the function with
+    `asyncio.to_thread`.
 
     Args:
-        history: such as one from `histories`, with the cache's prefix. Only its writes
-            are used; its restarts, reads and compactions are not.
-        server: it must have no keys but those that the cache follows.
+        history: a list of requests for keys under the cache's prefix, for example from
+            `histories`. Only its writes are used, not restarts, reads or compactions.
+        server: a server that contains only keys that the cache tracks.
         endpoint: the second endpoint of `server` that the cache's client uses.
         read: returns the cache's keys and values as etcd stores them, as `bytes` or
-            `str`. If the cache has died, let it raise the cache's exception; the check
-            then raises that.
+            `str`. If the cache has crashed, `read` should raise the cache's exception,
+            which the check propagates.
         timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
-        AssertionError: the cache is wrong; the message lists what led to that.
-        ValueError: an outage reached no client, or the server refused an added write.
+        AssertionError: the cache is wrong; the message lists the preceding steps.
+        ValueError: an outage disconnected no client, or the server rejected a write
+            that the check added to the history.
         InvalidRequestError: the server rejects a write as invalid or too large.
         RuntimeError: the call has blocked the cache's event loop.
     """
@@ -139,7 +145,8 @@ def _blocks_other_tasks() -> bool:
 class _Check:
     """One run of `check_cache`.
 
-    has_reconnected: whether the cache has passed an outage, so it can run.
+    has_reconnected: whether the cache has recovered from an outage, which shows that
+        the check is not blocking the cache's event loop.
     """
 
     def __init__(
@@ -168,7 +175,8 @@ class _Check:
         self.has_reconnected = False
 
     def run(self) -> None:
-        # An expiry would delete the stale key that shows a bug, and fail later puts.
+        # Defer lease expiry. It would delete the stale key that exposes a bug, and make
+        # later puts with that lease fail.
         defer = partial(self._server._deferring_expiry, *self._leases_and_keys())
         with ExitStack() as deferral:
 
@@ -183,7 +191,7 @@ class _Check:
                 self._compact_away(expire)
 
     def _leases_and_keys(self) -> tuple[set[int], set[bytes]]:
-        """Return the leases of the history's puts, and the keys that it may change."""
+        """Return the leases that the history uses, and the keys that it may change."""
         stored = self._data()
         deleted = {
             key
@@ -200,7 +208,8 @@ class _Check:
         self._random.shuffle(outages)
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
-        # A bug in resuming can fail any outage, but is clearest without a compaction.
+        # A bug in resuming a watch can show in any outage. Start without a compaction,
+        # where such a bug is easiest to diagnose.
         if _may_only_create_keys([*self._writes]):
             self._lose_first_changes()
         else:
@@ -213,12 +222,16 @@ class _Check:
                 break
         self._repeat_changes()
 
-    # ---- a change to lose for every outage
+    # ---- outages that each contain a change that a faulty cache would miss
 
     def _lose_first_changes(self) -> None:
-        """Give each outage one change, since a key's creation cannot be repeated."""
+        """Run each outage with just one of the history's changes.
+
+        This conserves the changes, because the creation of a key cannot be repeated.
+        """
         outages = [self._cut_after_created, self._cut_in_backlog]
-        # Otherwise, the backlog waits for a put that it can repeat, to save a key.
+        # The backlog outage needs an extra revision. By default it runs second, so that
+        # it can repeat an earlier put instead of using up a new key.
         if self._changes_by_key or self._has_pending_comparison():
             outages.reverse()
         for outage in (*outages, self._compact_after_list, self._write_after_list):
@@ -226,7 +239,7 @@ class _Check:
                 outage(partial(self._send_until_changed, self._data))
 
     def _repeat_changes(self) -> None:
-        """Repeat the history's changes in each outage, and then restore its result."""
+        """Repeat the history's changes in each outage, then restore the final state."""
         deletes: list[tuple[_Change, _Change]] = []
         updates: list[tuple[_Change, _Change]] = []
         for key, changes in self._changes_by_key.items():
@@ -238,10 +251,10 @@ class _Check:
             return
         self._result = self._stored_puts()
         old, new = (deletes or updates)[0]
-        with self._compared():  # a second key shows what a cache drops or keeps
+        with self._compared():  # a second key reveals wrongly dropped or kept keys
             self._restore([old, *[put for put, _ in deletes[1:2]]])
         with self._reconnection(cannot_resume):
-            pass  # no event brings back a key that the cache drops here
+            pass  # write nothing, so no event restores a key that the cache drops
         self._repeat(self._cut_in_backlog, old, new)
         self._repeat(self._cut_after_created, new, old)
         self._repeat(self._write_before_watch, old, new)
@@ -287,7 +300,7 @@ class _Check:
             write()
 
     def _write_after_list(self, write: _Write) -> None:
-        """Force a list with a compaction, and write before the Watch that follows."""
+        """Compact so that the client lists again, then write before its next Watch."""
         with self._held_watch() as hold_next:
             self._compact(self._write(0, self._revision() + 2))
             hold_next()
@@ -317,7 +330,8 @@ class _Check:
     def _compact_writes(self, write: _Write) -> None:
         oldest, before = self._revision() + 2, self._data()
         write()
-        # The events at the compact revision survive, so write another key there.
+        # Compaction keeps the events at the compact revision. Write a different key at
+        # that revision, so that the events of `write` are discarded.
         self._add_revision(
             avoided={key for key, _ in before.items() ^ self._data().items()}
         )
@@ -356,7 +370,7 @@ class _Check:
                 self._write_and_compact()
 
     def _write_and_compact(self) -> None:
-        """Compact at least the first revision that the client lacks."""
+        """Write, then compact away at least the first revision the client missed."""
         oldest = self._revision() + 2
         newest = self._write(self._random.choice([0, 1, 2, 3, 5]), oldest)
         revision = self._random.choice([newest, self._random.randint(oldest, newest)])
@@ -396,7 +410,10 @@ class _Check:
         self._steps.append(f"Compact(revision={self._server.compact(revision)})")
 
     def _write(self, count: int, revision: int) -> int:
-        """Send writes, and add more up to `revision`; return the new revision."""
+        """Send up to `count` of the history's writes, and return the new revision.
+
+        Add extra writes if they are needed to reach `revision`.
+        """
         for write in self._take(count):
             self._send(write)
         while (newest := self._revision()) < revision:
@@ -404,7 +421,7 @@ class _Check:
         return newest
 
     def _add_revision(self, avoided: Collection[bytes] = ()) -> None:
-        """Raise the revision without changing the history's result."""
+        """Advance the server's revision without changing the history's final state."""
         if self._fillers == [Put(UNUSED_KEY)] and not self._has_pending_comparison():
             self._add(Put(UNUSED_KEY))
         else:
@@ -435,7 +452,7 @@ class _Check:
         return any(map(_compares_revisions, self._writes))
 
     def _restore(self, changes: Iterable[_Change]) -> None:
-        """Send those of the changes that have an effect; each has its own key.
+        """Send the changes that would alter a stored value. Their keys must differ.
 
         A put gets the lease that its key has at the end of the history.
         """
@@ -488,7 +505,7 @@ class _Check:
 
     def _stored_puts(self) -> dict[bytes, Put]:
         """Return the put that gives each key its current value and lease."""
-        # In a txn, because the test may count the Range calls of its cache.
+        # Read inside a txn, because the user's test may count its cache's Range calls.
         txn = cast(TxnAnswer, self._remote.send(Txn((), (Range(b"\0", b"\0"),))))
         pairs = cast(RangeAnswer, txn.answers[0]).pairs
         return {kv.key: Put(kv.key, kv.value or b"", kv.lease) for kv in pairs}
@@ -498,7 +515,7 @@ class _Check:
 
     @contextmanager
     def _compared(self) -> Iterator[None]:
-        """Wait for the cache after a block."""
+        """Run a block, then wait until the cache matches the server."""
         with self._explained():
             yield
             if not eventually(lambda: not self._faults(), self._timeout_s):
@@ -507,7 +524,10 @@ class _Check:
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
-        """Add a block's steps to its failure, or to the exception of a dead cache."""
+        """If a block fails, add its steps to the exception.
+
+        If the cache has crashed, raise the cache's own exception, with the steps.
+        """
         self._steps.clear()
         try:
             try:
@@ -541,7 +561,7 @@ class _Check:
 
 
 def _may_only_create_keys(writes: History) -> bool:
-    """Return whether there may be two changes, but no key is sure to have both."""
+    """Return whether there are several writes, but no key is sure to get two values."""
     certain = {
         (put.key, put.value)
         for put in _distinct_puts(writes)
@@ -568,8 +588,9 @@ def _distinct_puts(writes: Iterable[Request]) -> list[Put]:
 def _fillers(history: History) -> list[Put]:
     """Return extra puts for an outage, if the history has too few writes left.
 
-    A cache that has its own keys or values gets only those. Any other must also cope
-    with a compaction of writes that it does not watch, as by another application.
+    If the history has custom keys or values, only its own puts are reused. Otherwise,
+    the filler is a put of an unrelated key. The cache must then also cope with a
+    compaction of writes that it does not watch, such as another application's.
     """
     puts = _plain_puts(history)
     return [Put(UNUSED_KEY)] if has_default_data(puts) else puts

@@ -33,17 +33,19 @@ def check_history(
     The model follows the server's release. Nothing else may write or compact meanwhile.
 
     Args:
-        history: such as one from `histories`. A kill is played as a restart.
-        after: called with the position of each request that is done, to run your own
-            code in between.
-        outage: returns a block in which your client is cut off. The block spans the
-            last compaction and writes that it discards, so that a watch cannot resume.
-            `cannot_resume` and `compacted_before_watch` are such blocks.
+        history: a list of requests, for example from `histories`. `Restart(kill=True)`
+            is treated as a normal restart.
+        after: called with the index of each request once it completes, so that you can
+            run your own code between requests.
+        outage: returns a context manager that disconnects your client, such as
+            `cannot_resume` or `compacted_before_watch`. The outage covers the last
+            compaction and some writes that it discards, so that a watch cannot resume.
     Raises:
         AssertionError: a property is violated; the message is the counterexample.
         ValueError: something else has written or compacted, or a request is invalid.
         MinietError: a request timed out.
-        NotImplementedError: a toy node got `outage`, or watchers that stay open.
+        NotImplementedError: `server` is a toy node, which supports neither `outage`
+            nor watchers that stay open.
     """
     __tracebackhide__ = True
     history = list(history)  # an iterator could be read only once
@@ -110,9 +112,9 @@ def _outage_span(
 ) -> tuple[int | None, int | None]:
     """Return the positions of the first and the last request of the outage."""
     last = model.compact_revision
-    if last <= 2:  # it discards nothing that a watcher of the empty server needs
+    if last <= 2:  # the compaction discards no event: the first write is revision 2
         return None, None
-    # A client that skips a change shows it only if no later change replaces it.
+    # Start at a key's last change, since a later change would hide a missed event.
     final = (changes[-1].revision for changes in model.histories.values())
     missed = max((revision for revision in final if revision < last), default=last - 1)
     revisions, compactions = zip(*states, strict=True)

@@ -15,7 +15,7 @@ _RESPONSE_LINES_MAX = 5
 def violation_text(
     violation: Violation, notes: Sequence[str] = (), *, is_whole: bool = False
 ) -> str:
-    """Return the counterexample of a violation; `is_whole`: omit no command."""
+    """Format a violation as a counterexample. With `is_whole`, show every command."""
     return counterexample_text(
         violation.property.value,
         commands(violation.history),
@@ -40,7 +40,7 @@ def counterexample_text(
     *,
     is_whole: bool = False,
 ) -> str:
-    """Return the property, the commands, and both responses to the last command."""
+    """Format the property, the commands, and the last expected and actual responses."""
     if (extra := len(lines) - _COMMANDS_MAX) > 0 and not is_whole:
         lines = [*lines[:5], f"# ... {extra + 1} lines omitted", *lines[6 + extra :]]
     pairs = zip(expected, actual, strict=False)

@@ -1,11 +1,12 @@
 """A history as shell commands.
 
-The commands delete keys and compact. So they call a shell function that needs a
-variable, and never reach the cluster that the user's etcdctl would connect to.
+The commands delete keys and compact, so they must not reach the cluster that the user's
+etcdctl connects to by default. They therefore call etcdctl through a shell function
+that requires the variable `TEST_ENDPOINT`.
 
-A counterexample shows the responses of only the last command, or of the first wrong
-watcher. Open watchers are fed to `etcdctl watch --interactive`, which always ends with
-an EOF error.
+A counterexample shows the responses only for the last command, or for the first watcher
+that received a wrong response. Requests for long-lived watchers are piped to `etcdctl
+watch --interactive`, which always ends with an EOF error.
 """
 
 import re
@@ -83,13 +84,14 @@ _PLAIN_WORD = re.compile(rb"[\w/][\w/.-]*")
 
 
 class _InexpressibleError(Exception):
-    """The request has an option, or bytes, that this module does not write."""
+    """The request has an option or bytes that this module cannot put in a command."""
 
 
 def commands(history: History) -> list[str]:
-    """Return one line per request, with the revision or the error that it leads to.
+    """Return one line per request, annotated with the resulting revision or error.
 
-    From the first open watcher on, the lines are a block that feeds `etcdctl watch`.
+    From the first `OpenWatcher` onward, the lines form a shell block whose output is
+    piped to `etcdctl watch`.
     """
     model, lines, indent = Model(), [], ""
     for count, request in enumerate(history, 1):
@@ -115,7 +117,7 @@ def commands(history: History) -> list[str]:
 
 
 def _closest_line(request: Request, model: Model) -> tuple[str, str]:
-    """Return a line that has the request's effect on the keys, and a closing remark.
+    """Return a command with the same effect on the keys, and a trailing shell comment.
 
     etcdctl lacks nested txns, and comparisons of ranges or leases. For such a txn, the
     model decides the comparisons, and the command has only the operations that run.
@@ -142,7 +144,7 @@ def _chosen_operations(txn: Txn, model: Model) -> Iterator[Operation]:
 
 
 def line(request: Request) -> str:
-    """Return a request as a command, or else as a comment."""
+    """Return a request as a shell command, or as a comment if it has no command."""
     try:
         match request:
             case Restart():
@@ -179,7 +181,7 @@ def _txn_input(txn: Txn) -> str:
         map(_arguments, txn.failure),
     )
     text = "".join(rf"{each}\n" for section in sections for each in (*section, ""))
-    # The shell expands nothing in single quotes, so those words become arguments.
+    # The shell expands nothing in single quotes, so pass expansions as arguments.
     template = _EXPANSION.sub("%s", text)
     return " ".join([f"printf '{template}'", *_EXPANSION.findall(text)])
 
@@ -207,7 +209,8 @@ def _arguments(request: Request) -> str:
         fields = {n: fields[n] for n in fields if n not in ("watcher_id", "count")}
         if request.start_revision:
             fields["start_revision"] = request.start_revision
-        if request.range_end == b"\0":  # watch has no --from-key; plain keys sort below
+        # watch has no --from-key, so end the range at "~", above all plain keys.
+        if request.range_end == b"\0":
             words[-1] = "'~'"
     if fields.keys() - _FLAGS.keys():
         raise _InexpressibleError
@@ -222,7 +225,11 @@ def _interval(key: bytes, end: bytes) -> list[str]:
 
 
 def _word(text: bytes) -> str:
-    """Return a large number as a command, or text that never needs quoting."""
+    """Return `text` as one shell word.
+
+    A large zero-padded number becomes a `printf` substitution. Other text is accepted
+    only if it needs no quoting.
+    """
     if number := padded_number(text):
         return f'"$(printf %0{len(text)}d {number})"'
     if not _PLAIN_WORD.fullmatch(text):

@@ -46,25 +46,30 @@ from miniet.testing.model import COMPARED, SORT_KEYS, Model, in_range
 _Option = TypeVar("_Option")
 _KEYS = (b"a", b"b", b"ab", b"c")
 _IDLE_KEY = b"0"
-"""It sorts before `_KEYS`, so that no range of those has it."""
+"""The idle watcher's key. It sorts before `_KEYS`, so their ranges never contain it."""
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
 _CROWD = 48
-"""Watchers for which three writes fill etcd's queue of 128 responses per stream."""
+"""With this many watchers, three writes fill a stream's queue of 128 responses."""
 _LARGE_BYTES = 20_000
-"""Sent to a crowd, one such value fills the buffers of HTTP/2 and of the sockets."""
+"""A value size that fills the HTTP/2 and socket buffers with `_CROWD` watchers."""
 SPACE_BYTES = 125_000
-"""Size of the values that test freed space; etcdctl still takes one as an argument."""
+"""Size of the values that test freed space; small enough for an etcdctl argument."""
 _SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(SPACE_BYTES))
-"""No watcher has them. The large key makes a tombstone show in the database's size."""
+"""Unwatched keys for testing freed space.
+
+One key is large, so that even its tombstone affects the database size.
+"""
 
 
 def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
     """Return a history that depends only on the state of `random`.
 
-    One watcher stays idle until the end: no compaction may cancel it. Servers drop
-    progress requests while a watcher is behind, so one more follows the last read. It
-    ends by reading back what is left, or with large records for the size to show.
+    One watcher stays idle until the end, to check that no compaction cancels it.
+    Servers drop progress requests while a watcher is behind, so an extra progress
+    request is sent after the watchers have caught up. The history ends either by
+    reading back the remaining data, or by writing large records to check that
+    compaction frees their space.
     """
     generator = Generator(restarts=restarts, watchers=True, all_fields=True)
     for _ in range(steps):
@@ -83,7 +88,7 @@ def random_history(random: Random, steps: int, *, restarts: bool = True) -> Hist
 
 
 def read_back(history: History) -> History:
-    """Return requests that read all that is left of a history, and just beyond."""
+    """Return requests that read a history's retained data, and just beyond it."""
     generator = Generator(restarts=False)
     generator.extend(history)
     generator.read_back()
@@ -109,7 +114,7 @@ def has_default_data(puts: Sequence[Put]) -> bool:
 
 
 def is_large(request: Request) -> bool:
-    """Return whether a request is one of the large ones that check the space."""
+    """Return whether a request has a large key or value for testing freed space."""
     return any(
         len(getattr(each, name, b"")) == SPACE_BYTES
         for each in operations_of(request)
@@ -118,7 +123,7 @@ def is_large(request: Request) -> bool:
 
 
 def has_last_event(model: Model, watch: Watch) -> bool:
-    """Return whether the watch ends with an event that no compaction may touch.
+    """Return whether the watch's last event is newer than the compact revision.
 
     That event shows when the server has sent everything. Without it, a lost event would
     look like a slow server.
@@ -127,7 +132,7 @@ def has_last_event(model: Model, watch: Watch) -> bool:
 
 
 def endless_watchers(model: Model) -> list[Watch]:
-    """Return the open watchers whose last event a compaction may have taken."""
+    """Return the open watchers whose last event a compaction may have discarded."""
     return [
         watch
         for watch in model.watchers.values()
@@ -152,9 +157,11 @@ def writes_a_key_twice(txn: Txn) -> bool:
 
 
 def _conflicts(first: Operation, second: Operation) -> bool:
-    """Return whether etcd rejects a txn with both.
+    """Return whether two operations must not appear in the same txn branch.
 
-    It overlooks deletes from a key, and then cannot keep what they have deleted.
+    etcd rejects a txn that writes a key twice, but its check overlooks open-ended
+    (`--from-key`) deletes. Such a delete still conflicts with a put that keeps the
+    value or lease of a deleted key.
     """
     return any(
         isinstance(put, Put)
@@ -169,16 +176,18 @@ def _conflicts(first: Operation, second: Operation) -> bool:
 
 
 def _comparison(pair: Change, target: CompareTarget) -> Compare:
-    """Return a condition that holds for a pair."""
+    """Return an equality comparison on `target` that is true for a key-value pair."""
     return Compare(pair.key, target=int(target), operand=COMPARED[target](pair))
 
 
 class Generator:
-    """Appends requests to `history`; a model tells it where the boundaries are.
+    """Appends random requests to `history`.
+
+    It applies each request to a model, to track the current and compact revisions.
 
     Args:
         restarts, watchers, prefix, double_writes, all_fields: as for `histories`.
-        keys: the few keys that it uses after `prefix`.
+        keys: the few keys to use; `prefix` is prepended to each.
         new_value: returns the value of the next put.
     """
 
@@ -208,7 +217,7 @@ class Generator:
         """Append one request, and the reads that check it.
 
         Args:
-            choose: returns a number from 0 to below its argument.
+            choose: given `n`, returns an integer in `range(n)`.
         """
         self._choose = choose
         weights: dict[Callable[[], None], int] = {
@@ -228,8 +237,8 @@ class Generator:
     def discard_a_revision(self, choose: Callable[[int], int], steps_max: int) -> None:
         """Append a compaction that discards a revision, unless the history has one.
 
-        It may need up to two puts first. Each is a step, and so is the compaction.
-        If they exceed `steps_max`, nothing is appended.
+        Up to two puts may be needed first. Each put and the compaction count as one
+        step. If that takes more than `steps_max` steps, nothing is appended.
         """
         self._choose, model = choose, self._model
         longest = max(model.histories.values(), key=len, default=[])
@@ -247,7 +256,7 @@ class Generator:
         self._pick([step for step, count in weights.items() for _ in range(count)])()
 
     def finish(self) -> History:
-        """Check the watchers that are still open, and return the history."""
+        """Append a final read for any open watchers, and return the history."""
         if self._model.watchers:
             self._read_events()
         return self.history
@@ -266,7 +275,7 @@ class Generator:
         return options[self._choose(len(options))]
 
     def _varies(self) -> bool:
-        """Decide whether a request gets one of the fields of `all_fields`."""
+        """Decide whether to set an optional field; False without `all_fields`."""
         return self._all_fields and self._pick(_SOMETIMES)
 
     def _add(self, request: Request) -> None:
@@ -303,7 +312,10 @@ class Generator:
         return put
 
     def _range_options(self, revision: int) -> list[dict[str, Any]]:
-        """Return each way to vary a read. No sort has ties: their order is open."""
+        """Return the alternative options for a range request, as keyword arguments.
+
+        Sorts that would have ties are left out: etcd does not specify their order.
+        """
         oldest = max(self._model.compact_revision, 2)
         pairs = self._model.pairs(revision)
         targets = [
@@ -362,7 +374,7 @@ class Generator:
             self._add(Txn(conditions, self._branch(key), self._branch(key)))
         else:
             self._add(Txn(success=self._branch(key)))
-        # A revision with several changes is a boundary of its own.
+        # Compacting exactly at a revision with several changes is another edge case.
         changes = [each for each in self._model.changes() if each.revision > before]
         if len(changes) > 1 and self._pick([False, True]):
             self._compact_at(self._model.revision)
@@ -468,7 +480,10 @@ class Generator:
         self._add(watch)
 
     def read_back(self) -> None:
-        """Append each kind of read at both ends of the history; then delete it all."""
+        """Append every kind of read around the compact and current revisions.
+
+        Then delete all keys, and check them with watches and reads of an old revision.
+        """
         model, everything = self._model, self._everything
         now, oldest = model.revision, max(model.compact_revision, 1)
         edges = sorted({oldest - 1, oldest, oldest + 1, now, now + 1})
@@ -497,9 +512,10 @@ class Generator:
         self._read_deleted(model.revision - 1)
 
     def _read_deleted(self, at: int) -> None:
-        """Compact while keys are deleted; then select each by its exact revisions.
+        """Compact at `at`, then read each key that has been deleted since.
 
-        A server may filter with its index, whose revisions no plain read shows.
+        Each read filters on the key's exact create and mod revisions. A server may
+        filter by the revisions in its index, which an unfiltered read does not reveal.
         """
         self._add(Compact(at))
         for pair in self._model.pairs(at, *self._everything):
@@ -513,7 +529,7 @@ class Generator:
     # ---- space
 
     def free_space(self) -> None:
-        """Twice, write large records, discard some, compact, and measure the size."""
+        """Append two rounds of large writes, a compaction and a size measurement."""
         for _ in range(2):
             begun = self._model.revision
             for _ in range(self._pick([3, 4, 5])):
@@ -577,8 +593,9 @@ class Generator:
     def _fill_stream(self) -> None:
         """Write more than the server can queue for a client that does not read.
 
-        If the queued events have previous values, compact some, and let another client
-        watch: what the server holds for the slow one must not change its responses.
+        If the queued events include previous values, compact some of those values, and
+        watch from a second client. The events that the server keeps for the slow client
+        must not affect the second client's responses.
         """
         if self._crowd_id not in self._model.watchers:
             self._crowd_id = self._watcher_count = self._watcher_count + 1

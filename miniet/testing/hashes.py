@@ -7,10 +7,11 @@ from miniet.testing.model import Model
 
 
 def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
-    """Return what HashKV must report; where releases differ, follow `actual`.
+    """Return the expected HashKV response. Where releases differ, accept `actual`.
 
-    Releases before 3.5.10 reject the compact revision itself. Later ones may remember
-    the hash that they computed during a compaction, which starts at the one before.
+    Releases before 3.5.10 reject a request at exactly the compact revision. Later
+    releases may return a hash that they cached during a compaction. Such a hash starts
+    at the revision of the preceding compaction.
     """
     if revision > model.revision:
         return Reason.FUTURE_REVISION
@@ -25,7 +26,7 @@ def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
         return Reason.COMPACTED
     live = set(model.pairs(revision))
     if not live and start > 0 and isinstance(actual, HashAnswer):
-        # etcd then hashes whatever the compaction has not deleted yet.
+        # With no live keys, etcd hashes whatever the compaction has not deleted yet.
         return HashAnswer(actual.hash, start)
     crc = crc32c(b"key")
     for change in model.changes():

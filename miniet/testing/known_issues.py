@@ -1,7 +1,7 @@
 """Recognizes etcd's known bugs in a violation, so that nobody reports them again.
 
-A match needs a release that has the bug, the bug's cause in the history, and its
-symptom in the response. It keeps a frequent bug from hiding another one.
+A violation matches a bug if the release has the bug, the history contains its cause,
+and the response shows its symptom. Matching keeps a frequent bug from hiding others.
 """
 
 from collections.abc import Callable, Iterator
@@ -32,7 +32,7 @@ from miniet.testing.responses import describe
 _LOST_VALUE_FATAL = "range failed to find revision pair"
 """What etcd logs when it exits because its index names a deleted record."""
 _CAUSES_MAX = 8
-"""How many of the last possible causes of a bug are tried."""
+"""Only this many of a bug's most recent possible causes are tried."""
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class _Evidence:
         return describe(model.apply(self.history[-1])) == describe(self.actual)
 
     def missing(self) -> list[Change]:
-        """Return the events that a watcher lacks, if nothing else is wrong."""
+        """Return the events that a watcher missed; empty if anything else is wrong."""
         expected, actual = self.expected, self.actual
         if not (isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer)):
             return []
@@ -80,7 +80,10 @@ class KnownIssue:
 
 
 def _fixed_in(*versions: str) -> Callable[[Release], bool]:
-    """Return a test for the releases before a fix, given its first patch releases."""
+    """Return a predicate that is true for the releases that lack a fix.
+
+    `versions` lists the first fixed patch release of each minor version.
+    """
     fixes = {each.minor: each.patch for each in map(release_of, versions)}
     return lambda release: (
         release.minor < min(fixes) or release.patch < fixes.get(release.minor, 0)
@@ -93,7 +96,10 @@ def _lacks_deletions(found: _Evidence) -> bool:
 
 
 def _skips_compacted_events(found: _Evidence) -> bool:
-    """On a stream that could be full, a watcher passed compacted events unnoticed."""
+    """Return whether a watcher skipped compacted events without being canceled.
+
+    This applies only if the watcher's stream could have been full.
+    """
     expected, actual = found.expected, found.actual
     if not any(
         isinstance(each, StopReading) or getattr(each, "count", 1) > 1
@@ -102,14 +108,15 @@ def _skips_compacted_events(found: _Evidence) -> bool:
         return False
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         is_continued = actual.events[: len(expected.events)] == expected.events
-        # A later compaction may still cancel it, after the events that followed.
+        # A later compaction may still cancel the watcher, after further events.
         went_on = actual.events != expected.events or not actual.compact_revision
         if is_continued and expected.compact_revision and went_on:
             return True
     missing = found.missing()
     if not (missing and isinstance(actual, WatchAnswer)):
         return False
-    # It jumps to where another watcher is, so it can also skip events that still exist.
+    # The watcher jumps to another watcher's revision, so it can also skip events that
+    # are not compacted.
     gap = missing[0].revision
     received = [each.revision + 1 for each, _ in actual.events if each.revision < gap]
     starts = [each.start_revision for each in found.model.watchers.values()]
@@ -118,9 +125,10 @@ def _skips_compacted_events(found: _Evidence) -> bool:
 
 
 def _has_lower_revision(found: _Evidence) -> bool:
-    """The keys are right, but a restart has lost revisions that had no record left.
+    """Return whether the keys are correct, but a restart has lowered the revision.
 
-    It replays the later writes from the WAL, which then get lower revisions too.
+    The restart loses the revisions whose records a compaction has deleted. The server
+    then replays later writes from the WAL, so these get lower revisions too.
     """
     expected, actual = found.expected, found.actual
     if not (isinstance(expected, RangeAnswer) and isinstance(actual, RangeAnswer)):
@@ -134,9 +142,10 @@ def _has_lower_revision(found: _Evidence) -> bool:
 
 
 def _compactions_before_restart(found: _Evidence) -> Iterator[tuple[int, int]]:
-    """Yield the newest live key's revision, and the current one, at each compaction.
+    """Yield two revisions for each compaction before the last restart.
 
-    Only compactions at the current revision count.
+    They are the highest mod revision of any live key, and the current revision. Only
+    compactions at the current revision are included.
     """
     model = Model(release=found.model.release)
     restarts = [n for n, each in enumerate(found.history) if isinstance(each, Restart)]
@@ -148,7 +157,7 @@ def _compactions_before_restart(found: _Evidence) -> Iterator[tuple[int, int]]:
 
 
 def _lowered(answer: RangeAnswer, first: int, count: int) -> RangeAnswer:
-    """Subtract `count` from each revision of `first` or more."""
+    """Subtract `count` from every revision in `answer` that is at least `first`."""
 
     def lower(revision: int) -> int:
         return revision - count if revision >= first else revision
@@ -171,7 +180,10 @@ def _has_replayed_txns(found: _Evidence) -> bool:
 
 
 def _replays(found: _Evidence) -> Iterator[History]:
-    """Yield the histories in which the last restart replays txns without the reads."""
+    """Yield variants of the history in which failed txns have their reads removed.
+
+    This models the last restart applying the writes of those txns.
+    """
     *history, _ = found.history
     model, failed, replayed = Model(release=found.model.release), list[int](), []
     for position, request in enumerate(history):
@@ -220,7 +232,11 @@ def _lacks_values(found: _Evidence) -> bool:
 
 
 def _unseen_by_hash(model: Model, request: Request) -> list[Change]:
-    """HashKV asks what a compaction would keep; if nothing, it hashes every record."""
+    """Return the live key-value pairs if HashKV overlooks them all; otherwise none.
+
+    HashKV first determines which records a compaction would keep. If it finds none, it
+    hashes every record.
+    """
     assert isinstance(request, HashKV)
     revision = request.revision or model.revision
     deleted = {

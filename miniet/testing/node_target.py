@@ -28,7 +28,7 @@ _OPEN_WATCHERS = "the open watchers of histories(watchers=True)"
 
 
 def check_playable(history: History, *, has_outage: bool) -> None:
-    """Raise `NotImplementedError` for what needs a network."""
+    """Raise `NotImplementedError` if an outage or a request would need a network."""
     if has_outage:
         raise NotImplementedError(unsupported("the argument outage"))
     for request in history:
@@ -58,7 +58,7 @@ class NodeTarget:
             return refusal(request, error.code, details) or f"error: {details}"
 
     def watch(self, request: Watch, until: int) -> Outcome:
-        """Read all that the watcher gets; unlike a server, the node is never late."""
+        """Return all events of a watch, without waiting: the node is synchronous."""
         responses = []
         stream = self._node.watchers.new_stream(on_output=lambda: None)
         with _reporting_crashes(), closing(stream):

@@ -1,6 +1,7 @@
-"""Outages for a watching client of a second endpoint. Each checks that it was cut off.
+"""Outages for a client that watches through a server's second endpoint.
 
-Write inside their blocks, and compact there if the client must not be able to resume.
+Each outage is a context manager that verifies that the client was disconnected. Write
+keys inside its block. To keep the client from resuming its watch, compact there too.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,7 +24,7 @@ BACKOFF_ADVICE = (
 )
 _POLL_S_MIN, _POLL_S_MAX = 0.002, 0.05
 _DELIVERY_S = 0.03
-"""For a response to reach the client; the server cannot see that."""
+"""Time allowed for a response to reach the client, which the server cannot observe."""
 
 
 @contextmanager
@@ -32,11 +33,12 @@ def cannot_resume(
 ) -> Iterator[None]:
     """Drop the connections of `endpoint`, and keep it silent until the block ends.
 
-    After a compaction, a client that resumes its watch gets a notice. One that lists
-    the keys after each disconnection gets none; see `compacted_before_watch`.
+    If you write and compact inside the block, a client that resumes its watch has the
+    watch canceled as compacted. A client that lists the keys after every disconnection
+    avoids that cancellation; test such a client with `compacted_before_watch`.
 
     Args:
-        timeout_s: for each wait for the client; 10 by default.
+        timeout_s: the longest time to wait for the client at each step; 10 by default.
     Raises:
         ValueError: no client watches through `endpoint`.
     """
@@ -67,14 +69,16 @@ def compacted_before_watch(
 ) -> Iterator[Callable[[], None]]:
     """Drop the connections of `endpoint`, and hold the next Watch until the block ends.
 
-    The client gets a compaction notice even if it has just listed the keys.
+    If you write and compact inside the block, the client's watch is canceled as
+    compacted, even if the client has just listed the keys.
 
-    A client that resumes its watch lists only after that notice. To compact between
-    that list and its watch too, call the block's value after a compaction: it lets the
-    held Watch run, and holds the next one.
+    A client that resumes its watch lists the keys only after that cancellation. The
+    context manager yields a function that releases the held Watch and holds the next
+    one. Call it after a compaction, and you can compact again between the client's list
+    and its next Watch.
 
     Args:
-        timeout_s: for each wait for the client; 10 by default.
+        timeout_s: the longest time to wait for the client at each step; 10 by default.
     Raises:
         ValueError: no client watches through `endpoint`.
         AssertionError: the client did not watch again.
@@ -110,13 +114,15 @@ def cut_after_created(
     timeout_s: float | None = None,
     in_backlog: bool = False,
 ) -> Iterator[None]:
-    """Hold the client's next Watch during the block; then cut it off once more.
+    """Hold the client's next Watch during the block, then disconnect the client again.
 
-    By then, it has the `created` response, but no event of the block's writes.
+    At the second disconnection, the client has received the `created` response, but no
+    event for the block's writes.
 
     Args:
-        in_backlog: it also has the first revision of those writes, in a response whose
-            header has the last. etcd splits a backlog like this after 1,000 revisions.
+        in_backlog: also deliver the first revision of those writes, in a response whose
+            header has the latest revision. etcd splits a backlog like this after 1,000
+            revisions.
     """
     with ExitStack() as stack:
         with compacted_before_watch(server, endpoint, timeout_s=timeout_s):
@@ -143,7 +149,7 @@ def _await_watch(
 def wait_for_watcher(
     server: "Server", endpoint: "SecondEndpoint", timeout_s: float | None = None
 ) -> None:
-    """Return when a client is watching; raise `ValueError` if none does."""
+    """Wait until a client is watching; raise `ValueError` on timeout."""
     if not eventually(lambda: is_watched(server), timeout_s):
         raise ValueError(
             "the outage would reach no client: nothing watched the server within "
@@ -153,12 +159,12 @@ def wait_for_watcher(
 
 
 def patience(timeout_s: float | None) -> float:
-    """Return the seconds that a `timeout_s` argument stands for."""
+    """Return `timeout_s` in seconds, or the default timeout if it is None."""
     return PATIENCE_S if timeout_s is None else to_seconds(timeout_s, "timeout_s")
 
 
 def eventually(is_true: Callable[[], bool], timeout_s: float | None = None) -> bool:
-    """Return whether a condition holds in time."""
+    """Poll a condition, and return whether it became true before the timeout."""
     deadline_s, poll_s = monotonic() + patience(timeout_s), _POLL_S_MIN
     while True:
         is_late = monotonic() >= deadline_s
@@ -169,7 +175,7 @@ def eventually(is_true: Callable[[], bool], timeout_s: float | None = None) -> b
 
 
 def is_watched(server: "Server") -> bool:
-    """Return whether a watcher is up to date, and waits for new events."""
+    """Return whether the server has at least one synced watcher."""
     return server.statistics().watch.synced_count > 0
 
 

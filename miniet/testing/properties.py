@@ -6,7 +6,7 @@ was up to date and has never had an event.
 
 These are not violations:
 
-- HashKV at or below the compact revision fails or returns a remembered hash, depending
+- HashKV at or below the compact revision fails or returns a cached hash, depending
   on the release. If no key exists at its revision, the hash may change while a
   compaction runs.
 - If the txn at the compact revision changed a key twice, a watch may get only the
@@ -53,7 +53,7 @@ from miniet.testing.watchers import Stream, Watchers, promised
 
 
 class Property(Enum):
-    """What must hold for every history; each value states it."""
+    """The properties that every history must satisfy. Each value is a description."""
 
     READS = "A read at or above the compact revision returns the keys of that revision."
     BOUNDS = "A request fails exactly if its revision is compacted or in the future."
@@ -86,7 +86,7 @@ PROPERTY_OF: dict[type, Property] = {
     MeasureSpace: Property.SPACE,
     **dict.fromkeys(get_args(StreamRequest), Property.DELIVERY),
 }
-"""The property that a kind of request checks; the others check `WRITES`."""
+"""The property that each request type checks. Unlisted types check `WRITES`."""
 OF_WATCHES = (
     Property.WATCHES,
     Property.CANCELLATION,
@@ -101,7 +101,7 @@ class CrashError(MinietError):
 
 
 class UndecidedError(MinietError):
-    """A request got no response that says anything about the property."""
+    """A request failed in a way that neither confirms nor violates its property."""
 
     def __init__(self, request: Request, message: str) -> None:
         super().__init__(message)
@@ -114,7 +114,7 @@ class UnsupportedRequestError(UndecidedError):
 
 
 class InvalidRequestError(UndecidedError):
-    """The server rejects a request as invalid or too large, whatever its data is."""
+    """The server rejects a request as invalid or too large, whatever it has stored."""
 
 
 class StricterServerError(InvalidRequestError):
@@ -122,16 +122,19 @@ class StricterServerError(InvalidRequestError):
 
 
 class Target(Protocol):
-    """A server under test. Its methods raise the errors above."""
+    """A server under test. Its methods may raise `CrashError` or `UndecidedError`."""
 
     def send(self, request: Request) -> Outcome:
-        """Carry out any request but those of watches."""
+        """Send a request that does not involve a watch, and return the response."""
 
     def watch(self, request: Watch, until: int) -> Outcome:
         """Collect events up to revision `until`, or until the watch is canceled."""
 
     def measure(self, awaited_bytes: int | None) -> Outcome:
-        """Carry out `MeasureSpace`; repeat it for a while to reach `awaited_bytes`."""
+        """Defragment the database, and return its size.
+
+        If `awaited_bytes` is set, retry for a while until the size is at most that.
+        """
 
     def open_stream(self) -> Stream:
         """Begin a Watch call for the watchers that stay open."""
@@ -159,15 +162,17 @@ def play(
 ) -> Iterator[Violation]:
     """Send a history to an empty server, and yield each wrong response.
 
-    It stops at a violation after which server and model may have different data.
+    Stop after a violation that may have left server and model with different data.
 
     Args:
         checks: counts how often each property was checked.
-        after: called with the position of each request that is done.
-        release: the one whose rules the server follows.
-        exercised: gets each property that was checked where a compaction matters.
-        may_get_snapshots: the server is a follower that can be sent the database. All
-            its watchers must then catch up, so a compaction can cancel an idle one.
+        after: called with the index of each request once it completes.
+        release: the etcd release whose rules the server follows.
+        exercised: collects the properties that were checked in a state where a
+            compaction could affect the result.
+        may_get_snapshots: whether the server is a follower that may receive a snapshot
+            from the leader. All its watchers must then catch up, so a compaction can
+            cancel even an idle watcher.
     """
     model, checks = Model(release=release), Counter() if checks is None else checks
     exercised = set() if exercised is None else exercised
@@ -211,7 +216,7 @@ def play(
 
 
 def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:
-    """Return whether a request follows a compaction, and gets what its property is on.
+    """Return whether a request follows a compaction and really tests its property.
 
     A rejected HashKV, for example, says nothing about hashes.
     """

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 TIMEOUT_S = 5.0
-"""For a response to a request on a few small keys."""
+"""Timeout for a request, which involves only a few small keys."""
 _MEASURE_INTERVAL_S = 0.05
 
 
@@ -58,8 +58,9 @@ class Remote:
     """The `Target` for a server that is reached over the network.
 
     Args:
-        silence_s: after this time without a response, an open watcher gets no more.
-            A logical compaction has twice as long to free its space.
+        silence_s: how long to wait before concluding that an open watcher will receive
+            no more responses. A compaction without `physical` is given twice this time
+            to free its space.
     """
 
     def __init__(self, host: Host, silence_s: float | None = None) -> None:
@@ -122,7 +123,10 @@ class Remote:
         return _Stream(self, self._host.client(), self._silence_s)
 
     def _failure(self, request: Request, error: Exception) -> Reason | str:
-        """Return an error that is a response; raise for one that is not."""
+        """Convert a failed call to an outcome that can be compared with the model.
+
+        Raise instead if the call is inconclusive, or if the server has crashed.
+        """
         status = error.__cause__ if isinstance(error, ClientError) else error
         code, details = "", str(error)
         if isinstance(status, grpc.Call):
@@ -139,7 +143,7 @@ class Remote:
 
 
 class _Stream:
-    """A Watch call on a connection of its own, which a thread reads."""
+    """A Watch call on a dedicated connection, read by a background thread."""
 
     def __init__(self, remote: Remote, client: EtcdClient, silence_s: float) -> None:
         self._remote = remote
@@ -179,7 +183,7 @@ class _Stream:
         self._is_reading.set()
         response = self._next(TIMEOUT_S if is_creating else self._silence_s)
         if response is None:
-            # Silence says nothing about a server that is stalled, or has crashed.
+            # Before trusting the silence, check that the server is still responsive.
             self._remote.send(Range(UNUSED_KEY))
             response = self._next(self._silence_s / 5)
         if response is None and is_creating:

@@ -35,8 +35,11 @@ FORMAT = "miniet-check-compaction/1"
 FILE_BYTES_MAX = 32 << 20
 HISTORIES_MAX = 100
 REQUESTS_MAX = 1000
-"""Per history. A watcher, and a txn's comparisons and operations, count as one each,
-except for puts."""
+"""The most requests in one history.
+
+Each watcher, txn comparison and txn operation counts as a request. Puts count toward
+`PUTS_MAX` instead.
+"""
 PUTS_MAX = 4000
 NESTING_MAX = 8
 WATCHED_BYTES_MAX = 256 << 20
@@ -46,7 +49,7 @@ _KINDS = {kind.__name__: kind for kind in (*get_args(Request), Compare)}
 
 
 class ReplayFileError(MinietError):
-    """A file is not the JSON of a run with counterexamples."""
+    """A replay file is invalid, or contains no counterexample."""
 
 
 def to_json(search: Search) -> dict[str, Any]:
@@ -162,7 +165,7 @@ def _history(saved: Any) -> History:
         if isinstance(request, Compare):
             raise ValueError(f"{request!r:.80} is not inside a txn")
         if not isinstance(request, Restart | MeasureSpace | StreamRequest):
-            wire.message(request)  # it checks the ranges of the numbers
+            wire.message(request)  # raises if a number is out of range
     return history
 
 

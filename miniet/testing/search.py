@@ -6,7 +6,8 @@ Meanwhile, open watchers idle, fill their stream, request progress, are canceled
 resume after restarts.
 
 The tenth history, and every 50th after it, is a `wide_history`, whose compactions need
-several batches. It is skipped if the server rejects it or takes over 5 s for a request.
+several batches. A wide history is skipped if the server rejects one of its requests, or
+takes over 5 s to respond.
 """
 
 import itertools
@@ -49,15 +50,18 @@ from miniet.testing.shrinking import Shrinker, without
 from miniet.testing.wide import is_wide, wide_history
 
 EXERCISES_MIN = 15
-"""The histories that must exercise a property before it has held. The rarest property
-then takes about 60 histories, and one in eight shows etcd's issue 22376."""
+"""How many histories must exercise a property before it is reported as held.
+
+The rarest property needs about 60 histories to reach this count. One history in eight
+triggers etcd's issue 22376.
+"""
 TOO_FEW = f"fewer than {EXERCISES_MIN} histories exercised it"
 DEFAULT_S = 45.0
-"""How long a search without limits runs at least."""
+"""The minimum duration of a search that has no count or time limit."""
 HISTORIES_MAX = 300
-"""Here it stops waiting for a property that the server never lets it exercise."""
+"""After this many histories, a search stops waiting for unexercised properties."""
 REPLAYS = 10
-"""How often a saved history is played by default: its bug may be a race."""
+"""How many times a saved history is played by default, since its bug may be a race."""
 SHRINK_GRACE_S = 10.0
 """How long shrinking may continue after the time limit."""
 _COLLECT_S = 20.0
@@ -66,18 +70,20 @@ _STEPS = 30
 _WIDE_FIRST, _WIDE_EVERY = 10, 50
 """The 10th, 60th, ... history has many keys."""
 _SHRINKING_SILENCE_S = 0.5
-"""Ends an attempt in which a watcher gets no more events. The confirmation waits the
-usual time."""
+"""How long to wait for a watcher's next event while shrinking.
+
+The final run, which confirms the result, uses the normal timeout.
+"""
 _FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
 _BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
 _BATCH_LIMIT = 2
-"""With etcd's pause of 10 ms per batch, a kill can hit a running compaction."""
+"""Small batches, with etcd's 10 ms pause after each, let a kill hit a compaction."""
 _NOT_OF_RESPONSES = Property.AVAILABILITY, Property.SPACE
 
 
 @dataclass
 class Finding:
-    """A violation, as short as it has become so far.
+    """A violation, with the shortest history found for it so far.
 
     is_confirmed: whether it occurred again after shrinking; None if not tried.
     failed_replays: in a replay, how many plays of its history failed.
@@ -90,7 +96,11 @@ class Finding:
 
     @property
     def reported(self) -> Violation:
-        """The violation; it is one of the maintenance that shrinking could not drop."""
+        """The violation to report.
+
+        If a minimal history still needs a restart or a defragmentation to get a wrong
+        response, the violation is attributed to that operation's property.
+        """
         kinds = {type(request) for request in self.violation.history}
         is_of_response = self.violation.property not in _NOT_OF_RESPONSES
         if self.is_minimal and is_of_response:
@@ -111,27 +121,31 @@ def _histories(seed: int) -> Iterator[History]:
 
 
 def _shrinking_cost(finding: Finding) -> tuple[bool, int]:
-    """A failure that follows a restart is slow to try, and may depend on timing."""
+    """Return a sort key that puts the findings that are cheapest to shrink first.
+
+    A failure right after a restart is slow to reproduce, and may depend on timing.
+    """
     history = finding.violation.history
     return any(isinstance(each, Restart) for each in history[-2:]), len(history)
 
 
 def _interest(violation: Violation) -> tuple[bool, bool, int]:
-    """Unknown bugs come first, then crashes, then short histories."""
+    """Return a sort key: unknown bugs first, then crashes, then short histories."""
     is_crash = violation.property is Property.AVAILABILITY
     return violation.issue is not None, not is_crash, len(violation.history)
 
 
 class Search:
-    """Checks the servers of one command. The results so far are always valid.
+    """Checks servers started from one command. Its results can be read at any time.
 
-    added_flags: those that `prepare` appends to the command, if it accepts them.
-    version: what the server's Status reports; empty if it has none.
+    added_flags: the flags that `prepare` adds to the command, if the server takes them.
+    version: the version from the server's Status response; empty if unavailable.
     checks: how many responses were compared for each property.
     exercises: how many histories exercised each property; see `play`.
     replay_count: how often a replay has played each of its histories.
     findings: one per known issue, and one per property for the other violations.
-    unsupported, undecided: why a property was not checked, or not always.
+    unsupported: for each property that the server does not support, the reason.
+    undecided: for each property with an inconclusive check, the reason.
 
     Args:
         accepted: the numbers of the known issues that do not fail the check.
@@ -157,14 +171,14 @@ class Search:
         self.on_progress: Callable[[str], None] = lambda text: None
 
     def prepare(self) -> None:
-        """Find out what the server is and supports, or raise `CommandError`."""
+        """Detect the server's version and features, or raise `CommandError`."""
         self.on_progress("Starting a server")
         with new_server(self.command) as server:
             with suppress(ClientError):
                 self.version = server.client().status().version
                 server.client().inspect()
                 self.is_miniet = True
-            with suppress(UndecidedError):  # the search will run into it, too
+            with suppress(UndecidedError):  # the search will hit the same error
                 for found in play([Put(b"a", b"1"), HashKV()], Remote(server)):
                     if found.property is Property.HASHES:
                         self._skip(found.property, "it is not etcd's hash", HashKV)
@@ -195,7 +209,7 @@ class Search:
 
     @property
     def properties(self) -> list[Property]:
-        """All properties; in a replay, those that its histories reached."""
+        """The properties to report: all, or in a replay only the ones it reached."""
         reached = self.checks.keys() | self.unsupported.keys() | self.undecided.keys()
         return [each for each in Property if self.seed is not None or each in reached]
 
@@ -212,7 +226,10 @@ class Search:
         return [f for f in self.findings if not self.is_accepted(f.violation.issue)]
 
     def reason(self, checked: Property) -> str | None:
-        """Return why a property is not supported or inconclusive, or its issues."""
+        """Return the explanation for a property's status, if there is one.
+
+        It names the bugs found, or says why the check is unsupported or inconclusive.
+        """
         if self.status(checked) in ("held", "violated", "accepted"):
             causes = self._causes(checked)
             causes = {each for each in causes if not self.is_accepted(each)} or causes
@@ -241,10 +258,11 @@ class Search:
         return found | self._issues[checked]
 
     def run(self, seed: int, count: int | None, limit_s: float | None) -> None:
-        """Try the histories of a seed until either limit is reached.
+        """Play histories generated from `seed` until `count` or `limit_s` is reached.
 
-        Without limits, it runs for `DEFAULT_S`, and on until it has a verdict. It
-        collects failures for a while first, to shrink the shortest of each kind.
+        Without either limit, the search runs for `DEFAULT_S`, and then continues until
+        it has a verdict. It collects failures for a while before shrinking, so that it
+        can start from the shortest failure of each kind.
 
         Args:
             limit_s: seconds since this object was created.
@@ -287,10 +305,10 @@ class Search:
     def replay(
         self, saved: Sequence[tuple[History, bool]], count: int, limit_s: float | None
     ) -> None:
-        """Play each saved history `count` times, or raise `CommandError` at the limit.
+        """Play each saved history `count` times; raise `CommandError` on timeout.
 
         Args:
-            saved: each history comes with whether it is minimal.
+            saved: pairs of a history and whether that history is minimal.
         """
         failed: dict[int, Finding] = {}
         while self.replay_count < count:
@@ -314,7 +332,8 @@ class Search:
             found = self._check(history)
         except InvalidRequestError as error:
             raise CommandError(f"cannot replay history {number}: {error}") from None
-        # The history was saved for its last response; a known bug may precede it.
+        # Prefer the last violation, which is the reason the history was saved. An
+        # earlier violation may be a known bug.
         found.sort(key=lambda each: (self.is_accepted(each.issue), -len(each.history)))
         if found and self.is_accepted(found[0].issue):
             self._note(found[0])
@@ -333,7 +352,7 @@ class Search:
             if isinstance(error, InvalidRequestError) and self.seed is None:
                 raise
             if isinstance(error, StricterServerError) or is_wide(history):
-                pass  # its flags may limit txns, or make a large compaction slow
+                pass  # server flags may limit txns, or slow down a large compaction
             elif isinstance(error, InvalidRequestError) and is_large(error.request):
                 self._skip(Property.SPACE, str(error), MeasureSpace)
             elif may_retry and error.property not in self.undecided:
@@ -351,10 +370,13 @@ class Search:
         exercised: set[Property] | None = None,
         silence_s: float | None = None,
     ) -> None:
-        """Play a history on a new server; `found` keeps its items after an error."""
+        """Play a history on a new server, and append its violations to `found`.
+
+        The caller thus keeps the earlier violations even if a request raises.
+        """
         release = self.release or release_of(DEFAULT_RELEASE)
         flags = self.added_flags
-        if is_wide(history):  # it fills the server's own batches
+        if is_wide(history):  # it needs several batches even at the default batch size
             flags = [flag for flag in flags if flag in _FAST_STARTUP]
         with new_server([*self.command, *flags]) as server:
             target = Remote(server, silence_s)
@@ -389,7 +411,7 @@ class Search:
         self.findings.append(Finding(violation))
 
     def _shrink_all(self, deadline_s: float) -> None:
-        """Make every new finding readable before any is made minimal."""
+        """Shrink all new findings roughly first, and only then minimize each one."""
         attempt = partial(self._attempt, silence_s=_SHRINKING_SILENCE_S)
         shrinkers = [
             (each, Shrinker(each.violation, partial(attempt, each)))

@@ -20,7 +20,7 @@ from miniet.testing.targets import UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
 _EXIT_S = 1.0
-"""A crashing server closes its connections shortly before it exits."""
+"""How long to wait for a crashing server to exit after its connections close."""
 _DATA_BYTES = 512 << 20
 _LINE_CHARACTERS_MAX = 200
 _FATAL = re.compile(r'"level":"(fatal|panic)"|^panic: | [CF] \| |not defined|^Error')
@@ -34,11 +34,11 @@ _ENDPOINT = re.compile(r"\w+://.*|[^/]*:\d+(,.*)?")
 
 
 class CommandError(MinietError):
-    """The command does not give a usable server."""
+    """The command does not start a usable server."""
 
 
 def check_command(command: Sequence[str]) -> None:
-    """Raise `CommandError` if a command could touch a server that is not ours."""
+    """Raise `CommandError` if a command could affect an existing server or its data."""
     if _ENDPOINT.fullmatch(command[0]):
         raise CommandError(
             f"{command[0]} looks like an endpoint. This check deletes data and can "
@@ -102,7 +102,7 @@ class ServerProcess:
         return self._client
 
     def start(self) -> None:
-        """Return when the server has a leader; else raise `CommandError`."""
+        """Start the server and wait until it has a leader, or raise `CommandError`."""
         # The group also holds the children of a wrapper script.
         group = ProcessGroup()
         self._running.callback(group.close)
@@ -164,7 +164,10 @@ class ServerProcess:
         return f"the server {self._process.ending}: {self._last_line()}"
 
     def _last_line(self) -> str:
-        """Return the fatal error, which a stack trace may follow, or the last line."""
+        """Return the log line with the fatal error, or else the last line.
+
+        The fatal error is not always last, because a stack trace may follow it.
+        """
         text = self._log.read_text(errors="replace")
         lines = [line.strip() for line in text.splitlines() if line.strip()]
         line = next(filter(_FATAL.search, lines), lines[-1] if lines else "(none)")

@@ -1,4 +1,4 @@
-"""Makes a failing history short, with few attempts: each one needs a new server.
+"""Shrinks a failing history in few attempts, since each attempt needs a new server.
 
 Hypothesis's shrinker takes hundreds of attempts, because it cannot know which requests
 change nothing, or that dropping a write renumbers all later revisions.
@@ -61,7 +61,7 @@ class Shrinker:
         return self.violation.history
 
     def _try(self, *candidates: History) -> Generator[None, None, bool]:
-        """Take the first candidate that still fails; return whether there was one."""
+        """Keep the first candidate that still fails; return whether any did."""
         for candidate in candidates:
             if candidate and tuple(candidate) not in self._tried:
                 self._tried.add(tuple(candidate))
@@ -84,7 +84,7 @@ class Shrinker:
         yield from self._try(*(_ending(self._history, count) for count in (4, 8, 16)))
 
     def fully(self) -> Iterator[None]:
-        """Go on until no request can be dropped or simplified."""
+        """Shrink until no request can be dropped or simplified."""
         yield from self.roughly()
         size = len(self._history)
         while (size := min(size, len(self._history)) // 2) > 1:
@@ -125,7 +125,7 @@ def without(
 
 
 def _ending(history: History, length: int) -> History:
-    """Keep the last requests, and of the others those whose effect is still there."""
+    """Keep the last `length` requests, and earlier requests whose effects remain."""
     model, writers, compacted = Model(), dict[int, int](), -1
     openers = dict[int, int]()
     for position, request in enumerate(history[:-length]):
@@ -144,7 +144,7 @@ def _ending(history: History, length: int) -> History:
 
 
 def edit(history: History, edits: Edits) -> History:
-    """Apply edits; each revision in a request still means the same point in time."""
+    """Apply edits, and renumber revisions so each still refers to the same write."""
     old, new = Model(), Model()
     renumbered = {1: 1}
     edited: History = []
@@ -236,21 +236,27 @@ def _simpler(request: Any) -> Iterator[Any]:
 
 
 def _physical(request: Request) -> Request:
-    """What follows a physical compaction does not depend on timing."""
+    """Make a compaction physical, so that later responses do not depend on timing."""
     return replace(request, physical=True) if isinstance(request, Compact) else request
 
 
 def _without_races(history: History) -> Iterator[History]:
-    """Yield variants that etcdctl can reproduce: it is slower than a compaction."""
+    """Yield variants of a history in which no request races with a compaction.
+
+    etcdctl is too slow to reproduce such a race.
+    """
     physical = [*map(_physical, history)]
     yield physical
     if physical != history and isinstance(history[-1], HashKV):
-        # A finished compaction's hash is remembered; a later one is computed.
+        # The server caches a finished compaction's hash. A put forces a new hash.
         yield [*physical[:-1], Put(b"z", b"v"), HashKV()]
 
 
 def _with_late_watchers(history: History) -> History:
-    """Open each watcher just before the stream's next use: etcdctl is slow to write."""
+    """Move each `OpenWatcher` to just before the next request that uses the stream.
+
+    This helps to reproduce a failure with etcdctl, whose writes are slow.
+    """
     model, waiting, moved = Model(), list[Request](), list[Request]()
     for request in history:
         model.apply(request)
@@ -265,7 +271,7 @@ def _with_late_watchers(history: History) -> History:
 
 
 def _reads(request: Request) -> Iterator[Range]:
-    """Yield reads of the keys that a write touches; one may show the same failure."""
+    """Yield reads of the keys that a write touches, which may show the same failure."""
     if isinstance(request, Txn):
         for operation in request.success:
             yield from (

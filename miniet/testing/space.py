@@ -15,12 +15,12 @@ from miniet.testing.api import Change
 from miniet.testing.model import Model
 
 _OVERHEAD_BYTES = 24 * PAGESIZE
-"""For headers, other buckets and free pages."""
+"""Allowance for headers, other buckets and free pages."""
 _RECORD_BYTES = 100
 
 
 def size_limit(model: Model) -> int:
-    """Return the size that the records allow which the last compaction retains."""
+    """Return the largest allowed database size in bytes, given the retained records."""
     oldest = model.compact_revision
     recent = (each for each in model.changes() if each.revision >= oldest)
     return _OVERHEAD_BYTES + _size({*recent, *model.pairs(oldest)})
@@ -32,6 +32,9 @@ def shows_in_size(model: Model) -> bool:
 
 
 def _size(changes: Iterable[Change]) -> int:
-    """A record may leave half of its page empty, or the rest of its last page."""
+    """Return an upper bound on the bytes that the records of `changes` occupy.
+
+    A small record may leave half a page empty; a large one, the rest of its last page.
+    """
     sizes = (len(c.key) + len(c.value or b"") + _RECORD_BYTES for c in changes)
     return sum(size + min(size, PAGESIZE) for size in sizes)

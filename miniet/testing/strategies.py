@@ -28,20 +28,22 @@ def histories(
 ) -> History:
     """Draw a list of requests for an empty server.
 
-    Most histories have a compaction that discards a revision. If the random steps lack
-    one, it is usually added at the end, as far as `max_steps` leaves room. The last
-    revision is never compacted, so your test can compact it.
+    Most histories have a compaction that discards a revision. If the random steps
+    include no such compaction, one is usually appended, provided that `max_steps`
+    allows it. The last revision is never compacted, so your test can compact it.
 
     Args:
-        min_steps, max_steps: a step is a request, with the reads that check it.
+        min_steps, max_steps: bounds on the number of steps. A step is one request plus
+            the reads that check its effect.
         restarts: include restarts and kills.
         watchers: include watchers that stay open, and values that fill their stream.
-        prefix: of every key that is written.
-        double_writes: include txns that write one key twice. Their two events have the
-            same revision. Turn them off if their bugs hide others.
+        prefix: the prefix of every key that is written.
+        double_writes: include txns that write one key twice. Both events have the same
+            revision. Turn this off if the bugs that such txns trigger hide other bugs.
         all_fields: also use the other fields of the requests, such as sorting, filters,
             `ignore_value`, every kind of comparison, and nested txns.
-        keys: a strategy for the keys after `prefix`. A history uses up to four.
+        keys: a strategy for keys, to which `prefix` is prepended. A history uses up to
+            four keys.
         values: a strategy for the values. By default, they are `v1`, `v2` and so on.
     """
     for name, given in (("keys", keys), ("values", values)):
@@ -71,9 +73,9 @@ def histories(
         **own,
     )
     if own:
-        generator.put()  # `check_cache` repeats the puts of a history
+        generator.put()  # `check_cache` needs at least one put that it can repeat
     has_ending = _choose(draw, 16) > 0  # Hypothesis shrinks this to False
-    # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
+    # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
     steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     if has_ending:
         generator.discard_a_revision(partial(_choose, draw), max_steps - len(steps))
@@ -85,7 +87,10 @@ def histories(
 
 @st.composite
 def _step(draw: st.DrawFn, generator: Generator) -> None:
-    """Not `st.builds`: while it shrinks, Hypothesis may call that target once more."""
+    """Draw one step, and append it to the generator's history.
+
+    This avoids `st.builds`, whose target Hypothesis may call again while shrinking.
+    """
     generator.step(partial(_choose, draw))
 
 

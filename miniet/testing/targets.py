@@ -1,4 +1,4 @@
-"""What `Remote` and `NodeTarget`, the two targets of a history, share."""
+"""Helpers shared by `Remote` and `NodeTarget`, the implementations of `Target`."""
 
 from miniet.client.calls import Calls
 from miniet.testing.api import Reason, Request, Txn
@@ -20,7 +20,7 @@ _REASONS = {
     "lease already exists": (Reason.LEASE_EXISTS, "FAILED_PRECONDITION"),
     "too large lease TTL": (Reason.LEASE_TTL_TOO_LARGE, "OUT_OF_RANGE"),
 }
-"""The ends of etcd's error texts, with their gRPC codes. Clients rely on both."""
+"""Suffixes of etcd's error messages, with their gRPC codes. Clients rely on both."""
 
 
 def is_empty(client: Calls) -> bool:
@@ -33,7 +33,7 @@ def refusal(request: Request, code: str, details: str) -> Reason | str | None:
     """Return a gRPC status in the model's terms; None if the model has no such error.
 
     Raises:
-        UndecidedError: the server would refuse this request whatever its data is.
+        UndecidedError: the server would refuse this request regardless of its data.
     """
     for text, (reason, its_code) in _REASONS.items():
         if details.endswith(text):

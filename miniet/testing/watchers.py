@@ -1,4 +1,4 @@
-"""The watchers that stay open during a history, and what each must have received."""
+"""Tracks the watchers that stay open during a history, and checks their events."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -34,7 +34,7 @@ class Stream(Protocol):
     def send(self, request: rpc_pb2.WatchRequest) -> None: ...
 
     def stop_reading(self) -> None:
-        """Leave the responses with the server, until the next `receive`."""
+        """Stop reading until the next `receive`, so the server queues responses."""
 
     def receive(self, *, is_creating: bool) -> rpc_pb2.WatchResponse | str | None:
         """Return the next response or an error; None if the server sends no more."""
@@ -43,10 +43,10 @@ class Stream(Protocol):
 
 
 def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
-    """Leave out the parts of a watch's events that etcd does not promise.
+    """Return `events` without the parts that etcd does not guarantee.
 
     If the txn at a compact revision changed a key twice, compaction keeps only the
-    second change. And only some releases give a creation a previous pair.
+    second change. Also, only some releases set `prev_kv` when a key is created.
     """
     final = {
         (second.key, second.revision): second
@@ -70,13 +70,14 @@ def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
 class _Watcher:
     """One watcher, as its client sees it.
 
-    too_old: the compacted revision at which it was opened; only a notice may follow.
-    synced_from: the future revision at which it was opened; 0 if it had to catch up,
-        or if a leader's snapshot can make it.
-    is_canceling: the client has canceled it, and awaits no more events.
-    ending: the response that ended it, as text.
-    progress: for each progress response, its revision and the events before it.
-    fault: a response that is wrong whatever the events are.
+    too_old: the start revision if it was already compacted, otherwise 0. The server
+        may then only cancel the watcher as compacted.
+    synced_from: the start revision if it was in the future. It is 0 if the watcher had
+        to catch up, or may have to after a snapshot from the leader.
+    is_canceling: the client has canceled the watcher, and awaits no more events.
+    ending: a description of the response that ended the watcher.
+    progress: each progress response's revision, and how many events preceded it.
+    fault: a description of a response that is wrong regardless of the expected events.
     """
 
     watcher_id: int
@@ -101,7 +102,7 @@ class _Watcher:
         return not (self.ending or self.is_canceling or self.fault)
 
     def is_waiting(self, last_revision: int) -> bool:
-        """Return whether it still awaits a notice, or an event up to this revision."""
+        """Return whether a cancellation, or an event up to `last_revision`, is due."""
         if self.too_old:
             return self.is_open and self.next_revision == self.too_old
         return self.is_open and self.next_revision <= last_revision
@@ -132,9 +133,10 @@ class _Watcher:
 
 
 class Watchers:
-    """Carries out the stream requests of a history, after `model` has.
+    """Sends a history's watch stream requests, after `model` has applied them.
 
-    has_crossed: whether events were checked of a watcher that a compaction passed.
+    has_crossed: whether events were checked for a watcher whose start revision had been
+        compacted by then.
     has_progress: whether a progress response was checked after a compaction.
     """
 
@@ -165,7 +167,10 @@ class Watchers:
         return bool(self._asked) or any(w.progress for w in self._watchers.values())
 
     def apply(self, request: StreamRequest) -> tuple[Outcome, Outcome]:
-        """Return what a watcher had to get, and what it got instead; else Nones."""
+        """Run a request, and return the expected and actual outcome if they differ.
+
+        Return `(None, None)` if nothing is wrong.
+        """
         if isinstance(request, OpenWatcher):
             watch = self._model.watchers[request.watcher_id]
             self.open(_Watcher(request.watcher_id, watch) for _ in range(request.count))
@@ -188,7 +193,7 @@ class Watchers:
         return None, error or None
 
     def open(self, watchers: Iterable[_Watcher]) -> None:
-        """Create each watcher after its last event, and wait until it exists."""
+        """Create watchers that resume after their last events; wait until all exist."""
         waiting = deque(watchers)
         for watcher in waiting:
             self._stream = self._stream or self._open_stream()
@@ -198,7 +203,7 @@ class Watchers:
             stays_synced = is_future and not self._may_get_snapshots
             watcher.synced_from = watcher.next_revision if stays_synced else 0
             create = wire.message(watcher.watch)
-            # A watcher from the next revision asks for it as most clients do.
+            # Like most clients, use start revision 0 to ask for the next revision.
             is_next = watcher.next_revision == self._model.revision + 1
             create.start_revision = 0 if is_next else watcher.next_revision
             self._stream.send(rpc_pb2.WatchRequest(create_request=create))
@@ -217,7 +222,7 @@ class Watchers:
         return [replace(each, progress=[]) for each in watchers if each.is_open]
 
     def abandon(self) -> None:
-        """End the stream after a failure, which no further error may replace."""
+        """Close the stream after a failure, ignoring errors that would mask it."""
         with suppress(Exception):
             self.close()
 
@@ -235,7 +240,8 @@ class Watchers:
         elif response.watch_id in self._watchers:
             self._watchers[response.watch_id].take(response)
         elif response.watch_id == _WHOLE_STREAM and self._asked:
-            # A server may drop requests. Whichever it answers, these watchers existed.
+            # A server may drop progress requests, so this could respond to any pending
+            # request. The watchers of the oldest request existed in every case.
             for watcher in self._asked.popleft():
                 watcher.take_progress(response.header.revision)
         return response
@@ -248,7 +254,7 @@ class Watchers:
             while watcher.is_waiting(last) and self._receive():
                 pass
             if self._error or watcher.is_waiting(last):
-                break  # the others would wait as long
+                break  # avoid the same timeout for each remaining watcher
         compacted = self._model.compact_revision
         self.has_crossed |= any(
             each.watch.start_revision < compacted and each.events for each in watchers
@@ -258,7 +264,7 @@ class Watchers:
             expected, actual = self._compare(each, due[each.watch])
             if self._error or expected != actual:
                 actual, self._error = self._error or actual, ""
-                self.abandon()  # or it would fail again at each read
+                self.abandon()  # otherwise every later read would fail too
                 return expected, actual
         early = [*filter(None, map(self._early_progress, watchers))]
         return (replace(early[0], is_early=False), early[0]) if early else (None, None)
@@ -286,7 +292,8 @@ class Watchers:
             for each, previous in due
         ]
         notice = watcher.compact_revision
-        # A release that drops deletions at the compact revision may cancel there, too.
+        # A release that drops the deletions at the compact revision may also cancel a
+        # watcher at exactly that revision.
         oldest = needed + model.release.keeps_deletes_at_compaction
         if notice and (notice < oldest or notice not in model.compactions):
             notice = model.compact_revision if needed < model.compact_revision else 0
@@ -295,7 +302,7 @@ class Watchers:
         if watcher.synced_from and not any(
             watcher.synced_from <= each.revision <= notice for each, _ in due
         ):
-            notice = 0  # only an event that does not fit makes it fall behind
+            notice = 0  # a synced watcher falls behind only if it has events to queue
         if notice or (watcher.is_canceling and not watcher.compact_revision):
             due = [each for each in due if each[0].revision < needed]
         actual = watcher.fault or WatchAnswer(events, watcher.compact_revision)

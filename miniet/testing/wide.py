@@ -19,10 +19,15 @@ from miniet.testing.generator import SPACE_BYTES, operations_of
 _TXN_PUTS = 128
 """etcd's default `--max-txn-ops`."""
 _TXNS = 20
-"""For 2,560 keys. etcd deletes 1,000 records per batch, and miniet compacts 2,048 keys
-of its index per step."""
+"""Enough txns for 2,560 keys, which is more than one compaction batch.
+
+etcd deletes 1,000 records per batch, and miniet compacts 2,048 index keys per step.
+"""
 _DELETED = 8
-"""Few, because a deleted key at the end of a batch cannot show a lost value."""
+"""How many keys to delete.
+
+The number is small, because a deleted key at a batch's end cannot reveal a lost value.
+"""
 _ALL = b"k", b"l"
 _LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))
 
@@ -30,9 +35,9 @@ _LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))
 def wide_history(random: Random) -> History:
     """Return a history of 2,560 keys with two compactions.
 
-    After the first, it reads all keys before and after a restart. Before the second, it
-    deletes them; afterwards, it checks the size of the defragmented database. Each
-    write is one revision, and no txn writes a key twice.
+    After the first compaction, the history reads all keys before and after a restart.
+    It then deletes the keys, compacts again, and checks the size of the defragmented
+    database. Each write is one revision, and no txn writes a key twice.
     """
     keys = [b"k%04d" % number for number in range(_TXNS * _TXN_PUTS)]
     groups = [keys[first::_TXNS] for first in range(_TXNS)]
@@ -62,6 +67,9 @@ def wide_history(random: Random) -> History:
 
 
 def is_wide(history: History) -> bool:
-    """Return whether a history, perhaps shrunk, puts too many keys for tiny batches."""
+    """Return whether a history puts too many keys to compact them in tiny batches.
+
+    This also recognizes a wide history that has been partly shrunk.
+    """
     operations = (each for request in history for each in operations_of(request))
     return len({each.key for each in operations if isinstance(each, Put)}) >= _TXN_PUTS

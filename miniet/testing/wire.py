@@ -1,4 +1,4 @@
-"""Converts requests to protobuf messages, and responses to the model's answers."""
+"""Converts the model's requests to protobuf, and protobuf responses to model types."""
 
 from typing import Any
 
@@ -67,7 +67,7 @@ _OPERANDS: dict[int, str] = {
 
 
 def message(request: Request) -> Any:
-    """Return a request as a client sends it."""
+    """Convert a request to its protobuf message."""
     match request:
         case Txn():
             return rpc_pb2.TxnRequest(
@@ -99,7 +99,7 @@ def _compare(compare: Compare) -> rpc_pb2.Compare:
 
 
 def outcome(response: Any) -> Outcome:
-    """Return a unary response in the model's terms."""
+    """Convert a unary protobuf response to the model's response type."""
     match response:
         case rpc_pb2.CompactionResponse() | rpc_pb2.LeaseRevokeResponse():
             return Done(response.header.revision)
@@ -126,7 +126,7 @@ def _answer(response: Any) -> Answer:
 
 
 def event(sent: kv_pb2.Event) -> WatchEvent:
-    """Return a watch event and its previous pair."""
+    """Convert a protobuf event to a change and the previous key-value pair."""
     if sent.type == kv_pb2.Event.DELETE:
         return Change(sent.kv.mod_revision, 0, sent.kv.key, None), _previous(sent)
     return _pair(sent.kv), _previous(sent)
@@ -137,7 +137,7 @@ def _previous(holder: Any) -> Change | None:
 
 
 def _pair(kv: kv_pb2.KeyValue) -> Change:
-    """The API has no sub revisions, so `sub` is 0."""
+    """Convert a `KeyValue`. `sub` is 0, because the API has no sub revisions."""
     return Change(
         kv.mod_revision, 0, kv.key, kv.value, kv.create_revision, kv.version, kv.lease
     )
