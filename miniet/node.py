@@ -9,11 +9,11 @@ A write takes the numbered steps below, and leaves something in each structure:
                                         ├─► lease_heap   until 7 tick finds it expired
                                         └─► watchers     until 8 watch reads the event
 
-`put`, `get` and the other calls are the client's own (`client/calls.py`). Each builds
+`put`, `get` and the other calls come from the client (`client/calls.py`). Each builds
 etcd's request and passes it to `call`, which here needs no network.
 
 The full server has the same five structures. It adds gRPC, the WAL, peers, auth,
-a quota and flags, and runs long work in steps.
+a quota and flags, and splits long operations into steps.
 """
 
 from collections.abc import Iterable, Iterator
@@ -66,25 +66,25 @@ _live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
 
 
 class ToyNode(Calls, PointsToServer):
-    """One member of etcd without a network, for experiments and properties.
+    """One etcd member without a network, for experiments and property-based tests.
 
         with miniet.ToyNode() as node:
             node.put("key", "value")
             print(node.key_index["key"])
 
-    Its calls are those of the built-in client, and their effects are complete when they
-    return. Its clock moves only with `advance`. Use it from the thread that created it.
+    It has the built-in client's calls, and each call takes full effect before it
+    returns. Its clock moves only with `advance`. Use it on the thread that created it.
 
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
 
-    Python's memory is not Go's, so `memory` also estimates etcd's. For the other
-    differences, see "Where the node differs from etcd" in docs/experiments.md.
+    Python and Go use memory differently, so `memory` also estimates etcd's usage. For
+    other differences, see "Where the node differs from etcd" in docs/experiments.md.
 
     Args:
         emulate: the etcd release to behave as, such as `"3.4.9"`; by default, 3.6.
         snapshot_count: entries between two raft snapshots on disk. Before etcd 3.6,
-            only these snapshots truncate the raft log. The default is the release's.
+            only these snapshots truncate the raft log. The default varies by release.
         snapshot_catchup_entries: entries that a truncation of the raft log keeps for
             slow followers. As in etcd, 0 means the default.
     """
@@ -107,7 +107,7 @@ class ToyNode(Calls, PointsToServer):
         self._truncation = node_settings.truncation(
             release, snapshot_count, snapshot_catchup_entries
         )
-        self._position = releases.LogPosition()  # of the last raft snapshots
+        self._position = releases.LogPosition()  # indexes of the last raft snapshots
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._lease_ids = count(1)
@@ -153,7 +153,7 @@ class ToyNode(Calls, PointsToServer):
         *,
         timeout_s: float | None = None,
     ) -> Response:
-        """Run one of etcd's requests to its end; the other calls use this one."""
+        """Run an etcd request to completion. `put`, `get` and the like call this."""
         check_request(method, request)
         try:
             request = messages.received(request)
@@ -198,7 +198,7 @@ class ToyNode(Calls, PointsToServer):
             case pb.RangeRequest():
                 query = request_codec.range_query(request)
                 validation.check_range(query)
-                # It can load far more values than it returns; see mvcc/etcd_range.py.
+                # Ranges can load far more than they return; see mvcc/etcd_range.py.
                 return messages.fill(pb.RangeResponse(), self.store.read().range(query))
             case pb.HashKVRequest():
                 return messages.hash_kv(self.store, request)
@@ -222,7 +222,7 @@ class ToyNode(Calls, PointsToServer):
             self._truncate_log(entry.index)
 
     def _handle_ready(self) -> list[raft.Entry]:
-        """3. Ready. Raft returns an entry twice: to store it, and then as committed."""
+        """3. Ready. Raft returns each entry twice: first to store, then to apply."""
         committed = []
         while self._raft.has_ready():
             ready = self._raft.ready()
@@ -241,8 +241,8 @@ class ToyNode(Calls, PointsToServer):
             case PutRequest():
                 txn.check_lease(request.lease, self.lessor)
                 txn.check_put_applies(self.store.read(), request, self.lessor)
-                # The keyIndex gains a revision, and the backend the value; old ones
-                # stay. The key is attached to its lease, and its watchers get an event.
+                # The keyIndex gains a revision and the backend a value; old ones stay.
+                # The key is attached to its lease, and its watchers get an event.
                 with self.store.write() as write:
                     return messages.fill(pb.PutResponse(), txn.put(write, request))
             case DeleteRangeRequest():
@@ -269,16 +269,16 @@ class ToyNode(Calls, PointsToServer):
         raise ValueError(f"no branch applies a {type(request).__name__}")
 
     def _run_txn(self, request: TxnRequest) -> Any:
-        """Compare, and run one branch. All its writes share one main revision."""
+        """Evaluate the comparisons and run one branch. Its writes share a revision."""
         result = txn.execute(request, self.store, self.lessor, self.store.release)
         return messages.fill(pb.TxnResponse(), result)
 
     def _truncate_log(self, applied: int) -> None:
-        """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
+        """6. Truncate. Only this step shrinks the log. It counts entries, not bytes."""
         # To limit the bytes instead, take a snapshot if log.payload_bytes > limit,
         # and let last_dropped be log.index_to_fit(limit).
         log, rule = self.raft_log, self._truncation
-        # A snapshot is due after `snapshot_count` entries; from 3.6 on, also after 100.
+        # A snapshot is due every `snapshot_count` entries; since 3.6, also every 100.
         if applied >= rule.next_snapshot(self._position):
             self._position = rule.advance(self._position, applied)
             log.create_snapshot(applied)  # only a mark: the backend has the data
@@ -287,7 +287,7 @@ class ToyNode(Calls, PointsToServer):
                 log.compact(last_dropped)  # unrelated to the store's compaction
 
     def _tick(self) -> None:
-        """7. Tick. Expire leases, commit and serve slow watchers, after every call."""
+        """7. Tick. After every call: expire leases, commit, and serve slow watchers."""
         # etcd does this work on timers.
         while expired := self.lessor.take_expired():  # from the top of the heap
             for lease_id in expired:
@@ -302,10 +302,10 @@ class ToyNode(Calls, PointsToServer):
     def watch(
         self, key: str | bytes, *, prefix: bool = False, start_revision: int = 0
     ) -> Events:
-        """8. Watch. Iterate over the result to read the events that wait.
+        """8. Watch. Iterate over the result to read the pending events.
 
-        Until you do, its stream queues 128 responses (1,024 up to etcd 3.4.9), and the
-        watcher keeps one more.
+        While unread, the stream queues up to 128 responses (1,024 in etcd 3.4.9 and
+        earlier), and the watcher holds one more response.
 
         Args:
             start_revision: the first revision to report; by default, the next write.
@@ -336,9 +336,9 @@ class ToyNode(Calls, PointsToServer):
         All watchers end. Each lease gets its full TTL again, plus one second.
         `key_index` and `lease_heap` are rebuilt as new objects, so read them again.
 
-        The raft log keeps its entries since the last `snapshot_count` snapshot. From
-        3.6 on, etcd may have truncated some of those, and reloads them from its WAL.
-        The node has no WAL, so it can hold much less than etcd after a restart.
+        The raft log keeps its entries since the last `snapshot_count` snapshot. etcd
+        3.6 and later also reloads already truncated entries from its WAL, back to that
+        snapshot. The node has no WAL, so its log can be much smaller after a restart.
         """
         with self._calling():
             self._file.reopen()
@@ -349,14 +349,14 @@ class ToyNode(Calls, PointsToServer):
             self._start()
 
     def memory(self) -> NodeSizes:
-        """Return the bytes of each structure, by the names that the result prints.
+        """Return each structure's memory in bytes, keyed by the name it is printed as.
 
-        The heap is what each structure's package has allocated since you called
-        `tracemalloc.start()`. That includes other nodes and servers in this process,
-        and objects of the structures that you keep. Only Linux has "mapped backend".
+        Heap sizes cover what each structure's package has allocated since you called
+        `tracemalloc.start()`. They include other nodes and servers in this process, and
+        internal objects that you still reference. Only Linux reports "mapped backend".
 
-        The result is a dict. Its attribute `etcd` estimates the heap of the same four
-        structures in the emulated release, for all that this one node contains.
+        The result is a dict. Its attribute `etcd` estimates the sizes of the four heap
+        structures in the emulated etcd release, given this node's entire contents.
 
         Raises:
             RuntimeError: tracemalloc is off, or miniet is compiled.
@@ -372,7 +372,7 @@ class ToyNode(Calls, PointsToServer):
         return NodeSizes(measured, self._estimate.sizes(counts), len(_live_nodes) - 1)
 
     def close(self) -> None:
-        """Delete the backend's file. Without this call, Python's cleanup does it."""
+        """Delete the backend's file now, instead of at garbage collection or exit."""
         self._file.close()
 
     def __enter__(self) -> Self:
@@ -390,17 +390,17 @@ class ToyNode(Calls, PointsToServer):
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
-        """Surround a call: run step 7 after it, and notice if it does not finish."""
+        """Wrap a call: run `_tick` afterwards, and record any failure to finish."""
         self._require_open()
         if self._failure:  # without a WAL, the node cannot repair half of a write
             raise RuntimeError(
                 f"an earlier call {self._failure}; create a new toy node"
             )
-        self._failure = "was interrupted"  # stays only after Ctrl-C or the like
+        self._failure = "was interrupted"  # overwritten below, except after Ctrl-C etc.
         try:
             yield
             self._tick()
-        except (RequestError, NotImplementedError):  # a refusal is a complete call
+        except (RequestError, NotImplementedError):  # a rejection leaves a valid state
             self._failure = ""
             raise
         except Exception as error:

@@ -44,7 +44,7 @@ def adapt_remedy(error: Exception) -> None:
 
 
 class PointsToServer:
-    """Names `Server` in the error for a missing attribute, if the server has that."""
+    """Suggests `Server` in the `AttributeError` for a server-only feature."""
 
     _only_on_server: ClassVar = frozenset(
         (_SERVER_ATTRIBUTES + _CLIENT_ATTRIBUTES).split()

@@ -1,4 +1,4 @@
-"""`Inspection`: the contents of a member's five structures, as bounded plain data.
+"""`Inspection`: the contents of a member's structures, as plain data of limited size.
 
 Each structure lists a few items, counts all of them, and has `omitted_count` for the
 items that match but are not listed. Values never appear, only their sizes.
@@ -32,25 +32,25 @@ class Structure(StrEnum):
 
     @property
     def label(self) -> str:
-        """The name in reports."""
+        """The name of the structure in reports."""
         return _LABELS.get(self, self.value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Size:
-    """The memory of a whole structure, whichever key was selected."""
+    """The memory usage of a whole structure, even if only some keys are selected."""
 
     miniet_bytes: int
-    """Estimated from the counts, so it needs no tracing."""
+    """miniet's usage, estimated from item counts without tracemalloc."""
     etcd_bytes: int
-    """Predicted for etcd with the same contents."""
+    """The predicted usage of a real etcd with the same contents."""
 
 
 # ---- raft log
 
 
 class Stage(StrEnum):
-    """How far a log entry has come."""
+    """The stage that a log entry has reached in the write path."""
 
     UNSTABLE = "unstable"
     """Only in memory; not yet in the WAL."""
@@ -82,7 +82,7 @@ class LogEntry:
     kind: str
     """`put`, `delete`, `txn`, `compact`, `lease grant`, `new leader`, ..."""
     detail: str = ""
-    """Another argument of the request, such as a lease ID."""
+    """A request argument other than the keys, such as a lease ID."""
     writes: tuple[Write, ...] = ()
     """For a txn, the writes of both branches: the log stores the whole request."""
     omitted_write_count: int = 0
@@ -94,22 +94,26 @@ class LogEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Follower:
-    """What the leader knows about another member's log."""
+    """The leader's view of another member's replication progress."""
 
     name: str
-    """Its hexadecimal ID until it has published a name."""
+    """The member's name, or its hexadecimal ID until it has published a name."""
     match_index: int
-    """The last entry that it has acknowledged."""
+    """The index of the last entry that the member has acknowledged."""
     next_index: int
     state: str
-    """`replicate`: gets entries as they come. `probe`: the leader waits for a response
-    before it sends more. `snapshot`: is being sent the whole backend."""
+    """How the leader replicates to this member.
+
+    `replicate`: the leader sends new entries immediately.
+    `probe`: the leader waits for a response before it sends more.
+    `snapshot`: the leader is sending the whole backend.
+    """
     is_learner: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftLog:
-    """MemoryStorage, followed by the unstable entries."""
+    """The raft log: the entries in MemoryStorage, followed by the unstable entries."""
 
     size: Size
     entry_count: int
@@ -123,16 +127,19 @@ class RaftLog:
     commit_index: int
     applied_index: int
     truncation_in: int
-    """Further entries after which the oldest entry is dropped from memory."""
+    """How many more entries it takes until the oldest entry is dropped from memory."""
     entries: tuple[LogEntry, ...]
     """The newest entries, oldest first."""
     omitted_count: int
     role: str = ""
-    """`leader`, `follower`, `learner`, `candidate` or `pre-candidate`; "" for files."""
+    """`leader`, `follower`, `learner`, `candidate` or `pre-candidate`.
+
+    Empty when inspecting files instead of a running server.
+    """
     term: int = 0
-    """0 for files."""
+    """The current raft term; 0 when inspecting files."""
     followers: tuple[Follower, ...] = ()
-    """By name; only a leader has them."""
+    """The other members, sorted by name. Empty unless this member is the leader."""
 
     def __repr__(self) -> str:
         return render.text(self)
@@ -152,7 +159,7 @@ class Revision:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Generation:
-    """One life of a key, from its creation to its tombstone."""
+    """The revisions of a key from one creation to the next tombstone."""
 
     revisions: tuple[Revision, ...]
     """Oldest first. A deleted key ends with an empty generation, as in etcd."""
@@ -164,10 +171,10 @@ class KeyHistory:
 
     key: str
     generations: tuple[Generation, ...]
-    """The generations of the newest revisions, oldest first."""
+    """The generations that contain the key's newest revisions, oldest first."""
     revision_count: int
     omitted_count: int
-    """Older revisions that `generations` leaves out."""
+    """The number of older revisions that `generations` leaves out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,7 +187,10 @@ class Index:
     live_key_count: int
     revision_count: int
     keys: tuple[KeyHistory, ...]
-    """In key order: the keys of the listed backend records, then the first others."""
+    """A sample of the keys, in key order.
+
+    Keys in `Backend.records` are chosen first; the lowest other keys fill the rest.
+    """
     omitted_count: int
 
     def __repr__(self) -> str:
@@ -201,11 +211,11 @@ class Record:
     """None for a tombstone."""
     lease: str = ""
     is_live: bool
-    """Whether it is the key's current value."""
+    """Whether this record holds the key's current value."""
     is_committed: bool = True
-    """False while it is only in the open write transaction."""
+    """False while the record exists only in the open write transaction."""
     version: int = 0
-    """The puts of the key in this generation so far; 0 for a tombstone."""
+    """The number of puts since the key was created; 0 for a tombstone."""
     create_revision: int = 0
     """The revision that began this generation; 0 for a tombstone."""
 
@@ -215,16 +225,16 @@ class Backend:
     """The backend's file and its open write transaction."""
 
     size: Size
-    """Resident pages and write buffers."""
+    """The memory used by resident pages and write buffers."""
     format: str
     """`LMDB` or `bbolt`."""
     record_count: int
     page_bytes: int
     in_use_bytes: int
     free_bytes: int
-    """Pages that new writes reuse and that defragmentation releases."""
+    """The size of the free pages, which writes reuse and defragmentation releases."""
     resident_bytes: int | None
-    """Pages that count toward miniet's RSS; None if unknown."""
+    """The size of the pages that count toward miniet's RSS; None if unknown."""
     uncommitted_count: int
     """Puts and deletes in the open transaction, in all buckets."""
     uncommitted_bytes: int
@@ -245,9 +255,9 @@ class Lease:
 
     id: str
     ttl_s: int
-    """As granted; 0 if revoked."""
+    """The granted TTL; 0 if the lease is revoked."""
     expires_in_s: float | None
-    """None in files and on followers: only the leader has a heap."""
+    """None for files and followers, because only a running leader tracks expiry."""
     is_revoked: bool = False
     key_count: int
     keys: tuple[str, ...]
@@ -263,7 +273,7 @@ class Leases:
     heap_count: int
     """Elements of the heap, including those of revoked leases."""
     leases: tuple[Lease, ...]
-    """The next to expire comes first."""
+    """The listed leases, ordered by earliest expiry."""
     omitted_count: int
 
     def __repr__(self) -> str:
@@ -292,7 +302,7 @@ class Event:
     key: str
     size_bytes: int
     is_in_victim_batch: bool = False
-    """False: it is in the stream's queue."""
+    """True if the event is in a victim watcher's batch, not in the stream's queue."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -300,7 +310,7 @@ class Watcher:
     """One watcher. The watchers of a stream share one queue of responses."""
 
     stream: int
-    """Numbers the streams of this inspection from 1."""
+    """The number of the watcher's stream, counted from 1 within this inspection."""
     id: int
     """Unique within its stream."""
     key: str
@@ -309,12 +319,12 @@ class Watcher:
     is_prefix: bool = False
     state: WatcherState
     next_revision: int
-    """The first revision that is not yet queued for it."""
+    """The first revision that has not yet been queued for this watcher."""
     queued_count: int
     """Responses in the stream's queue, for any of its watchers."""
     queue_limit: int
     event_count: int
-    """This watcher's waiting events: in the queue and in its victim batch."""
+    """The number of this watcher's unsent events, in the queue or its victim batch."""
     event_bytes: int
     victim_event_count: int
     events: tuple[Event, ...]
@@ -331,9 +341,12 @@ class Watchers:
     unsynced_count: int
     victim_count: int
     compacted_count: int = 0
-    """Ended by a compaction, but not yet canceled by their clients; not listed."""
+    """The number of watchers that a compaction ended, but no client has canceled yet.
+
+    They do not appear in `watchers`.
+    """
     event_count: int
-    """Distinct waiting events; watchers share them."""
+    """The number of unsent events. An event shared by several watchers counts once."""
     event_bytes: int
     watchers: tuple[Watcher, ...]
     """Victims first, then unsynced, then synced watchers."""
@@ -353,9 +366,9 @@ class File:
     name: str
     """Begins with `wal/` or `snap/`."""
     size_bytes: int
-    """As `ls` shows it, with any preallocated space."""
+    """The file size as `ls` shows it, including preallocated space."""
     index: int | None = None
-    """The entry at which a WAL segment begins, or that a raft snapshot ends with."""
+    """The raft index of a WAL segment's first entry, or of a snapshot's last entry."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -364,7 +377,7 @@ class FileGroup:
 
     size_bytes: int
     files: tuple[File, ...]
-    """The last ones by name, which for the WAL and raft snapshots are the newest."""
+    """The files whose names sort last: for the WAL and raft snapshots, the newest."""
     omitted_count: int
 
 
@@ -378,36 +391,39 @@ class Disk:
     """etcd preallocates its next segment as `0.tmp` or `1.tmp`; miniet does not."""
     raft_snapshots: FileGroup
     others: FileGroup
-    """Such as LMDB's lock file, or a backend that is being received."""
+    """Other files, such as LMDB's lock file or a backend that is being received."""
     db_bytes: int
-    """The backend's file, as `ls` shows it. `etcdctl endpoint status` reports the sum
-    of `Backend.in_use_bytes` and `Backend.free_bytes`."""
+    """The size of the backend's file, as `ls` shows it.
+
+    `etcdctl endpoint status` instead reports the sum of `Backend.in_use_bytes` and
+    `Backend.free_bytes`.
+    """
 
 
-# ---- the whole
+# ---- the complete inspection
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Holder:
-    """A place that holds bytes of the selected keys."""
+    """A part of a structure that stores data for the selected keys."""
 
     structure: Structure
     count: int
     what: str
-    """The count with its noun: `2 old revisions`."""
+    """A description that includes the count, such as `2 old revisions`."""
     size_bytes: int
     is_estimate: bool = False
     """Whether the size comes from a sample; the count is exact."""
     freed_by: str
-    """`compaction, then defragmentation`."""
+    """How the bytes are freed, such as `compaction, then defragmentation`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inspection:
-    """What a member holds in its raft log, keyIndex, backend, leases and watchers."""
+    """The contents of a member's raft log, keyIndex, backend, leases and watchers."""
 
     product: str
-    """`miniet 0.1.0`, `etcd 3.6`: the server, or the writer of the files."""
+    """The program that runs the server or wrote the files, such as `etcd 3.6`."""
     release: str
     """The etcd release that the predictions are for."""
     source: Source
@@ -423,15 +439,15 @@ class Inspection:
     backend: Backend
     leases: Leases
     watchers: Watchers | None
-    """None for files."""
+    """None when inspecting files instead of a running server."""
     disk: Disk | None = None
     """None for a snapshot file, and for a server without a data directory."""
     holders: tuple[Holder, ...] = ()
-    """The places that hold the selected keys; empty without a selection."""
+    """Where the data of the selected keys is stored; empty if `key` is None."""
     alarms: tuple[str, ...] = ()
     """The kinds of the cluster's active alarms: `NOSPACE`, `CORRUPT`."""
     notes: tuple[str, ...] = ()
-    """Sentences about what is assumed, damaged or incomplete."""
+    """Notes for the reader about assumptions, and about damaged or incomplete data."""
 
     def __repr__(self) -> str:
         return render.text(self)
@@ -440,12 +456,12 @@ class Inspection:
         return render.html(self)
 
     def to_json(self) -> dict[str, Any]:
-        """Return the inspection for `json.dumps`: format, version, and the fields."""
+        """Return a dict for `json.dumps`, with `format`, `version` and all fields."""
         return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
-        """Make an inspection from what `to_json` returned.
+        """Build an inspection from the output of `to_json`.
 
         Raises:
             ValueError: the document is not an inspection of this version.
