@@ -1,16 +1,16 @@
 """etcd's storage rebuilt in Python as a real etcd v3 server.
 
-Three uses
+Three ways to use miniet:
 
     Server      an embedded server for tests; connect any client to its `endpoint`
-    ToyNode     the five structures as one object, for tracemalloc snapshots
+    ToyNode     etcd's five storage structures in one object, for tracemalloc snapshots
     testing     random histories, for property-based tests of compaction
 
     with miniet.ToyNode() as node:
         node.put("key", "value")
         print(node)
 
-Five packages, which `miniet.node` connects; read that module first
+Each structure has a package. `miniet.node` connects them; read that module first.
 
     raft        the raft log: `MemoryStorage`
     mvcc        the keyIndex (etcd's treeIndex), its generations, and compaction

@@ -3,7 +3,7 @@
 It covers puts, ranges, leases, watches, compaction and defragmentation, with TLS and
 authentication. `miniet.evidence` uses it to examine a server.
 
-Memory: one connection per client, and the response of the current call.
+Memory: each client holds one connection and the response of the current call.
 """
 
 from importlib import import_module

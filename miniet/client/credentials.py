@@ -14,10 +14,10 @@ from miniet.commands import ASK_PASSWORD, has_other_password
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credentials:
-    """Certificates and a user; the fields are named like etcdctl's flags."""
+    """TLS certificates and a login. The fields are named after etcdctl's flags."""
 
     cacert: str = ""
-    """File with the CA certificates; empty: use the system trust store."""
+    """File with the CA certificates. If empty, the system trust store is used."""
     cert: str = ""
     """File with the client's certificate."""
     key: str = ""
@@ -43,7 +43,7 @@ class Credentials:
     def for_advertised(self, url: str, given: Endpoint) -> "Credentials":
         """Return the credentials for a URL that the server at `given` advertised.
 
-        A password never travels over a weaker transport than the user chose.
+        The user and password are dropped if `url` is less secure than `given`.
         """
         other = self.endpoint(url)
         is_weaker = not other.is_tls and (
@@ -73,7 +73,7 @@ class Credentials:
         return context
 
     def login_flags(self, endpoint: Endpoint) -> str:
-        """Return the flags with which printed commands log in as miniet did."""
+        """Return the flags that a suggested command needs to use these credentials."""
         flags = self.access(endpoint, {})
         is_stale = has_other_password(self.user, self.password)
         return f"{flags} {ASK_PASSWORD}" if is_stale else flags

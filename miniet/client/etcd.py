@@ -54,7 +54,7 @@ class EtcdClient(Calls):
         credentials: Credentials = NO_CREDENTIALS,
         timeout_s: float = TIMEOUT_S,
     ) -> None:
-        """Prepare the connection; the first call opens it.
+        """Create the client without connecting; the first call opens the connection.
 
         Raises:
             ClientError: `endpoint` is invalid, or a certificate cannot be read.
@@ -161,7 +161,7 @@ class EtcdClient(Calls):
     def result(
         self, future: "grpc.Future[rpc_pb2.RangeResponse]"
     ) -> rpc_pb2.RangeResponse:
-        """Wait for a future of `begin_range` and return the RangeResponse."""
+        """Wait for a future returned by `begin_range`, and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
     def grant_all(self, ttl_s: int, leases: Iterable[int]) -> list[int]:
@@ -247,7 +247,7 @@ class EtcdClient(Calls):
 
         Args:
             creates: the key or prefix. To open several watchers on one stream, pass
-                their requests instead; the call then returns without waiting.
+                a list of requests from `watcher_of`; the call then does not wait.
             key: the key or prefix, as a keyword argument.
             start_revision: the first revision to report; by default, the next write.
         """
@@ -278,7 +278,9 @@ class EtcdClient(Calls):
         *,
         timeout_s: float | None = None,
     ) -> Response:
-        """Call a unary method and return its response; renew an expired token.
+        """Call a unary method and return its response.
+
+        If the auth token has expired, log in again and retry once.
 
         Args:
             method: an etcd method such as `KV/Put`, or a full gRPC method path.

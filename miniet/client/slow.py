@@ -11,7 +11,7 @@ from miniet.pb import rpc_pb2
 
 
 class SlowClient(EtcdClient):
-    """Accepts only 64 KiB per call before the program reads it.
+    """A client that buffers at most 64 KiB of unread response data per call.
 
     This reproduces a client that is busy, or behind a slow network.
     """

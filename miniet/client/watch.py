@@ -18,7 +18,7 @@ def watcher_of(
     """Return the request that creates a watcher, for `EtcdClient.watch`.
 
     Args:
-        start_revision: first revision to watch; 0: the next revision.
+        start_revision: the first revision to watch; 0 means the next revision.
     """
     return rpc_pb2.WatchCreateRequest(
         key=key, range_end=range_end, start_revision=start_revision
@@ -42,7 +42,7 @@ class WatchStream:
         metadata: tuple[tuple[str, str], ...] = (),
         timeout_s: float = 30.0,
     ) -> None:
-        """Open the stream and request its watchers. Callers use `EtcdClient.watch`."""
+        """Open the stream and request its watchers. Use `EtcdClient.watch` instead."""
         requests = [rpc_pb2.WatchRequest(create_request=create) for create in creates]
         self._error_of = error_of
         self._timeout_s = timeout_s

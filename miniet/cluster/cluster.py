@@ -147,7 +147,7 @@ class Cluster:
     def client(
         self, user: str | None = None, password: str | None = None
     ) -> "EtcdClient":
-        """Return the leader's client or, without a quorum, a running member's.
+        """Return a client for the leader or, without a quorum, for a running member.
 
         The client does not fail over; call this again after a leader change. The
         arguments are those of `Server.client`.
@@ -195,7 +195,7 @@ class Cluster:
         self._start_members()
 
     def reset(self) -> None:
-        """Return to a healthy cluster with only its `users`, and no faults or data.
+        """Restore a healthy cluster without data or faults, keeping the given `users`.
 
         Usually the cluster is emptied in place, and its revision keeps rising. If the
         test enabled authentication, raised an alarm or changed the membership, a new
@@ -223,7 +223,7 @@ class Cluster:
         """Move the clock of every member forward; see `Server.advance`.
 
         Raises:
-            NotRunningError: there is no leader, which alone expires leases.
+            NotRunningError: there is no leader; only a leader can expire leases.
         """
         seconds, leader = to_seconds(seconds), self.leader
         for member in sorted(self.members, key=lambda member: member is leader):

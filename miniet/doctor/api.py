@@ -21,14 +21,17 @@ def diagnose(
             print(finding.kind, finding.confidence, finding.title)
 
     Args:
-        sources: endpoints, paths and `Prometheus`, or a single `Evidence` or `Capture`.
+        sources: any number of endpoints, paths and `Prometheus` objects, or else a
+            single `Evidence` or `Capture`.
         credentials: TLS files and user for an endpoint.
-        pid: the process of a local etcd, if it is not found automatically.
-        wal_dir: the WAL of a data directory, if it is stored elsewhere.
-        listing_clients: concurrent full listings that the memory limit must cover.
+        pid: the process ID of a local etcd, if it is not found automatically.
+        wal_dir: the WAL directory, if it is outside the data directory.
+        listing_clients: how many clients may list all keys concurrently. The
+            recommended memory limit allows for them.
     Raises:
         MinietError: a source cannot be read.
-        TypeError: there is no source, or a record is combined with other sources.
+        TypeError: there is no source, or an `Evidence` or `Capture` is combined with
+            other sources.
     """
     names = [s for s in sources if not isinstance(s, Evidence | Capture)]
     if len(sources) == 1 and isinstance(sources[0], Evidence | Capture):

@@ -205,7 +205,7 @@ class AsyncServer(Node):
 
     @asynccontextmanager
     async def second_endpoint(self) -> AsyncIterator[AsyncSecondEndpoint]:
-        """Open an endpoint with faults of its own; see `Server.second_endpoint`."""
+        """Open an endpoint that can fail separately; see `Server.second_endpoint`."""
         self._check_running()
         with ExitStack() as block:
             opening = proxy(self.client_urls[0], self._clients)
@@ -360,7 +360,7 @@ class AsyncServer(Node):
 
     @asynccontextmanager
     async def memory_budget(self, limit: str | int) -> AsyncIterator[None]:
-        """Limit how much a block would grow etcd; see `Server.memory_budget`."""
+        """Assert a limit on etcd's memory growth; see `Server.memory_budget`."""
         from miniet.embedded.budget import Budget
 
         await self._commit()

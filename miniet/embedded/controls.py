@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Controls(ABC):
-    """Data, faults and memory of one server."""
+    """Methods to access one server's data, inject faults and measure its memory."""
 
     _clients: OwnClients
 
@@ -41,7 +41,7 @@ class Controls(ABC):
         """Return the link to the server; raise `NotRunningError` without one."""
 
     def statistics(self) -> "ServerStatistics":
-        """Return exact counts of what each component holds."""
+        """Return exact counts of each component's items, such as keys and leases."""
         return cast("ServerStatistics", self._link().call("statistics"))
 
     def inspect(
@@ -49,19 +49,19 @@ class Controls(ABC):
     ) -> "Inspection":
         """Return the contents of the raft log, index, backend, leases and watchers.
 
-        Print the result, or read its fields. It has the sizes of values, never values.
+        Print the result, or read its fields. Values are omitted; only sizes appear.
 
         Args:
             key: list only this key, and every place that holds it.
             prefix: select all keys that start with `key`.
-            limit: the most items to list per structure, up to 1,000.
+            limit: the maximum number of items per structure, up to 1,000.
         """
         return cast(
             "Inspection", self._link().call("inspect", key, prefix, limit=limit)
         )
 
     def capture(self, label: str = "") -> "Capture":
-        """Return the counts, the process's memory and any traced memory."""
+        """Capture item counts, process memory, and any traced allocations."""
         return cast("Capture", self._link().call("capture", label))
 
     def set_tracing(self, on: bool) -> None:
@@ -100,7 +100,7 @@ class Controls(ABC):
         """Discard the history before a revision, by default the current one.
 
         Returns:
-            that revision.
+            the revision at which the history was compacted.
         Raises:
             RequestError: the revision is already compacted, or is in the future.
         """
@@ -123,8 +123,8 @@ class Controls(ABC):
         """Keep connections open, but let nothing through them in either direction.
 
         New connections are accepted and stay silent. Only a client's own timeouts and
-        keepalives can detect this. As with TCP, what was sent arrives after the block,
-        so a write that timed out may still be applied.
+        keepalives can detect this. As with TCP, data sent meanwhile arrives after the
+        block ends, so a write that timed out may still be applied.
         """
         return self._link().within("black_hole")
 
@@ -137,9 +137,9 @@ class Controls(ABC):
                 with second.black_hole():
                     ...  # the clients of etcd.endpoint still work
 
-        It is a TCP proxy with its own `unreachable`, `black_hole` and
-        `drop_connections`, which outlast a restart or reset of the server. The server's
-        faults and recordings apply to its clients too.
+        The endpoint is a TCP proxy with its own `unreachable`, `black_hole` and
+        `drop_connections`. Its faults stay active when the server restarts or is reset.
+        The server's own faults and recordings also apply to the proxy's clients.
         """
         self._link()
         with proxy(self._client_url(), self._clients) as opened:
@@ -161,12 +161,12 @@ class Controls(ABC):
                 held.wait()
                 ...  # act before its txn runs
 
-        The arguments select calls as in `failing`. On a stream, even an open one, each
-        new watcher or lease renewal counts as a call, and later requests wait behind
-        it. A call whose client gives up never runs.
+        The arguments select calls as in `failing`. Each new watcher or lease renewal
+        counts as a call, even on a stream that is already open. Later requests on that
+        stream wait behind the held request. A call that its client cancels never runs.
 
-        A gateway client gives up by closing its connection, or its sending side. A
-        restart or reset discards the held calls.
+        A client of the HTTP gateway cancels by closing or half-closing its connection.
+        A restart or reset discards the held calls.
         """
         link, options = self._link(), {"key": key, "prefix": prefix, "times": times}
         with link.block("holding_calls", method, **options) as block:
@@ -184,7 +184,7 @@ class Controls(ABC):
         key: str | bytes | None = None,
         prefix: bool = False,
     ) -> AbstractContextManager[None]:
-        """Delay new calls, in wall-clock seconds.
+        """Delay new calls by `seconds` of wall-clock time.
 
         `method`, `key` and `prefix` select the calls, as in `failing`. Without `key`, a
         stream is delayed once, when it opens.
@@ -203,22 +203,23 @@ class Controls(ABC):
     ) -> AbstractContextManager[Failure]:
         """Fail calls without running them.
 
-        A new watcher or lease renewal is a call even on an open stream, and its failure
-        ends that stream. With `as failure`, `failure.count` is the number of failures.
+        Each new watcher or lease renewal counts as a call, even on a stream that is
+        already open, and failing it ends the stream. Any other kind of stream counts as
+        one call. If `key` is not given, a new stream fails before its first request is
+        read. If neither `method` nor `key` is given, gRPC health checks fail too.
 
-        Any other stream is one call. Without `key`, a new stream ends before its first
-        request. Without `method` and `key`, gRPC health checks are selected too.
+        The context manager yields a `Failure`, whose `count` is the number of failures.
 
         Args:
             method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`; by default,
                 all.
             code: the name of a gRPC status code.
-            key: only calls that name this key, or a range that contains it. For a txn,
-                its comparisons and both branches count; for a lock or an election,
-                its name and the keys under `name/`.
+            key: select only calls for this key, or for a range that contains it. A txn
+                matches by the keys in its comparisons and in both branches. A lock or
+                an election matches by its name and by the keys under `name/`.
             prefix: select all keys that start with `key`.
             times: how many calls fail; by default, all.
-            message: defaults to a text that etcd sends with this code.
+            message: the error message; by default, one that etcd sends with this code.
         """
         options = {"key": key, "prefix": prefix, "times": times, "message": message}
         return self._link().within("failing", method, _name_of(code), **options)
@@ -235,8 +236,8 @@ class Controls(ABC):
     ) -> AbstractContextManager[Failure]:
         """Run new unary calls, but send an error instead of the response.
 
-        The client cannot tell this from `failing`, whose arguments it has. A client
-        that simply retries applies its write twice.
+        The arguments are the same as for `failing`, and the client sees the same error.
+        A client that simply retries therefore applies its write twice.
         """
         options = {"key": key, "prefix": prefix, "times": times, "message": message}
         return self._link().within(
@@ -259,14 +260,16 @@ class Controls(ABC):
         but not applied. Clients' writes and the linearizable reads after them then
         block and can time out, as on a stalled disk; `held.put` does not block.
 
+        During a `"wal"` or `"apply"` hold, `dump` and the memory methods show only
+        applied writes, and `advance` proposes its writes without waiting for them.
+        Methods that write, such as `load`, raise `RequestError` on the thread that
+        entered the hold. On other threads, they block like a client's write.
+
         `"commit"` keeps applied writes in the backend's open transaction, until a
         compaction, defragmentation or snapshot forces a commit.
 
-        Under these two, `dump` and the memory methods show what is applied, and
-        `advance` only proposes its writes. Controls that write raise `RequestError`;
-        in another thread than the hold's, they wait like a client's write.
-
-        Holds may overlap. A block ends when its writes have reached the next hold.
+        Holds may overlap. Leaving a block waits until its writes have completed or
+        reached the next hold.
 
         Raises:
             RequestError: at the end of the block, a `held.put` was applied and failed,
@@ -299,7 +302,7 @@ class Controls(ABC):
         self._link().call("drop_connections")
 
     def cancel_watches(self, reason: str = "") -> int:
-        """Cancel every open watcher once, and return their number.
+        """Cancel all watchers that are open now, and return how many were canceled.
 
         Each gets a response with `canceled` set and `reason` as its `cancel_reason`,
         and then no more events. Its stream stays open.
@@ -310,15 +313,16 @@ class Controls(ABC):
     def recording(
         self, *methods: str, key: str | bytes | None = None, prefix: bool = False
     ) -> Iterator[Recording]:
-        """Record the calls that arrive during a block, however they end.
+        """Record the calls that arrive during a block, whether they succeed or fail.
 
             with etcd.recording("Put") as calls:
                 ...
             assert [call.code for call in calls] == ["UNAVAILABLE", "OK"]
 
-        `calls.wait(n)` waits for the nth call, and counts as `holding_calls` does.
-        Without `key`, the list has one item for each stream that opens in the block.
-        A recording continues when the server restarts, and ends when it is reset.
+        `calls.wait(n)` waits for the nth call; as in `holding_calls`, it counts each
+        new watcher or lease renewal. Without `key`, `calls` itself has one item for
+        each stream that opens in the block. A recording continues when the server
+        restarts, and ends when the server is reset.
 
         Args:
             methods: the gRPC methods to record; by default, all.
@@ -353,15 +357,16 @@ class Controls(ABC):
                 ...
             print(trace)
 
-        tracemalloc slows down the server's process and covers all servers in it.
+        tracemalloc slows down the server's process, and traces all servers running in
+        it.
 
-        At both ends and at each mark, the trace waits up to 60 s for the member to
-        catch up and finish compacting. It then commits the backend, except under
-        `hold("commit")`, and collects garbage.
+        At the start and end of the block, and at each `trace.mark()`, the trace waits
+        up to 60 s for the member to catch up and finish compacting. It then commits the
+        backend, except under `hold("commit")`, and collects garbage.
 
-        Traces may overlap. A block that raises keeps its trace, unless the server has
-        stopped, paused or restarted. After `reset` or a snapshot from the leader, the
-        counts of new keys restart at zero.
+        Traces may overlap. If the block raises, the trace is still available, unless
+        the server has stopped, paused or restarted. After `reset` or a snapshot from
+        the leader, the trace counts new keys from zero again.
 
         Raises:
             RequestError: miniet is compiled, so tracemalloc cannot attribute memory.
@@ -381,7 +386,7 @@ class Controls(ABC):
 
     @contextmanager
     def memory_budget(self, limit: str | int) -> Iterator[None]:
-        """Assert that a block's writes would grow a real etcd by at most `limit`.
+        """Assert that a block's writes would add at most `limit` to etcd's memory.
 
         Args:
             limit: bytes, or a size such as `"20 MiB"`.

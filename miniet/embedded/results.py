@@ -1,4 +1,4 @@
-"""What the blocks of faults and recordings give to a test."""
+"""The objects that the context managers for faults and recordings yield to a test."""
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -35,16 +35,17 @@ _DOWN_POLL_S = 0.01
 
 
 class Live:
-    """A result that changes while its block runs, or while it `is_open`.
+    """A result that can change during its `with` block, and later while `is_open`.
 
-    In a copy of a child process's result, `update` is replaced and fetches the state.
+    If the server runs in a child process, the test holds a copy of the result. The
+    copy's `update` is replaced by a function that fetches the current state.
     """
 
     update: Callable[[], None] = staticmethod(lambda: None)
 
     @property
     def is_open(self) -> bool:
-        """Whether it can still change after its block."""
+        """Whether the result can still change after its `with` block has ended."""
         return False
 
     def adopt(self, newer: Self) -> None:
@@ -52,7 +53,7 @@ class Live:
         vars(self).update(vars(newer))
 
     def abandon(self) -> None:
-        """Make the last known state final: the server's process has ended."""
+        """Make the last known state final, because the server's process has ended."""
 
     def _current(self) -> Self:
         self.update()
@@ -82,7 +83,7 @@ class Failure(Live):
 
     @property
     def count(self) -> int:
-        """The number of calls that it has failed."""
+        """The number of calls that have failed with this error."""
         return self._current()._count
 
     def takes(self, method: str) -> bool:
@@ -100,7 +101,9 @@ class Hold:
         self.has_ended = False
 
     def put(self, key: str | bytes, value: str | bytes = b"", lease: int = 0) -> None:
-        """Start a put, and return when it is held. It completes after the holds end.
+        """Start a put, and return once it has reached a hold.
+
+        The put completes after all holds have ended.
 
         Raises:
             RequestError: the put was rejected before it reached a hold.
@@ -130,23 +133,24 @@ class HeldCalls:
         self._link.wait(self._block, count, to_seconds(timeout_s))
 
     def release(self) -> None:
-        """End the hold now: its calls run in order of arrival, and later ones pass.
+        """End the hold: run the held calls in arrival order, and hold no new calls.
 
-        Each call starts when the one before it has finished, and this returns when the
-        last has started. No call waits for a Lock or Campaign, for one that another
-        fault or hold stops, or for longer than 10 s.
+        Each held call starts when the previous call has finished, or after at most 10
+        s. It does not wait if the previous call is a Lock or Campaign, or is blocked by
+        another fault or hold. This method returns once the last call has started.
         """
         if not self.has_ended and self._link.is_open:
             self._link.call_or_queue("call_block", self._block, "release")
 
 
 class Call(Live):
-    """A call that the server received. It stays current after its recording has ended.
+    """A call that the server received. It keeps updating after the recording ends.
 
     method: the gRPC method, such as `Put`.
-    time_s: when it arrived, in seconds of `time.monotonic`; `advance` does not move it.
+    time_s: the arrival time from `time.monotonic`, which `advance` does not affect.
     metadata: the request's headers.
-    is_listed: False for a further request of a stream, which only `wait` counts.
+    is_listed: False for an additional request on an open stream. `Recording.wait`
+        counts such a request, but the recording does not list it.
     """
 
     def __init__(
@@ -179,15 +183,15 @@ class Call(Live):
 
     @property
     def is_open(self) -> bool:
-        """Whether the call had no status when it was last read."""
+        """Whether the call was still running when its state was last fetched."""
         return self._code is None
 
     @property
     def code(self) -> str | None:
-        """The name of its status, such as `OK`; None while it is open.
+        """The name of the call's gRPC status, such as `OK`; None while the call runs.
 
-        It is `CANCELLED` if the client left, its deadline passed, or the server ended
-        the stream.
+        The status is `CANCELLED` if the client went away, the deadline passed, or the
+        server ended the stream.
         """
         return self._current()._code
 
@@ -204,11 +208,11 @@ class Call(Live):
 
     @property
     def has_request_or_ended(self) -> bool:
-        """Whether `request` is final, as last read."""
+        """Whether `request` can no longer change, as of the last fetched state."""
         return bool(self.encoded or self._code) or self.method == UNREAD_STREAM
 
     def summary(self) -> str:
-        """Return the method, key and status, for an error."""
+        """Return the method, key and status, for use in an error message."""
         state = self.code or ("open" if self.encoded else "open, no request read")
         return f"{describe(self.method, self.request)}: {state}"
 
@@ -232,7 +236,7 @@ class Calls(Sequence[Call]):
 
     @abstractmethod
     def _counted(self) -> list[Call]:
-        """Return the calls that `wait` counts: also those that are not listed."""
+        """Return the calls that `wait` counts, even if their `is_listed` is False."""
 
     def __repr__(self) -> str:
         return repr([*self])
@@ -267,7 +271,7 @@ class Calls(Sequence[Call]):
 
 
 class RecordedCalls(Live, Calls):
-    """What a server has recorded in one block."""
+    """The calls that a server has recorded during one `with` block."""
 
     def __init__(self, calls: Iterable[Call] = ()) -> None:
         self._calls = [*calls]
@@ -291,7 +295,7 @@ class RecordedCalls(Live, Calls):
         return any(call.is_open for call in self._calls)
 
     def adopt(self, newer: Self) -> None:
-        """Take the state of a newer copy; calls that the test holds stay current."""
+        """Take the state of a newer copy, updating existing `Call` objects in place."""
         for call, later in zip(self._calls, newer._calls, strict=False):
             if call.is_open:
                 call.adopt(later)
@@ -306,7 +310,7 @@ class RecordedCalls(Live, Calls):
 
 
 class Recording(Calls):
-    """The value of `with etcd.recording(...)`: the calls of each run of the server."""
+    """The value of `with etcd.recording(...)`: the recorded calls, across restarts."""
 
     def __init__(
         self, methods: Sequence[str], blocks: ExitStack, **keys: object
@@ -319,8 +323,9 @@ class Recording(Calls):
     def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> Call:
         """Wait until call number `count` has arrived with a request, and return it.
 
-        The first call has number 1. It may still be running. As for a hold, each new
-        watcher or lease renewal counts, even on a stream that was open before.
+        Calls are numbered from 1. The returned call may still be running. As in
+        `holding_calls`, each new watcher or lease renewal counts as a call, even on a
+        stream that was already open.
 
         Raises:
             TimeoutError: the message lists the calls that did arrive.
@@ -334,7 +339,7 @@ class Recording(Calls):
                 raise RuntimeError(RECORDING_ENDED)
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise self._missing(count, timeout_s)
-            wait = self._wait  # first, because another thread may add a run
+            wait = self._wait  # read before `_runs`, which another thread may extend
             in_this_run = max(
                 1, count - sum(len(r._counted()) for r in self._runs[:-1])
             )
@@ -345,7 +350,10 @@ class Recording(Calls):
         return self._counted()[count - 1]
 
     def follow(self, link: Link, control: str = "resume_recording") -> None:
-        """Record a run of the server. Only `recording` needs it to be up already."""
+        """Start recording one run of the server, from a startup to the next stop.
+
+        The server must already be running only if `control` is `"recording"`.
+        """
         block = self._blocks.enter_context(
             link.block(control, *self._methods, **self._keys)
         )

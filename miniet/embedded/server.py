@@ -48,14 +48,15 @@ class Server(Controls):
             etcd.client().put("key", "value")  # or connect any client to etcd.endpoint
 
     It listens on a free port of 127.0.0.1, and stops at the latest when Python exits.
-    Methods that need a running server raise `NotRunningError` without one.
+    Methods that need a running server raise `NotRunningError` if it is stopped.
 
-    Set protobuf's environment variables before you use a server on a thread,
-    `etcd_cluster`, `client()`, or a control that returns calls, statistics or memory.
-    With a real etcd, `tls`, `users` and methods such as `load` also import protobuf.
+    If you configure protobuf through environment variables, set them before miniet
+    imports it. miniet imports protobuf for a server on a thread, the `etcd_cluster`
+    fixture, `client()`, and methods that return calls, statistics or memory usage. When
+    testing against a real etcd, `tls`, `users` and methods like `load` import it too.
 
-    If pyfakefs prevents a start, restart or reset, that call raises `StartError` and
-    stops nothing.
+    If pyfakefs prevents a startup, restart or reset, the call raises `StartError`, and
+    a running server keeps running.
 
     Args:
         data_dir: where to keep the data. By default it is discarded on `stop`.
@@ -145,7 +146,7 @@ class Server(Controls):
 
     @property
     def metrics_urls(self) -> tuple[str, ...]:
-        """URLs of the status pages, with the real ports; empty while stopped."""
+        """URLs for /metrics and /health, with the real ports; empty while stopped."""
         return self._listeners().metrics_urls if self._has_started else ()
 
     def start(self) -> None:
@@ -182,7 +183,8 @@ class Server(Controls):
     def stop(self) -> None:
         """Stop the server, and wait until its data is written and its files closed.
 
-        Do nothing if the server is not running. Raise the error if a write failed.
+        Do nothing if the server is not running. If writing the data failed, raise that
+        error.
         """
         # In a forked child, the server is not running and the lock may be held.
         with self._restarting if self.is_running else nullcontext():

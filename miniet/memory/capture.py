@@ -50,46 +50,50 @@ class Past:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Capture:
-    """The memory of a miniet or etcd member at one moment, running or not.
+    """The memory usage of a miniet or etcd member, read from a server or its files.
 
-    Every value is known, estimated or unknown. `estimated` and `unseen` name the
-    counts that are not known; `flags` has known flags only; other fields are None if
-    they are unknown.
+    Every value is exact, estimated or unavailable. `estimated` lists the fields of
+    `counts` that are estimates, and `unseen` lists the unavailable ones. `flags` omits
+    flags whose values are unknown. Any other field is None if it is unavailable.
     """
 
     label: str
-    """What happened right before the capture: `loaded`, `compacted`."""
+    """A note on the step before the capture, such as `loaded` or `compacted`."""
     time_s: float
     """Unix time of the capture."""
     product: str
-    """`miniet 0.1.0`, `etcd 3.4.23`: the server, or the writer of a data directory."""
+    """The program that runs the server or wrote the files, such as `etcd 3.4.23`."""
     source: Source = Source.SERVER
     profile: str = ARTICLE_RELEASE
-    """The etcd release whose rules the member follows: `3.4`, `3.5.14`. `release_of`
-    takes it."""
+    """The etcd release whose rules the member follows, such as `3.4` or `3.5.14`.
+
+    The value is a valid argument for `release_of`.
+    """
     flags: Mapping[str, str] = field(default_factory=dict)
-    """Flags and variables in force that matter to memory, as `snapshot-count`:
-    `100000`. A default is listed if it is known to be in force. A flag that is missing
-    is not known."""
+    """The flags and environment variables in effect that influence memory usage.
+
+    An example is `{"snapshot-count": "100000"}`. A default value is listed if it is
+    known to apply. If a flag is missing, its value is unknown.
+    """
     counts: Counts
     unseen: tuple[str, ...] = ()
-    """Fields of `counts` that are not known. Ignore their value in `counts`, 0."""
+    """The fields of `counts` that are unavailable. Their value 0 is a placeholder."""
     estimated: Mapping[str, str] = field(default_factory=dict)
-    """Fields of `counts` that were estimated and not read, and from what."""
+    """Maps each estimated field of `counts` to the basis of the estimate."""
     process: ProcessMemory | None = None
-    """None for a process on another machine."""
+    """The memory usage of the process; None if it runs on another machine."""
     baseline: ProcessMemory | None = None
-    """The process before its first request, or when tracing began."""
+    """The process's memory usage before its first request, or when tracing began."""
     traced: Traced | None = None
-    """None while tracing is off, and for a real etcd."""
+    """The traced allocations; None if tracing is off, and for a real etcd."""
     go: GoMemory | None = None
     """Go's memory statistics; None unless the member is a real etcd."""
     health: Health | None = None
-    """None for a snapshot file, which does not record it."""
+    """The member's health; None for a snapshot file, which does not record it."""
     files: Files | None = None
-    """None for a running server."""
+    """Details of the files that were read; None for a running server."""
     past: Past | None = None
-    """None unless the member is a running miniet."""
+    """Past activity that `counts` does not show; None except for a running miniet."""
 
     def __repr__(self) -> str:
         counts = self.counts
@@ -109,17 +113,17 @@ class Capture:
 
     @property
     def live_heap_bytes(self) -> int | None:
-        """Live heap of a real etcd; None if no collection was forced right before."""
+        """A real etcd's live heap; None unless a garbage collection was just forced."""
         go = self.go
         return go.heap_alloc_bytes if go is not None and go.is_collected else None
 
     def to_json(self) -> dict[str, Any]:
-        """Return the capture for `json.dumps`: format, version, and the fields."""
+        """Return a dict for `json.dumps`, with `format`, `version` and all fields."""
         return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
-        """Make a capture from what `to_json` returned.
+        """Build a capture from the output of `to_json`.
 
         Raises:
             ValueError: the document is not a capture, has an unsupported version, or

@@ -93,7 +93,7 @@ class Node:
         self.client_urls: tuple[str, ...] = ()
         """URLs for clients, with the real ports; empty while the server is stopped."""
         self.metrics_urls: tuple[str, ...] = ()
-        """URLs of the status pages, with the real ports; empty while stopped."""
+        """URLs for /metrics and /health, with the real ports; empty while stopped."""
         # The configured URLs; after the first start, the real port replaces port 0.
         self._listen_client_urls = self.config.listen_client_urls
         self._listen_metrics_urls = self.config.listen_metrics_urls
@@ -161,9 +161,10 @@ class Node:
             raise
 
     async def stop(self) -> None:
-        """End endless calls, finish the others, hand over leadership, close the files.
+        """Stop the server; do nothing if it is not running.
 
-        Do nothing if the server is not running.
+        Cancel calls that could run forever, such as watches, and let other calls
+        finish. Then transfer leadership and close the files.
         """
         try:
             await self._to_stop.aclose()
@@ -178,7 +179,7 @@ class Node:
         return self._member.engine.versions.oldest.line
 
     def statistics(self) -> ServerStatistics:
-        """Count what each component holds at this moment.
+        """Return exact counts of each component's items, such as keys and leases.
 
         Raises:
             NotRunningError: the server is not running.
@@ -189,7 +190,7 @@ class Node:
     async def inspect(
         self, key: str | bytes | None = None, prefix: bool = False, *, limit: int = 5
     ) -> "Inspection":
-        """Return the contents of the five structures; see `Server.inspect`.
+        """Return the contents of the storage structures; see `Server.inspect`.
 
         Raises:
             NotRunningError: the server is not running.
@@ -208,12 +209,12 @@ class Node:
     async def capture(
         self, label: str = "", *, with_snapshot: bool = False
     ) -> "Capture":
-        """Read the server's counts, its traced memory and the memory of the process.
+        """Return a `Capture`: item counts, process memory, and any tracemalloc totals.
 
-        While tracing is on, a forked process attributes allocations to components.
-        That takes seconds for millions of them, and the server keeps responding. If
-        the program uses grpcio with its fork support on, which is the default, there is
-        no fork and requests wait.
+        While tracing is on, a forked process attributes allocations to components. This
+        takes seconds for millions of allocations, but the server keeps responding. If
+        the program uses grpcio with fork support enabled (the default), the server does
+        this work without forking, and requests wait until it is done.
 
         Args:
             label: a description that is stored in the capture.
@@ -226,7 +227,7 @@ class Node:
         return await self._memory_reader().capture(label, with_snapshot=with_snapshot)
 
     async def set_tracing(self, on: bool) -> None:
-        """Switch tracemalloc on or off; do nothing if it is already so.
+        """Turn tracemalloc on or off; do nothing if it is already in that state.
 
         Tracing covers the whole process and makes puts much slower. A server
         that switched tracing on switches it off when it stops.
@@ -263,7 +264,7 @@ class Node:
     async def _start(self, listening: Sequence[Listening] | None) -> None:
         """Open addresses and data in turn, and note for each how to release it."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """Gets the error if the member fails after its start."""
+        """A future that receives the exception if the member fails after startup."""
         # asyncio complains about an error that nobody has read; this reads it.
         self.failed.add_done_callback(lambda failed: failed.exception())
         self._durations = Durations()

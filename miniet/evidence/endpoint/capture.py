@@ -24,19 +24,21 @@ def read_capture(
     new_peak: bool = False,
     samples: bool = True,
 ) -> Capture:
-    """Capture what a server's memory holds.
+    """Return a `Capture` of a running server's memory usage.
 
     Args:
-        pid: process of a real etcd on this machine; None: find it. The process tells
-            the flags, connections and resident pages; miniet reports them itself.
+        pid: the process ID of a real etcd on this machine; by default, it is detected.
+            It is used to read etcd's flags, connections and resident pages. A miniet
+            server reports these itself.
         label: a text to keep with the capture, such as what was done before it.
         collect: make a real etcd with --enable-pprof collect its garbage first, so
-            that `go` shows the live heap; the process is read right after that.
+            that `Capture.go` shows the live heap. The process's memory is read right
+            after the collection.
         new_peak: reset the peaks of RSS and of traced bytes after this capture.
-        samples: for a real etcd, assume a typical key length, and read the keys of some
-            leases to estimate those of all.
+        samples: for a real etcd, assume a typical key length, and estimate the number
+            of keys attached to leases from a sample of the leases.
     Raises:
-        ClientError: the server does not respond, or `pid` is another process.
+        ClientError: the server does not respond, or `pid` is not the server's process.
     """
     with EtcdClient(endpoint, credentials=credentials) as client:
         return own_capture(client, label=label, new_peak=new_peak) or read_etcd(
@@ -114,7 +116,7 @@ def set_tracing(
     """Switch the memory tracing of a miniet server on or off.
 
     Args:
-        frame_count: stack frames to keep per block; 0: the server's default.
+        frame_count: stack frames to keep per allocation; 0 uses the server's default.
     Raises:
         ClientError: the server does not respond, or is a real etcd.
     """

@@ -78,7 +78,7 @@ class NetworkStatistics:
 
 @dataclass(slots=True, frozen=True)
 class ServerStatistics:
-    """Exact counts of what each component of a member holds at one moment."""
+    """Exact counts of the items in each component of a member, at one moment."""
 
     raft: RaftStatistics
     """The raft log in memory; `raft.storage` counts its entries and their payload."""
@@ -95,4 +95,4 @@ class ServerStatistics:
     requests: RequestStatistics
     """Open calls; all zero for a member that serves no clients."""
     network: NetworkStatistics = field(default_factory=NetworkStatistics)
-    """The connections to other members, and what waits for them."""
+    """The connections to other members, and the messages queued for them."""

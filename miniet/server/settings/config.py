@@ -39,7 +39,7 @@ class Config(Settings):
     """Immutable server settings, validated on construction.
 
     Each keyword argument is a flag of `miniet serve --help`, with the same meaning
-    and default. Its name has underscores, and a unit suffix for times:
+    and default. Names use underscores instead of hyphens, and durations end in a unit:
 
         --snapshot-count=500            snapshot_count=500
         --election-timeout=2000         election_timeout_ms=2000
@@ -235,11 +235,12 @@ class Config(Settings):
             )
 
     def check_initial_cluster(self) -> None:
-        """Check the initial cluster of a new member; a member with data ignores it.
+        """Validate `initial_cluster`, which only a member without data uses.
 
         Raises:
-            ConfigError: the list omits this member, has other URLs for it in a new
-                cluster, or has no other member to join.
+            ConfigError: `initial_cluster` omits this member, disagrees with the
+                member's advertised peer URLs (for a new cluster), or lists no other
+                member (when joining an existing cluster).
         Source: etcd v3.4.9 embed/etcd.go, StartEtcd.
         """
         text = self.initial_cluster_text
@@ -282,8 +283,8 @@ class Config(Settings):
     def emulates_exactly(self) -> bool:
         """Whether `emulate` was set.
 
-        If not, the server keeps the cluster version of existing data, and the flags
-        and metrics of older releases.
+        If it was not set, the server keeps the cluster version of existing data, and
+        also supports the flags and metrics of older releases.
         """
         return not isinstance(self.emulate, Implied)
 
@@ -411,7 +412,10 @@ class Config(Settings):
 
     @property
     def keepalive_s(self) -> tuple[float, float]:
-        """The effective keepalive interval and timeout; both must be positive."""
+        """The effective keepalive interval and timeout.
+
+        Unless both settings are positive, gRPC's defaults apply to both.
+        """
         given = self.grpc_keepalive_interval_s, self.grpc_keepalive_timeout_s
         return given if min(given) > 0 else _GRPC_KEEPALIVE_S
 
