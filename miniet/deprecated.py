@@ -258,7 +258,7 @@ def moved_attribute(old: str, path: str) -> Any:
 def required(name: str) -> Callable[[], NoReturn]:
     """Return a `default_factory` that keeps a dataclass field mandatory.
 
-    It lets an earlier field have a default without changing the released order.
+    It lets an earlier field have a default without changing the released field order.
     """
 
     def fail() -> NoReturn:
@@ -268,7 +268,7 @@ def required(name: str) -> Callable[[], NoReturn]:
 
 
 def keep_old_names(namespace: dict[str, Any]) -> None:
-    """Make a module, given as its `globals()`, resolve the names that left it."""
+    """Make a module, given as its `globals()`, resolve names that have moved away."""
     module, fallback = namespace["__name__"], namespace.get("__getattr__")
 
     def resolve(name: str) -> object:

@@ -11,7 +11,8 @@ never waits. `finish` runs all steps without interruption.
 Steps are measured in items, not in time, so the core stays deterministic.
 
 Any other code may run at a yield. Do not hold a backend view or cursor, or an iterator
-of the index, across one. Freeing a large list takes time, too: consume it with `drain`.
+of the index, across a yield. Freeing a large list takes time, too: consume it with
+`drain`.
 """
 
 from collections.abc import Callable, Generator, Iterator
@@ -37,8 +38,8 @@ _observers: tuple[Callable[[], None], ...] = ()
 def checkpoint() -> None:
     """Mark a point at which memory may be at a maximum, for tracing to find the peak.
 
-    Every yield of a step is one. Add one where a large temporary object is about to be
-    freed outside of steps.
+    Every yield of a `Steps` generator is a checkpoint. In other code, call this just
+    before a large temporary object is freed.
     """
     for observer in _observers:
         observer()
@@ -109,7 +110,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 def drain(items: list[T]) -> Iterator[list[T]]:
-    """Remove the items from a list and yield them in order, one step's worth each."""
+    """Empty a list, yielding its items in order in batches of `step_items()`."""
     items.reverse()  # removing from the front would move all other items
     while items:
         batch = items[-_STEP_ITEMS:]

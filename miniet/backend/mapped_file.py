@@ -90,7 +90,7 @@ def commit(
 
 
 class Buckets:
-    """The buckets as one transaction sees them: a commit, plus its own writes.
+    """The buckets as a transaction sees them: committed data plus its own writes.
 
     Args:
         databases: LMDB's handle of each bucket.
@@ -105,8 +105,8 @@ class Buckets:
     ) -> None:
         self._txn = txn
         self._databases = databases
-        # A cursor looks on its last page first, so keeping one per bucket makes a get a
-        # quarter faster, and a put a third.
+        # A cursor searches its current page first. Reusing cursors therefore makes a
+        # get a quarter faster, and a put a third faster.
         self._readers = {bucket: self.cursor(bucket) for bucket in databases}
         self._writers = {bucket: self.cursor(bucket) for bucket in databases}
 
@@ -115,7 +115,10 @@ class Buckets:
         self._writers[bucket].put(key, value)
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> bool:
-        """Put a key that sorts last, as a new revision does; else return False."""
+        """Put a key that sorts after all others, as a new revision does.
+
+        Return False, and write nothing, if the key does not sort last.
+        """
         is_added: bool = self._writers[bucket].put(key, value, append=True)
         return is_added
 
@@ -131,7 +134,7 @@ class Buckets:
         return map(self._readers[bucket].get, keys)
 
     def delete(self, bucket: bytes, key: bytes) -> None:
-        """Remove a key, if it exists. Pages that only it needed become free."""
+        """Remove a key, if it exists. Pages that are no longer needed become free."""
         self._txn.delete(key, db=self._databases[bucket])
 
     def cursor(self, bucket: bytes) -> "lmdb.Cursor[memoryview]":

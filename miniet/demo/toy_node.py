@@ -117,7 +117,7 @@ Send: TypeAlias = Callable[[bytes], Awaitable[None]]  # waits while the client i
 
 
 class Response(Protocol):
-    """A message with a header, such as `pb.PutResponse`."""
+    """A response message with a header, such as `pb.PutResponse`."""
 
     header: pb.ResponseHeader
 
@@ -204,7 +204,7 @@ Row: TypeAlias = dict[str, float]  # by column; an unknown value is left out
 
 
 def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
-    """Return the heap as `ToyNode.memory` measures it, and the responses."""
+    """Return the MiB used by responses, and by each structure of `ToyNode.memory`."""
     by_file = snapshot.statistics("filename")
     sizes = heap_sizes(by_file)
     sizes["leases"] = sizes.pop("lease heap")
@@ -249,7 +249,7 @@ async def measure(node: Node) -> AsyncIterator[Row]:
             last_traced_bytes = traced_bytes
             row |= await asyncio.to_thread(measure_heap, tracemalloc.take_snapshot())
         yield row | process
-        # Measuring a large heap gets at most a third of the time.
+        # Spend at most a third of the time measuring, even if the heap is large.
         await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))
 
 
@@ -295,7 +295,7 @@ def decode(method: str, data: bytes) -> Message:
 
 
 def encode(response: Response, revision: int) -> bytes:
-    """Return the bytes to send. Do not keep the message: it has its own copies.
+    """Return the bytes to send. Do not keep `response`: it holds copies of values.
 
     Two copies remain until the client has read them: these bytes, which `responses`
     shows, and grpcio's buffer in C. A value that was read is also in `mapped`. So an
@@ -322,7 +322,7 @@ def encode_events(taken: watch.WatchResponse) -> bytes:
 async def serve(
     node: Node, method: str, messages: AsyncIterator[bytes], call: Call
 ) -> None:
-    """Serve one call. grpcio logs any other exception, and fails the call with it."""
+    """Serve one call. grpcio logs any uncaught exception and fails the call."""
     try:
         if method not in METHODS:
             raise NotImplementedError(unsupported(method))
@@ -360,7 +360,7 @@ class Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]
 
 
 def is_worth_logging(record: logging.LogRecord) -> bool:
-    """grpcio raises InternalError if a client has disconnected, which is no mistake."""
+    """Filter out the harmless InternalError that grpcio raises on a disconnect."""
     error = record.exc_info[1] if record.exc_info else None
     return not isinstance(error, grpc.aio.InternalError)
 

@@ -1,38 +1,41 @@
-"""The sizes and shares from which the doctor reports something, each with its reason.
+"""The doctor's reporting thresholds, each with the reason for its value.
 
-A factor of one estimate stands at the top of that estimate's module. For constants of
-etcd and Go, see `predict.calibration`.
+A constant that only one estimate uses is defined in that estimate's module. For
+constants of etcd and Go, see `predict.calibration`.
 """
 
 from miniet.units import KIB, MIB
 
 NAMES_SHOWN = 3
-"""Keys, clients or requests that one sentence lists."""
+"""The maximum number of keys, clients or requests that one sentence lists."""
 
-# When a part is a finding
+# When a part of the ledger is reported as a finding
 
 FLOOR_BYTES = 4 * MIB
 """The live heap of an empty etcd. Nobody changes a flag to save less than this."""
 LIVE_BYTES_MIN = 28 * MIB
-"""The RSS of an empty etcd. A smaller part is never a finding."""
+"""The RSS of an empty etcd. A smaller part of the ledger is never a finding."""
 RESIDENT_SHARE_MIN = 0.15
-"""Nor is a part whose effect on RSS is a smaller share of the process."""
+"""A part of the ledger that accounts for a smaller share of RSS is not a finding."""
 LOG_BYTES_MIN = 48 * MIB
 """A smaller raft log is normal: kubeadm's 15,000 entries of 3 KiB take this much."""
 HEALTHY_LOG_BYTES = 256 * MIB
-"""A raft log that is seen to cycle below this is normal: 100,000 entries of 2.5 KiB."""
+"""A raft log that is repeatedly truncated before it reaches this size is normal:
+100,000 entries of 2.5 KiB take about this much."""
 FILLING_SHARE = 0.1
-"""A raft log below this share of the memory limit leaves time to see whether the writes
-continue, so its forecast is only a note. A burst at installation stays below it."""
+"""While the raft log is below this share of the memory limit, its forecast is only a
+note: there is still time to see whether the writes continue. A burst of writes during
+an installation stays below this share."""
 CONTINUING_SHARE = 0.5
-"""A burst has ended once the newest 100 entries fall below this share of the recent
-mean. A large write that recurs within 100 entries keeps them above it."""
+"""A burst has ended once the mean size of the newest 100 entries falls below this share
+of the recent mean. A large write that recurs within 100 entries counts as a continuing
+load."""
 HOT_SHARE = 0.3
-"""A key or prefix with this share of the raft log is worth naming as its writer."""
+"""The report names a key or prefix that accounts for this share of the raft log."""
 LARGE_VALUE_BYTES = 100 * KIB
-"""About 50 typical Kubernetes objects. Such a value is worth a note."""
+"""A value this large gets a note. It equals about 50 typical Kubernetes objects."""
 POSSIBLE_WEIGHT = 0.6
-"""The size of a merely possible cause is an upper bound, so it ranks lower."""
+"""The ranking weight of a "possible" finding, whose size is only an upper bound."""
 
 # The database
 
@@ -41,49 +44,59 @@ WASTE_BYTES_MIN = 32 * MIB
 WASTE_SHARE = 0.5
 """The share of the file at which etcd's own fragmentation alert fires."""
 QUOTA_SHARE = 0.8
-"""etcd's own quota alert fires at 95 %, which leaves no time to compact."""
+"""Report a backend at this share of its quota. etcd's own quota alert fires at 95 %,
+which leaves no time to compact."""
 ROOMY_SHARE = 0.64
 """A remedy must bring the backend below this share of its quota, to leave it room."""
 
-# Heap that no part claims
+# Heap that is not attributed to any part of the ledger
 
 NOISE_BYTES = 32 * MIB
-"""Less unclaimed heap may be the error of the model, or of a sampled profile."""
+"""Unattributed heap below this size may be an error of the model or of sampling."""
 NOISE_SHARE = 0.15
-"""The live heap derived from the collector's goal was up to 13 % off."""
+"""The relative error to allow for. Estimates of the live heap from Go's heap goal were
+off by up to 13 %."""
 SUSPECT_SHARE = 0.5
 """A part is a suspect only if it could hold this share of the memory in question."""
 CLOSE_FACTOR = 4
-"""A part that could hold more than this multiple of the heap fits only by chance."""
+"""Without direct evidence, the remaining heap is attributed to the only suspect if that
+suspect could hold at most this multiple of it. A looser match may be chance."""
 UNEXPLAINED_BYTES_MIN = 40 * MIB
-"""Above `NOISE_BYTES`, so that the error of the model alone is never a finding."""
+"""The least unexplained memory to report without a suspect. It exceeds `NOISE_BYTES`,
+so that the error of the model alone is never a finding."""
 UNEXPLAINED_SHARE = 0.2
-"""Above `NOISE_SHARE`, for the same reason."""
+"""The smallest unexplained share to report without a suspect. It exceeds `NOISE_SHARE`,
+so that the error of the model alone is never a finding."""
 
 # Spikes and growth
 
 SPIKE_BYTES_MIN = 48 * MIB
-"""Ordinary startups and bursts of small writes stay below this."""
+"""The smallest heap spike to report. Ordinary startups and bursts of small writes stay
+below this."""
 IDLE_SHARE = 0.25
-"""With less of RSS left over from a spike, nobody would ask where it went."""
+"""Report garbage and freed heap from a spike only if they reach this share of RSS."""
 PAST_SPIKE_BYTES_MIN = 256 * MIB
 """A spike that Go has returned to the OS matters only if it could reach a limit."""
 RISE_BYTES_MIN = 64 * MIB
-"""The garbage of a healthy member moves its RSS by less between two samples."""
+"""The smallest rise to report. On a healthy member, garbage changes RSS by less than
+this between two samples."""
 PEAK_RATIO = 1.5
-"""Go's collections move the RSS of a member under steady load by a smaller factor."""
+"""A peak must reach this multiple of the usual level. Under steady load, garbage
+collection changes RSS by a smaller factor."""
 GROWTH_RATIO = 1.2
-"""Growth must also persist, so a smaller factor is enough to tell it from noise."""
+"""Memory must rise by this factor to count as growth. It is below `PEAK_RATIO`, because
+growth must also persist, which separates it from noise."""
 GROWTH_S_MIN = 60
-"""A shorter rise is a spike, however even it is."""
+"""A rise that lasts less than this is a spike, not growth, even if it is steady."""
 SUDDEN_S = 900
-"""A rise within this time is a spike: it outruns an alert and its operator."""
+"""A rise within this time is a spike: an operator cannot react to an alert in time."""
 SOON_S = 7 * 86400
-"""A forecast within a week cannot wait for the next maintenance window."""
+"""A problem that is forecast within a week cannot wait for the next maintenance
+window."""
 EXTRAPOLATION_MAX = 20
-"""A trend says little beyond this multiple of the period that shows it."""
+"""Extrapolate a trend to at most this multiple of the observed period."""
 CAUSE_SHARE = 0.35
-"""The share of a rise that its cause must explain; garbage makes up half of it."""
+"""The share of a rise that its cause must explain. Half of a rise is garbage."""
 UNUSUAL_FACTOR = 3
 """Ordinary traffic stays below this multiple of its mean since startup."""
 RECENT_S = 600
@@ -97,29 +110,36 @@ LARGE_RESPONSE_BYTES = 4 * MIB
 LARGE_MEAN_BYTES = 64 * KIB
 """Most calls return one key, so a mean this high implies some large responses."""
 STUCK_RANGES = 4
-"""Small reads take a millisecond, so a scrape seldom meets this many in progress."""
+"""This many concurrent Range calls suggest large reads. Small reads take a millisecond,
+so a scrape seldom sees this many in progress."""
 BACKLOG_EVENTS = 100
-"""A stream's channel holds 128 responses; a client that is only busy leaves a few."""
+"""This many pending watch events indicate a client that does not read. A stream's
+channel holds 128 responses, and a client that is merely busy leaves only a few."""
 QUEUED_RESPONSES = 500
-"""Few calls run at a time, so this many encoded responses wait for their clients."""
+"""This many encoded responses in the heap indicate clients that do not read them,
+because only a few calls run concurrently."""
 BATCHED_SHARE = 0.1
-"""Transactions and expiring leases also put some events into shared responses."""
+"""Assume that watchers had to catch up only if this share of events was sent in
+batches. Transactions and expiring leases also produce some batches."""
 FAN_OUT_MIN = 10
-"""Events per write. Kubernetes has one for each API server, so fewer are normal."""
+"""The watch events per write that count as fan-out. Fewer are normal: Kubernetes has
+one event for each API server."""
 BEHIND_ENTRIES = 5_000
 """The default catch-up entries. A follower that is further behind needs a snapshot."""
 
 # Limits
 
 LIMIT_SHARE = 0.85
-"""Above this share of a limit, one ordinary burst can reach it."""
+"""If usage is above this share of a limit, one ordinary burst can reach the limit."""
 CACHE_BYTES_MIN = 128 * MIB
-"""Page cache beyond RSS is reported from two WAL files on; one is always in use."""
+"""The least page cache outside RSS to report. It is the size of two WAL files, because
+one is always in use."""
 JUST_RESTARTED_S = 3600
-"""For this long after a restart, a cached WAL and reset metrics are no finding."""
+"""For this long after a restart, a cached WAL and reset metrics are not reported."""
 PINNED_BYTES_MIN = 256 * MIB
-"""An empty member has two preallocated WAL files, as whoever chose tmpfs knows."""
+"""Report data files on tmpfs or in locked pages only from this size. Less is expected:
+even an empty member has two preallocated WAL files."""
 CACHE_RATIO = 2
-"""A working set this far above RSS misleads whoever reads `kubectl top`."""
+"""If the working set is this multiple of RSS, `kubectl top` is misleading."""
 GOGC_MIN = 25
 """Below this, Go collects over four times as often as by default."""

@@ -130,7 +130,7 @@ class Applier:
         Raises:
             RequestError: the request is refused, and the state did not change.
             NoSpaceError: the space quota is exceeded. If no NOSPACE alarm was active,
-                the write was applied all the same, because every member must do so.
+                the write was still applied, because all members must apply it.
         """
         begun_s = self.clock.monotonic_s()
         is_done = False

@@ -1,10 +1,11 @@
 """`LogSnapshots`: takes raft snapshots, and drops the entries that they replace.
 
-`miniet.releases.Truncation` says when a snapshot is due, and which entries it drops.
+`miniet.releases.Truncation` decides when a snapshot is due and which entries it drops.
 
-`log_bytes_max`, which etcd lacks, adds two rules. A snapshot is saved after half that
-many bytes, because a restart loads all entries since the last one. And whenever the log
-exceeds the limit, its oldest entries are dropped, even catch-up entries.
+`log_bytes_max`, which etcd lacks, adds two rules. First, a snapshot is saved once the
+entries applied since the last one exceed half of this limit, because a restart loads
+them all. Second, whenever the log exceeds the limit, its oldest entries are dropped,
+even catch-up entries.
 
 The limit counts the entries' data, and the log exceeds it in three cases:
 
@@ -12,7 +13,7 @@ The limit counts the entries' data, and the log exceeds it in three cases:
 - During a snapshot send and for 30 s afterwards, the leader keeps the entries after
   that snapshot until the follower has them. Otherwise a follower could never catch up
   under load.
-- The first startup with a new or lower limit loads the log that was written without it.
+- The first startup with a new or lower limit loads a log that predates the limit.
 """
 
 from miniet.clock import Clock
@@ -35,7 +36,8 @@ def truncation_of(config: EngineConfig) -> Truncation:
 class LogSnapshots:
     """Takes snapshots of the applied state, and drops old entries.
 
-    disk_index: index of the last snapshot that was taken for the disk, 0 for none.
+    disk_index: index of the last snapshot that was taken to be saved to disk, 0 for
+        none.
     truncations_total, truncated_entries_total, truncated_bytes_total: since startup.
     """
 
@@ -50,11 +52,11 @@ class LogSnapshots:
         self._config = config
         self._rule = truncation_of(config)
         self._clock = clock
-        # Snapshots on their way to other members, and until when the last one that
-        # arrived may need the entries after it.
+        # The number of snapshots being sent, and the time until which the last
+        # recipient may need the entries that follow its snapshot.
         self._sending_count = 0
         self._needed_until_s = 0.0
-        # The index of the last snapshot for each of these members, by member ID.
+        # The index of the last snapshot sent to each member, by member ID.
         self._sent_indexes: dict[int, int] = {}
         # Size of the entries applied after `disk_index`; counted only with a limit.
         self._applied_bytes = 0
@@ -71,18 +73,18 @@ class LogSnapshots:
             self._applied_bytes += payload_bytes(entries)
 
     def set_disk_index(self, index: int) -> None:
-        """Note a snapshot for the disk; it includes all applied entries."""
+        """Record the index of an on-disk snapshot that covers all applied entries."""
         self.disk_index, self._applied_bytes = index, 0
 
     def is_due(self, applied_index: int) -> bool:
-        """Say whether a snapshot for the disk is due."""
+        """Return whether an on-disk snapshot is due."""
         return (
             applied_index >= self._rule.due_on_disk(self.disk_index)
             or self._applied_bytes > self._config.log_bytes_max // 2
         )
 
     def is_due_in_memory(self, applied_index: int) -> bool:
-        """Say whether a snapshot that stays in memory is due."""
+        """Return whether an in-memory snapshot is due."""
         due = self._rule.due_in_memory(self._storage.snapshot().index)
         return due is not None and applied_index >= due
 
@@ -96,14 +98,14 @@ class LogSnapshots:
         )
 
     def begin_sending(self, member_id: int, index: int) -> None:
-        """Note that the snapshot at `index` is on its way to another member."""
+        """Record that the snapshot at `index` is being sent to another member."""
         if not self.is_held():
             self._sent_indexes.clear()
         self._sending_count += 1
         self._sent_indexes[member_id] = index
 
     def end_sending(self, member_id: int, *, is_sent: bool) -> None:
-        """Note that it arrived, or that the sending failed."""
+        """Record that sending a snapshot to a member has succeeded or failed."""
         self._sending_count -= 1
         if is_sent:
             self._needed_until_s = self._clock.monotonic_s() + SNAPSHOT_HOLD_S
@@ -118,9 +120,10 @@ class LogSnapshots:
         )
 
     def compact(self, snapshot: Snapshot) -> None:
-        """Drop the entries before the snapshot, except for the last ones.
+        """Drop the entries before the snapshot, except for the catch-up entries.
 
-        Do nothing while a member gets a snapshot, or it would need the next at once.
+        Do nothing during or shortly after a snapshot send. Otherwise the recipient
+        would immediately need another snapshot.
         """
         if self.is_held():
             return

@@ -7,26 +7,28 @@ from statistics import fmean
 
 CHUNK_ENTRIES = 100
 RECENT_ENTRIES = 500
-"""How many of the newest raft entries represent the present load. This many average out
-single large writes, but are only a tenth of the 5,000 that etcd keeps by default."""
+"""How many of the newest raft entries represent the present load. 500 entries are
+enough to average out single large writes, yet only a tenth of the 5,000 that etcd keeps
+by default."""
 WINDOWS = range(CHUNK_ENTRIES, RECENT_ENTRIES + 1, CHUNK_ENTRIES)
 PROBE_BYTES_MAX = 256
-"""The most that a probe or a lease grant adds to the WAL, with raft's own records."""
+"""The most bytes that a health probe or a lease grant adds to the WAL, including raft's
+own records."""
 _OUTLIER_SHARE, _OUTLIERS_MAX = 0.05, 50
 
 
 def outlier_count(entry_count: int) -> int:
-    """Return how many large entries are too few to be part of the usual load."""
+    """Return how many of the largest entries to treat as outliers."""
     return min(_OUTLIERS_MAX, int(_OUTLIER_SHARE * entry_count))
 
 
 def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
     """Return the mean size of the newest 100, 200, ... 500 entries.
 
-    The `outlier_count` largest entries count only as much as the next largest one.
+    The `outlier_count` largest entries are capped at the size of the next largest.
 
     Args:
-        sizes: of consecutive entries of the raft log, newest first.
+        sizes: the sizes of consecutive raft log entries, newest first.
     """
     if not sizes:
         return ()
@@ -35,13 +37,14 @@ def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
 
 
 def while_writing(sizes: Sequence[int], writes: Sequence[int]) -> Sequence[int]:
-    """Leave out the entries around the writes, and those of their latest pause.
+    """Return the sizes from the newest write to the oldest, without the latest pause.
 
-    Otherwise, the first write after a pause would add all of its probes to the mean.
+    A pause is a gap of more than `CHUNK_ENTRIES` between two writes. If it were
+    included, the first write after it would add all its health probes to the mean.
 
     Args:
-        sizes: of all entries in the raft log, newest first.
-        writes: the positions of the writes among them.
+        sizes: the sizes of all entries in the raft log, newest first.
+        writes: the positions of the writes in `sizes`.
     """
     if not writes:
         return sizes
@@ -53,5 +56,5 @@ def while_writing(sizes: Sequence[int], writes: Sequence[int]) -> Sequence[int]:
 
 
 def recent_means(sizes: Sequence[int]) -> tuple[int, ...]:
-    """Return the mean of the first 100, 200, ... 500 sizes; empty without any."""
+    """Return the mean of the first 100, 200, ... 500 sizes; () if there are none."""
     return tuple(round(fmean(sizes[:count])) for count in WINDOWS) if sizes else ()

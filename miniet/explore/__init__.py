@@ -12,15 +12,15 @@ actions    validates an action, runs it and describes the result
 sandbox    the members, their clients and a paused put
 readers    clients that the user can stall: watchers and ranges
 members    inspects one member after each change
-rss        replays its requests in `miniet.predict.simulation`
+rss        replays a member's requests in `miniet.predict.simulation`
 projection simulates a larger load, whose settings the reader can change
-projector  the process in which that runs
+projector  the process that runs the projection
 
-The page only draws these values; `report/html/assets/write_path.js` draws an
+The page only draws what it receives; `report/html/assets/write_path.js` draws an
 `Inspection`. No action takes an address or a path, so actions reach only the sandbox.
 
 A put action takes a key of up to 128 bytes and up to 200 values of at most 1 MiB, 16
 MiB in total. The page opens up to four watchers and four slow ranges, keeps 24 rows of
-history, and draws up to 16 items of each structure. `inspect`, `memory` and `predict
---server` report the page's sizes for its endpoint.
+history, and draws up to 16 items of each structure. On the sandbox's endpoint,
+`inspect`, `memory` and `predict --server` report the same sizes as the page.
 """

@@ -12,7 +12,7 @@ from miniet.units import listed
 
 
 class QueueElement:
-    """The time at which to check a lease. Memory: 56 bytes and the time."""
+    """The time at which to check a lease. Memory: 56 bytes, plus the float `time_s`."""
 
     __slots__ = ("lease_id", "position", "time_s")
 
@@ -47,7 +47,7 @@ class LeaseQueue:
         return self._heap[0] if self._heap else None
 
     def earliest(self, limit: int) -> list[QueueElement]:
-        """Return the first elements by time, without visiting the others."""
+        """Return the `limit` earliest elements, without visiting the others."""
         heap = self._heap
         found: list[QueueElement] = []
         candidates = [(heap[0].time_s, 0)] if heap else []
@@ -127,8 +127,8 @@ class LeaseQueue:
 class LeaseExpiredNotifier(DictLike[int, QueueElement]):
     """The queue, with a map from lease ids to elements.
 
-    As in etcd, the element of a revoked lease stays. It is dropped at the top,
-    or reused for a new lease with the same id.
+    As in etcd, the element of a revoked lease stays in the heap. It is dropped when it
+    reaches the top, or reused for a new lease with the same id.
 
     It reads like a dict from lease id to `QueueElement`, the earliest first.
 
@@ -156,11 +156,11 @@ class LeaseExpiredNotifier(DictLike[int, QueueElement]):
         return self._elements[lease_id]
 
     def register_or_update(self, lease_id: int, time_s: float) -> None:
-        """Set the time at which to check the lease; it replaces any earlier time.
+        """Set the time at which to check the lease; it replaces the previous time.
 
         Args:
-            lease_id: kept; pass the int object of the lease, not a copy.
-            time_s: monotonic clock; kept.
+            lease_id: stored by reference; pass the lease's own int object, not a copy.
+            time_s: a time on the monotonic clock; stored by reference.
         """
         element = self._elements.get(lease_id)
         if element is None:
@@ -175,7 +175,7 @@ class LeaseExpiredNotifier(DictLike[int, QueueElement]):
         return None if element is None else (element.lease_id, element.time_s)
 
     def earliest(self, limit: int) -> list[int]:
-        """Return the lease ids of the first elements by time."""
+        """Return the lease ids of the `limit` earliest elements."""
         return [element.lease_id for element in self._queue.earliest(limit)]
 
     def unregister(self) -> None:
@@ -183,7 +183,7 @@ class LeaseExpiredNotifier(DictLike[int, QueueElement]):
         del self._elements[self._queue.pop().lease_id]
 
     def unregister_last(self) -> int:
-        """Drop any one element in O(1); return its lease id. There must be one."""
+        """Drop any element of a non-empty heap in O(1); return its lease id."""
         lease_id = self._queue.pop_last().lease_id
         del self._elements[lease_id]
         if not self._elements:

@@ -92,7 +92,7 @@ class Lessor(DictLike[int, Lease]):
         self._renewed_total = 0
         self.expired_total = 0
         self._is_primary = False
-        # Incremented by `demote`, so that work in steps can notice one.
+        # Incremented by `demote`, so that a `*_steps` method can detect a demotion.
         self._demotions_total = 0
         # Whether the steps of a promotion or demotion are unfinished.
         self._is_changing_role = False
@@ -101,9 +101,10 @@ class Lessor(DictLike[int, Lease]):
     def _clear(self) -> None:
         self._leases: dict[int, Lease] = {}
         self._holder_of_key: dict[bytes, Lease] = {}
-        # Invariant: on the primary, one element for each lease, at its expiry, or later
-        # while the lease waits to be revoked. On other members, only the leases with an
-        # element have an expiry: see `stop_timers_steps`.
+        # Invariant: on the primary, each lease has one heap element. Its time is the
+        # lease's expiry, or a later retry time if the lease awaits revocation. On other
+        # members, a lease has an expiry only until `stop_timers_steps` removes its
+        # element.
         self._notifier = LeaseExpiredNotifier()
         # A heapq of (time, lease id). Empty if this is not the primary.
         self._checkpoint_heap: list[tuple[float, int]] = []
@@ -138,7 +139,7 @@ class Lessor(DictLike[int, Lease]):
             yield 1
 
     def reset(self) -> None:
-        """Forget all leases and keys, and stop being primary; the store keeps them."""
+        """Drop all leases and keys from memory, not from the store, and demote."""
         self.demote()
         self._clear()
 
@@ -149,7 +150,8 @@ class Lessor(DictLike[int, Lease]):
 
         Args:
             lease_id: int64, not 0; may be negative.
-            ttl_s: whole seconds; raised to the minimum, so it may be 0 or negative.
+            ttl_s: whole seconds; a TTL below `min_ttl_s`, even a negative one, is
+                raised to that minimum.
         Returns:
             The lease with the granted TTL. Do not change it.
         Raises:
@@ -284,11 +286,11 @@ class Lessor(DictLike[int, Lease]):
         return self._leases.get(lease_id)
 
     def leases(self) -> list[Lease]:
-        """Return all leases, the next to expire first; if not primary, as granted."""
+        """Return all leases: by expiry on the primary, otherwise in grant order."""
         return finish(self.leases_steps())
 
     def leases_steps(self) -> Steps[list[Lease]]:
-        """Run `leases` in steps, for the leases that exist at the first one."""
+        """Run `leases` in steps, for the leases that exist at the first step."""
         return self._sorted_steps(attrgetter("expiry_s"))
 
     def _sorted_steps(self, key: Callable[[Lease], float]) -> Steps[list[Lease]]:
@@ -340,7 +342,7 @@ class Lessor(DictLike[int, Lease]):
         return self._is_primary
 
     def promote(self, extend_s: float) -> None:
-        """Become primary; every lease gets its full TTL and `extend_s` more from now.
+        """Become primary; every lease restarts with its full TTL plus `extend_s`.
 
         Args:
             extend_s: one election timeout, for clients that could not renew while
@@ -370,7 +372,8 @@ class Lessor(DictLike[int, Lease]):
     def demote(self) -> None:
         """Stop being primary: leases no longer expire here and cannot be renewed.
 
-        This runs only the first of the `stop_timers_steps`; run the others soon.
+        This runs only one step of `stop_timers_steps`; the caller must run that method
+        to completion soon.
         """
         self._is_primary, self._is_changing_role = False, True
         self._demotions_total += 1
@@ -429,7 +432,7 @@ class Lessor(DictLike[int, Lease]):
         return finish(self.take_expired_steps(limit))
 
     def take_expired_steps(self, limit: int = REVOKE_RATE // 2) -> Steps[list[int]]:
-        """Run `take_expired` in steps; there may be any number of revoked leases."""
+        """Run `take_expired` in steps, since it may drop many revoked leases."""
         now_s, demotions = self._now_s(), self._demotions_total
         retry_s = now_s + self._expired_retry_interval_s
         expired: list[int] = []
@@ -451,7 +454,7 @@ class Lessor(DictLike[int, Lease]):
     def take_checkpoints(self, limit: int = CHECKPOINT_BATCH) -> list[tuple[int, int]]:
         """Return the checkpoints to propose now, as (lease id, remaining seconds).
 
-        Call this every 500 ms, and immediately again if the result is full.
+        Call this every 500 ms, and immediately again if it returns `limit` items.
         The next checkpoint of a lease is scheduled when this one is applied. A lease
         that was renewed less than a second ago is left out; as in etcd, it then gets no
         checkpoint before the next promotion.

@@ -1,32 +1,33 @@
 """Find the component that a traced block belongs to, from the block's frames.
 
-The innermost frame inside the package of a component decides. All other frames are
-skipped: the standard library, libraries, `pb`, `client`, `lab`, `cli`, tests, and
-the modules at miniet's root. So the nodes of a `SortedDict` count for the component
-that fills it. A block without such a frame is unattributed. So is a block that `memory`
-or `trace` allocates: a measurement must not count for the server that takes it.
-Nor does the code of a module count for the component that first imports it.
+A block is attributed by its innermost frame that lies in a component's package. All
+other frames are skipped: the standard library, other libraries, `pb`, `client`, `lab`,
+`cli`, tests, and miniet's top-level modules. So the nodes of a `SortedDict` are
+attributed to the component that fills it. A block without such a frame is unattributed.
+Blocks that `memory` or `trace` allocates are also unattributed, so that measuring a
+server does not add to its size. A module's code is not attributed to the component that
+first imports it.
 
-A block thus counts for the package that allocated it. That package also keeps the
+A block thus belongs to the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
 made, and let no other component append to your containers.
-`tests/memory/test_boundaries.py` checks every component. These are all exceptions:
+`tests/memory/test_boundaries.py` checks every component. The only exceptions follow.
 
-The keyIndex holds no values, so the values that pass through `mvcc` count for their
+The keyIndex holds no values, so values that pass through `mvcc` are attributed to their
 holder: the request, or the watchers that read the history. The modules that only encode
-and decode them are skipped, like a library. A decoded request counts for the server,
-and so do the temporary views through which a defragmentation reads the backend.
+and decode values are skipped, like a library. Decoded requests are attributed to the
+server, as are the temporary views through which a defragmentation reads the backend.
 
 Shared payload is attributed once, to the component that made it. `SHARED` names the
-component that keeps it, and the count that shows it:
+component that keeps it, and the `Counts` field that measures it:
 
 - watch makes the events of the last response taken from a watch stream; the server
   holds them until the client has read them.
 - mvcc makes the revision numbers of a waiting event; watch keeps them. They take up
-  to 64 bytes, which matters only if keys and values are as small.
+  to 64 bytes, which matters only if keys and values are similarly small.
 - The server makes the callback that responds once an entry is applied; engine keeps it.
-- raft makes the messages to other members; the server queues them. Their entries are
-  the log's own.
+- raft makes the messages to other members; the server queues them. They share their
+  entries with the raft log.
 
 tracemalloc does not see native memory. Reports list it as `unexplained` or as the
 mapped backend:
@@ -87,7 +88,7 @@ _LIBRARIES = {
 }
 """Paths of modules that belong to no component, by the component that uses them most.
 
-Only `_CODECS` match "miniet/mvcc/": its other modules have a component already.
+"miniet/mvcc/" affects only `_CODECS`: the other mvcc modules already have a component.
 """
 _claimed: dict[Component, tuple[str, ...]] = {}
 
@@ -101,7 +102,7 @@ class SharedPayload:
     """The component that the data is attributed to."""
     kept_by: Component
     seen_in: str = ""
-    """Field of `Counts` that tells how much data it is; empty if there is none."""
+    """Field of `Counts` that measures this data; empty if there is none."""
 
 
 SHARED = (
@@ -134,7 +135,7 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
     Args:
         frames: innermost first.
     Returns:
-        The component and the frame that decided; None if no frame is a component's.
+        The component and its frame; None if no frame belongs to a component.
     """
     for frame in frames:
         component = component_of(frame[0])
@@ -153,7 +154,7 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
 def claim_libraries() -> None:
     """Attribute a library's blocks to its main user, if no frame names a component.
 
-    That is right only in a process that runs nothing but a server.
+    Call this only in a process that runs nothing but a server.
     """
     _claimed.update(_LIBRARIES)
 

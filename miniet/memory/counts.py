@@ -1,4 +1,4 @@
-"""`Counts`: what a member holds, as numbers that mean the same in Python and in Go."""
+"""`Counts`: a member's object counts and sizes, defined alike for miniet and etcd."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
@@ -17,7 +17,7 @@ def _count(source: str) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Counts:
-    """Counts and payload sizes of one moment; 0 if the reader cannot see a count.
+    """Counts and payload sizes at one moment; a count that is unavailable is 0.
 
     Each field names the statistics field that it is read from.
     """
@@ -39,8 +39,8 @@ class Counts:
     raft_inflight_count: int = _count("raft.inflight_message_count")
     """Messages with entries that a leader has sent and that are not acknowledged."""
     raft_inflight_bytes: int = _count("raft.inflight_payload_bytes")
-    """Size of the entries in these messages. The raft log has the same entries, so they
-    take memory of their own only after the log has dropped them."""
+    """Size of the entries in unacknowledged messages. They are shared with the raft
+    log, so they take extra memory only after the log has dropped them."""
 
     key_count: int = _count("store.key_count")
     """Live keys."""
@@ -69,9 +69,9 @@ class Counts:
     """Lengths of all keys and values put since startup."""
 
     backend_size_bytes: int = _count("backend.size_bytes")
-    """Pages of the backend ever allocated: etcd's DbSize."""
+    """Size of all allocated backend pages, including free ones: etcd's DbSize."""
     backend_in_use_bytes: int = _count("backend.size_in_use_bytes")
-    """Pages that hold something: etcd's DbSizeInUse."""
+    """Size of the backend pages that hold data: etcd's DbSizeInUse."""
     backend_opened_bytes: int = _count("backend.opened_size_bytes")
     """Size of the file when it was opened or last defragmented. At that moment the
     kernel reads in the whole file (bbolt maps it with MAP_POPULATE)."""
@@ -122,12 +122,12 @@ class Counts:
     pending_event_count: int = _count("watch.pending_event_count")
     """Events in the waiting responses, counted once per watcher."""
     held_event_count: int = _count("watch.held_event_count")
-    """Distinct events that wait, in streams or elsewhere."""
+    """Distinct undelivered events, queued in streams or kept by victim watchers."""
     held_event_bytes: int = _count("watch.held_event_bytes")
-    """Encoded size of the distinct events that wait."""
+    """Encoded size of the distinct undelivered events."""
 
     calls_in_flight: int = _count("requests.calls_in_flight")
-    """gRPC calls that have begun and not ended, streams among them."""
+    """gRPC calls that have begun and not ended, including streams."""
     response_in_flight_bytes: int = _count("requests.response_in_flight_bytes")
     """Size of the range responses that clients have not yet read."""
     response_in_flight_bytes_max: int = _count("requests.response_in_flight_bytes_max")
@@ -140,10 +140,10 @@ class Counts:
     peer_snapshot_count: int = _count("network.snapshots_sending_count")
     """Snapshots being sent to peers, during which the raft log is not truncated."""
     peer_received_bytes_total: int = _count("network.received_bytes_total")
-    """Bytes that other members have sent since startup, databases included."""
+    """Bytes that other members have sent since startup, including snapshots."""
 
     wal_pending_bytes: int = _count("wal.pending_bytes")
-    """Bytes of records encoded and not yet written."""
+    """Bytes of WAL records that are encoded and not yet written."""
 
     @classmethod
     def of(cls, statistics: Any, *, connection_count: int = 0) -> Self:
@@ -170,7 +170,7 @@ class Counts:
         """Make counts from what `to_json` returned; a missing field is 0.
 
         Raises:
-            ValueError: a field is unknown, or its value is no count.
+            ValueError: a field is unknown, or its value is not a valid count.
         """
         if not isinstance(document, Mapping):
             raise ValueError("counts must be a JSON object that maps names to numbers")
@@ -188,7 +188,7 @@ class Counts:
         return cls(**document)
 
     def payload_bytes(self, component: Component) -> int:
-        """Return how many bytes sent by clients a component keeps in memory."""
+        """Return the size of the client data that a component keeps in memory."""
         return sum(getattr(self, name) for name in _PAYLOADS[component])
 
     def to_json(self) -> dict[str, int]:

@@ -24,7 +24,7 @@ EMPTY: Final = b""
 _FORMAT: Final = struct.Struct(">QxQ")  # of `revision_key`
 REVISION_BYTES: Final = _FORMAT.size
 
-# Ranges need the last revision of every key. A function for that would cost them 10%.
+# A range reads the last revision of every key. A wrapper function would slow it by 10%.
 read: Final = _FORMAT.unpack_from
 LAST: Final = -REVISION_BYTES
 """`read(revisions, LAST)` returns the last revision as (main, sub)."""
@@ -32,13 +32,14 @@ LAST_KEY: Final = slice(LAST, None)
 """`revisions[LAST_KEY]` is the last revision's backend key; empty if there is none."""
 
 COPIED_BYTES_MAX: Final = 512
-"""Up to this size (30 revisions), revisions are `bytes`, which each put copies: they
-take 24 bytes less than a `bytearray` and reserve no space. Longer histories are a
-`bytearray`, which grows in place and reserves an eighth, so that puts stay fast."""
+"""Up to this size (30 revisions), a history is stored as `bytes`. Each put copies it,
+but it is 24 bytes smaller than a `bytearray` and has no spare capacity. A longer
+history is a `bytearray`, which grows in place and overallocates by an eighth, so that
+puts stay fast."""
 
 
 def append(revisions: Revisions, main: int, sub: int) -> Revisions:
-    """Return the revisions with one more; a long list is changed in place.
+    """Append (main, sub) and return the result; a long list is changed in place.
 
     Old revisions let clients read and watch the past. etcd appends them to the slice
     `generation.revs`. The values are in the backend, not here.

@@ -32,7 +32,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     dict and list; 17 bytes for each further change, and a `Generation` per deletion.
 
     Args:
-        keeps_deletes: a compaction keeps deletions at its own revision.
+        keeps_deletes: whether to keep tombstones at exactly the compacted revision.
 
     live_count: keys that exist now.
     generation_count: generations of all keys; a deleted key has an empty one, too.
@@ -116,7 +116,9 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
             The key's entry; its `created_main` and `version` are those of this put.
         Raises:
             InvariantError: the revision is not above the newest one of the key.
-        Memory: 17 bytes; a new key: its entry. Cost: O(1); a new key: O(log n).
+        Memory: 17 bytes, or a whole `KeyIndex` for a new key.
+
+        Cost: O(1), or O(log n) for a new key.
         """
         entry = self._entries.get(key)
         if entry is None:
@@ -189,7 +191,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def scan(
         self, key: bytes, range_end: bytes, expected: int = 0, *, reverse: bool = False
     ) -> Iterator[list[KeyIndex]]:
-        """Yield what `walk` does, in batches; the index may change between them.
+        """Like `walk`, but yield batches; the index may change between batches.
 
         Args:
             expected: number of entries after which the caller will probably stop; it
@@ -229,7 +231,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def matches(
         self, key: bytes, range_end: bytes, at: int
     ) -> Iterator[tuple[Found, bytes]]:
-        """Yield what `alive` does, each with its key."""
+        """Like `alive`, but yield each result together with its key."""
         for entry in self.walk(key, range_end):
             found = entry.get(at)
             if found is not None:
@@ -269,7 +271,10 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def tombstone_all(
         self, entries: list[KeyIndex], main: int, sub: int
     ) -> list[bytes]:
-        """Delete live keys, numbered from `sub`; return the backend key of each."""
+        """Delete live keys, and return the backend keys of their tombstones.
+
+        The tombstones get consecutive sub revisions, starting at `sub`.
+        """
         backend_keys = [
             entry.tombstone(main, number) + TOMBSTONE_MARK
             for number, entry in enumerate(entries, sub)
@@ -286,7 +291,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         """Compact up to `limit` keys from `start` on; writes may happen between calls.
 
         Args:
-            keep: gets the backend keys that must stay.
+            keep: the backend keys that must survive are added to this set.
             start: the first key to compact; empty = begin a new compaction.
             limit: 0 = all keys.
         Returns:
@@ -325,7 +330,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def keep(self, at: int) -> set[bytes]:
         """Return the backend keys of all puts that a read at `at` sees.
 
-        Memory: about 100 bytes per key, while the caller holds it. Cost: O(keys).
+        Memory: about 100 bytes per key, while the caller holds the set. Cost: O(keys).
         """
         return finish(self.keep_steps(at))
 
@@ -406,7 +411,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         self._count_new(len(new_keys), sum(map(len, new_keys)), mains[-1])
 
     def restore_tombstone(self, key: bytes, main: int, sub: int) -> None:
-        """Record a deletion whose puts are compacted; it was read at start-up."""
+        """Record a tombstone read at startup, whose key's puts were all compacted."""
         key_copy = bytes(memoryview(key))  # until the next compaction
         self._insert(key_copy, main, sub, main, 1).close()
         self._count_deleted([key_copy], main)

@@ -52,7 +52,7 @@ class ReadTxn:
         return f"<{type(self).__name__} revision={self.revision}>"
 
     def range(self, query: RangeQuery) -> RangeResult:
-        """Run `query`; the result has its own bytes, unless the store `returns_views`.
+        """Run `query`; copy the results unless the store's `returns_views` is set.
 
         Raises:
             FutureRevisionError, CompactedError: the query's revision cannot be read.
@@ -89,7 +89,7 @@ class ReadTxn:
         ).steps(current, counts)
 
     def _begin_range(self, revision: int, current: int) -> int:
-        """Count a range and return the main revision to read at."""
+        """Update the range counters, and return the main revision to read at."""
         self._count_operation()
         self._store.range_total += 1
         if revision > current:
@@ -130,7 +130,7 @@ class ReadTxn:
         return [] if found is None else [found]
 
     def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
-        """Run `find` in steps, but return only one field of each `Found`."""
+        """Run `find` in steps, but return only `found[place]` for each result."""
         at = self._begin_range(0, self._seen_revision())
         numbers: list[int] = []
         for entries in self._store.index.scan(key, range_end):
@@ -203,7 +203,8 @@ class WriteTxn(ReadTxn):
 
     def __init__(self, store: KeySpace) -> None:
         super().__init__(store)
-        # For a deletion, only the key: most events of a large delete are never needed.
+        # A deletion is stored as only its key, because most events of a large delete
+        # are never needed.
         self._changes: list[Event | bytes] = []
         self._has_deletions = False
         self._is_open = True
@@ -245,7 +246,7 @@ class WriteTxn(ReadTxn):
     def put(
         self, key: bytes | memoryview, value: bytes | memoryview, lease: int = 0
     ) -> int:
-        """Put a pair; detach the key from its old lease and attach it to `lease`.
+        """Put a key-value pair, and move the key from its old lease to `lease`.
 
         Args:
             key: 1 byte or more; copied if it is new.
@@ -255,8 +256,8 @@ class WriteTxn(ReadTxn):
             The main revision of this transaction.
         Raises:
             RequestError: `lease` does not exist (the lessor's error); nothing changed.
-        Memory: an index entry for a new key, else 17 bytes; the encoded pair until
-            neither `changes` nor a watcher needs it.
+        Memory: an index entry for a new key, otherwise 17 bytes. The encoded key-value
+            pair stays in memory while `changes` or a watcher refers to it.
         """
         self._require_open()
         store = self._store
@@ -292,7 +293,7 @@ class WriteTxn(ReadTxn):
             key, range_end: as in `RangeQuery`.
         Returns:
             (number of deleted keys, revision). The revision is this transaction's if it
-            has changed anything so far, else the one before.
+            has changed anything so far, otherwise the store's current revision.
         """
         return finish(self.delete_range_steps(key, range_end))
 
@@ -349,9 +350,9 @@ class WriteTxn(ReadTxn):
         checkpoint()
 
     def prepare_end_steps(self) -> Steps[None]:
-        """Hand over the events in steps, so that `end` is quick; call this last.
+        """Prepare the watch events in steps, so that `end` is quick; call this last.
 
-        Even a few events are long work if they have many watchers.
+        Even a few events take a long time if they have many watchers.
         """
         prepare = self._store.prepare_changes
         if prepare is not None and len(self._changes) > 1:

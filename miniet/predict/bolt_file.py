@@ -1,4 +1,4 @@
-"""`BoltFile`: bbolt's file, and how much of it is resident, one commit at a time.
+"""`BoltFile`: simulates the size and the resident part of bbolt's file, per commit.
 
 bbolt writes with system calls, and reads through a memory map. So a page counts toward
 RSS only once it has been read.
@@ -15,9 +15,11 @@ from miniet.predict.mapped_pages import defragmented_length
 LEAF_VALUES = 3
 """The last leaf has two to four values, however large: bbolt splits it at five."""
 REUSED_SHARE = 0.6
-"""A leaf needs adjacent pages, so only this share of a freed one is reused. Fitted."""
+"""The share of a freed leaf that is reused, fitted to measurements. It is below 1
+because a leaf needs adjacent pages."""
 TOUCHED_SHARE = 1.3
-"""Linux maps whole runs of cached pages, and so more than was read. Fitted."""
+"""Bytes that become resident per byte read, fitted to measurements. Linux maps whole
+runs of cached pages, not only the page that was read."""
 
 
 class BoltFile:
@@ -29,10 +31,10 @@ class BoltFile:
 
     def __init__(self, step: int) -> None:
         self.size = 0.0
-        """All pages that were ever written: etcd's DbSize."""
+        """The size of all pages that were ever written: etcd's DbSize."""
         self.resident = 0.0
         self.length = float(step)
-        """With its unused end: what `ls` shows."""
+        """The file size that `ls` shows, including the unused space at the end."""
         self._step = step
         self._opened = self._free = self._leaf_max = 0.0
         self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
@@ -44,7 +46,7 @@ class BoltFile:
 
     @property
     def resident_range(self) -> tuple[int, int]:
-        """The least and the most that can be resident at another pace of commits."""
+        """The lower and upper bounds of `resident`, which depends on commit timing."""
         most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened)
         least = min(self._opened, self.size - self._free)
         return round(least), round(most + fitted.FAULT_BYTES)
@@ -62,7 +64,7 @@ class BoltFile:
         self._leaf_max = max(self._leaf_max, self.leaf)
 
     def read(self, share: float) -> None:
-        """Read a share of all records."""
+        """Simulate reading a fraction of the records, which makes them resident."""
         self._touch(min(1, share) * max(0, self.size - self.resident))
 
     def compact(self, in_use: float, read_share: float = 1) -> None:
@@ -73,11 +75,11 @@ class BoltFile:
             self._leaf.popleft()
 
     def replace(self, size: float, *, is_defragmented: bool) -> None:
-        """Open another file: a defragmented copy, or the leader's."""
+        """Replace the file with a defragmented copy or the leader's snapshot."""
         if is_defragmented:
             self.size, self._free = size, 0
             self.length = defragmented_length(round(size), self._step)
-        else:  # the leader's has an old copy of its last leaf, too
+        else:  # the leader's file has an old copy of its last leaf, too
             self._free = self.leaf
             self.size = self.length = size + self.leaf
         self.open()

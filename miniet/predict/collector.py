@@ -1,9 +1,9 @@
-"""`Collector`: Go's garbage collector and scavenger, one allocation at a time.
+"""`Collector`: simulates Go's garbage collector and scavenger, per allocation.
 
 The heap grows with every allocation until it nears the goal. Then a collection frees
 the garbage, and sets the next goal to what is left plus `GOGC` percent. Freed pages
-stay resident, and new allocations reuse them. The scavenger returns only those above
-the new goal.
+stay resident, and new allocations reuse them. The scavenger returns only the pages in
+excess of the new goal to the OS.
 
 Source: Go 1.26, runtime/mgcpacer.go and mgcscavenge.go.
 """
@@ -12,18 +12,20 @@ from miniet.predict import calibration as fitted
 from miniet.predict.heap_pages import heap_goal
 
 EARLY_SHARE = 0.07
-"""Go collects while the program runs, so it begins early, and a small heap ends this
-share below the goal. Measured with `GODEBUG=gctrace=1`."""
+"""A small heap peaks this share below its goal, because Go collects concurrently with
+the program and so starts early. Measured with `GODEBUG=gctrace=1`."""
 EARLY_BYTES_MAX = fitted.HEAP_MIN_BYTES
-"""Values have no pointers to follow, so a large heap is collected just as quickly, and
-Go begins as late as it may (`maxTrigger`)."""
+"""The most bytes by which a heap peaks below its goal. Values contain no pointers, so
+Go scans a large heap as quickly as a small one, and starts collecting as late as it may
+(`maxTrigger`)."""
 RETAINED_SHARE = 1.1
 """The scavenger keeps a tenth more than the goal (`retainExtraPercent`)."""
 RETURNED_SHARE = 0.2
-"""How much of the excess it returns in about 100 ms. It may use only 1% of a CPU, and
-spares pages that were busy in the last cycle. Fitted."""
+"""The share of excess pages that the scavenger returns to the OS in about 100 ms,
+fitted to measurements. The scavenger may use only 1% of a CPU, and skips pages that
+were in use during the last cycle."""
 PAGE_SHARE = fitted.SPAN_SHARE[1] + fitted.RUNTIME_SHARE
-"""Pages per byte of heap: spans are not full, and the runtime has tables about them."""
+"""Resident bytes per byte of heap, including unused span space and span metadata."""
 
 
 class Collector:
@@ -56,6 +58,6 @@ class Collector:
         self.scavenge()
 
     def scavenge(self, share: float = RETURNED_SHARE) -> None:
-        """Return a share of the pages that the heap will not need in this cycle."""
+        """Release to the OS a share of the pages that this cycle will not need."""
         needed = max(PAGE_SHARE * self.size, self._retained)
         self.resident -= share * max(0, self.resident - needed)

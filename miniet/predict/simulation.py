@@ -1,8 +1,9 @@
-"""`Simulation`: how the RSS of an etcd arises, one request at a time.
+"""`Simulation`: simulates the RSS of an etcd member, one request at a time.
 
-Each request allocates, and keeps a part of that for a while. `Collector` decides when
-the rest is freed, and `BoltFile` which pages of the backend are resident. Nothing else
-moves RSS: a compaction frees no heap, and a small put may start a large collection.
+Each request allocates memory, and some of it stays live for a while. `Collector`
+decides when garbage is freed, and `BoltFile` decides which backend pages are resident.
+Nothing else changes RSS: a compaction frees no heap, and a small put may start a large
+collection.
 
 Sizes are bytes. Fitted constants come from random histories on etcd 3.6, with one
 client that waits for each response; `make lessons` scores them on other histories.
@@ -24,27 +25,32 @@ from miniet.releases import LogPosition, Truncation
 from miniet.units import KIB, MIB
 
 CLIENT_COPIES = 2
-"""The part of `PUT_COPIES` that a follower saves, having no client. Measured."""
+"""A follower has no client, so it makes this many fewer copies of a value than
+`PUT_COPIES`. Measured."""
 HELD_COPIES = 6
 """Copies of a value that survive a collection during its put: those in use, those in
 gRPC's buffer pool, and those made while the collector runs. Fitted."""
 ROUND_TRIP_S = 0.005
-"""A put waits for its WAL sync, and in a cluster for the followers' too. Fitted."""
+"""The fitted time that a put waits for its WAL sync. In a cluster, the put also waits
+for the followers' syncs."""
 SNAPSHOT_BYTES = 190 * KIB
-"""Garbage of a raft snapshot, with its forced commit and its log lines. Fitted."""
+"""The fitted garbage from one raft snapshot, its forced commit and its log lines."""
 STARTUP_BYTES = 6 * MIB
-"""Garbage of a startup. Fitted."""
+"""The garbage that a startup produces, fitted to measurements."""
 WAL_COPIES = 4
-"""A restart reads its WAL twice, and makes a record and an entry of each value."""
+"""Copies of each value at a restart: etcd reads the WAL twice, and each pass allocates
+a record and an entry."""
 WAL_HELD_BYTES = 16 * MIB
-"""The most of those records that survive a collection, beside the entries. Fitted."""
+"""The most bytes of WAL records that survive a collection during a restart, not
+counting the decoded entries. Fitted to measurements."""
 PIECES = 4
-"""Most allocations are many objects, so a collection can fall in the middle of one."""
+"""Each simulated allocation is split into this many pieces. It usually stands for many
+objects, so a collection can start partway through it."""
 SAMPLES_MAX = 600
 
 LIVE_PARTS = ("raft_log", "index", "buffers", "leases", "watchers", "server", "fixed")
-"""`buffers` are the backend's; `server` is requests and responses in flight; `fixed` is
-the heap of an empty etcd."""
+"""The parts of the live heap. `buffers` is the backend's buffers; `server` is requests
+and responses in flight; `fixed` is the heap of an empty etcd."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,14 +59,14 @@ class Sample:
 
     number: int
     allocated: float
-    """All allocations so far, which serve as a clock."""
+    """The total bytes allocated so far; used as the time axis."""
     parts: dict[str, int]
-    """`LIVE_PARTS`, `garbage`, `freed` heap, the mapped `backend`, and `idle`: the
-    program and Go's runtime. Their sum is RSS."""
+    """RSS by part: the `LIVE_PARTS`, `garbage`, `freed` (heap), `backend` (mapped
+    pages) and `idle` (the program and Go's runtime)."""
     goal: int
-    """Go's goal for the heap, plus the program, which is drawn below the heap."""
+    """Go's heap goal plus the program's size, on which the graph stacks the heap."""
     is_collection: bool
-    """Whether a collection begins."""
+    """Whether a garbage collection begins at this sample."""
 
 
 def write_seconds(size: float, peer_count: int = 0) -> float:
@@ -75,7 +81,8 @@ class Simulation:
         self, profile: Profile, rule: Truncation, peer_count: int = 0, gogc: int = 100
     ) -> None:
         self.samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
-        """The last turning points, oldest first."""
+        """The most recent samples, taken at turning points of memory use such as
+        collections; oldest first."""
         self.file = BoltFile(profile.release.file_step_bytes)
         self.position = LogPosition()
         self.is_leader = True
@@ -123,16 +130,15 @@ class Simulation:
         self._in_flight = 0
 
     def pause(self) -> None:
-        """End a series of writes. The next begins midway between two commits."""
+        """End a series of writes. The next series starts midway between commits."""
         self._commit()
         self._batch_s = fitted.BATCH_S / 2
 
     def read(self, size: float, stored: float, count: int = 1) -> None:
-        """Decode `size` of the `stored` values, and encode them into a response.
+        """Decode `size` bytes out of the `stored` total, and encode a response.
 
-        This is a range, or the history for a watcher that catches up. With a `count`,
-        that many decode at the same time, and each drops its values once it has
-        encoded them.
+        This simulates a range, or a watcher that catches up. `count` is the number of
+        concurrent readers. Each drops its decoded values once it has encoded them.
         """
         self.file.read(count * size / stored)
         self._allocate(count * size, held=count * size)
@@ -145,7 +151,7 @@ class Simulation:
         """Delete all but `stored` bytes from the backend. This frees no heap.
 
         Args:
-            read_share: of the records, those up to the compaction's revision.
+            read_share: the fraction of records at or below the compaction's revision.
         """
         self._commit()
         self._empty_buffers()
@@ -181,7 +187,8 @@ class Simulation:
         """Start a new process, which reads its WAL and every record of its backend.
 
         Args:
-            log_bytes: to read in place of the entries since the last snapshot on disk.
+            log_bytes: the size of the raft log to load. By default, that of the entries
+                since the last snapshot on disk.
         """
         self._log.extendleft(reversed(self._dropped))
         self._live["raft_log"] += sum(size for _, size in self._dropped)
@@ -202,8 +209,8 @@ class Simulation:
     def idle(self, seconds: float) -> None:
         """Let time pass. Go collects every two minutes, even without allocations.
 
-        After the first of these it returns little, because the scavenger spares pages
-        that were busy in the last cycle.
+        The first forced collection returns little memory to the OS, because the
+        scavenger skips pages that were in use during the last cycle.
         """
         due, left_s = divmod(self._idle_s + seconds, fitted.FORCED_COLLECTION_S)
         forced_count = self._forced_count + int(due)
@@ -214,14 +221,14 @@ class Simulation:
             self._heap.scavenge(share=1)
 
     def hold(self, sizes: Mapping[str, float]) -> None:
-        """Set some `LIVE_PARTS`, such as the events that wait for slow watchers."""
+        """Set the sizes of some `LIVE_PARTS`, such as the backlog of slow watchers."""
         self._live |= sizes
         self._allocate(max(0, sum(self._live.values()) - self._heap.size))
 
     def sample(self, *, is_collection: bool = False) -> Sample:
-        """Add the present to `samples`, and return it."""
+        """Append a sample of the current state to `samples`, and return it."""
         heap, live = self._heap, self._live
-        # The channels to the peers count as heap, but half of them is never touched.
+        # Peer channels count as heap, but half of their memory never becomes resident.
         outside: float = self._profile.release.program_bytes
         outside -= self._peer_count * fitted.PEER_BYTES / 2
         parts = live | {
@@ -305,5 +312,5 @@ class Simulation:
         return dropped
 
     def _empty_buffers(self) -> None:
-        """A commit without puts drops the buffers."""
+        """Drop the backend's buffers, as a commit without puts does."""
         self._slots, self._live["buffers"] = {}, 0

@@ -18,15 +18,15 @@ from miniet.units import listed, size
 class MemoryStorage:
     """Keeps every entry since the last compaction: the raft log in etcd's memory.
 
-    The application writes entries first to the files, then here. A *dummy* entry
+    The application writes entries first to the WAL, then here. A *dummy* entry
     without data comes before the first entry: it keeps the index and term of the last
     compacted entry.
 
-    It reads like a list of the other entries: `log[0]` is the oldest, whatever its
-    `index`, and `log[-1]` the newest.
+    The storage reads like a list without the dummy: `log[0]` is the oldest, whatever
+    its `index`, and `log[-1]` the newest.
 
     Memory: per entry a list slot, an `Entry` and its data, until `compact` or
-    `apply_snapshot` drops them. One caller at a time; no lock.
+    `apply_snapshot` drops them. The class is not thread-safe.
     Source: etcd-io/raft v3.6.0 storage.go, MemoryStorage.
     """
 
@@ -135,7 +135,7 @@ class MemoryStorage:
 
         They replace all stored entries from the index of the first one on. Entries
         that were already compacted are skipped. The storage keeps the entries, but not
-        the sequence.
+        the list that holds them.
 
         Raises:
             RaftInvariantError: there would be a gap after the last stored entry.
@@ -170,7 +170,7 @@ class MemoryStorage:
         return self._entries[position].index
 
     def compact(self, index: int) -> None:
-        """Drop all entries up to and including `index`, which becomes the dummy's.
+        """Drop all entries through `index`; the dummy entry takes that index.
 
         The other entries move to the front; a list that is half empty then shrinks.
         A snapshot for `index` or later should exist. Cost: O(entries kept + dropped).

@@ -41,16 +41,16 @@ from miniet.raft.storage_messages import append_message, apply_message, stable_t
 
 @dataclass(slots=True)
 class _Handout:
-    """What `advance` reports to `Raft` about the last Ready.
+    """The details of the last Ready that `advance` must report to `Raft`.
 
-    `__init__` is written by hand because mypyc does not compile a dataclass's own.
+    `__init__` is written by hand because mypyc does not compile the generated one.
     """
 
     term: int
     # Last entry of the log; None if no entry was unstable.
     last: EntryId | None
     snapshot: Snapshot | None
-    # This node's answers to itself, to be handled when the Ready is durable.
+    # This node's responses to itself, to be handled when the Ready is durable.
     own_messages: list[Message]
     # Index of the last entry handed out to be applied (0 = none), and the sizes of all
     # entries handed out to be applied.
@@ -110,7 +110,7 @@ class RawNode:
     ) -> None:
         self._raft = Raft(config, storage, logger)
         # Whether entries may be handed out to be applied before they are durable. If
-        # writes are reported one by one, nothing else says when they are.
+        # storage writes are asynchronous, entries must be reported as durable first.
         self._allow_unstable = not config.async_storage_writes
         # States that the application knows already; a Ready has only changed states.
         self._accepted_soft_state = self._raft.soft_state
@@ -129,13 +129,13 @@ class RawNode:
     def bootstrap(self, peers: Sequence[tuple[int, bytes | memoryview]]) -> None:
         """Start a new cluster with one log entry per member, which adds that member.
 
-        These entries are committed at once, in term 1. The first Ready hands them out
-        to be written and applied. Every member must start with the same `peers`.
+        These entries are committed immediately, in term 1. The first Ready hands them
+        out to be written and applied. Every member must start with the same `peers`.
 
         Args:
             peers: (id, context) of each member.
         Raises:
-            RaftInvariantError: the storage is not empty, or `peers` is.
+            RaftInvariantError: the storage is not empty, or `peers` is empty.
         """
         raft = self._raft
         if raft.log.last_index() != 0:
@@ -180,15 +180,15 @@ class RawNode:
         hup(self._raft)
 
     def propose(self, *data: bytes | memoryview | tuple[bytes, ...]) -> int:
-        """Append one entry for each of `data`, or none if there is an error.
+        """Append one entry per item of `data`, or none if there is an error.
 
-        A tuple has the data of one entry in parts.
+        The parts of a tuple are concatenated into one entry.
 
         Each entry is handed out later in `Ready.committed_entries`, or it is lost.
 
         Returns:
-            Index of the first entry, unless another entry takes its place. 0 if this
-            node is a follower: the leader gets the proposal.
+            The first entry's index, though another entry may later replace it. 0 if
+            this node is a follower, which forwards the proposal to the leader.
         Raises:
             ProposalDroppedError: there is no leader, or it takes no proposals now.
         Memory: each entry has the whole request, with its values, because a follower
@@ -247,7 +247,7 @@ class RawNode:
 
         Raises:
             StepLocalMessageError: only the node itself may create this message.
-            StepPeerNotFoundError: it answers something, but its sender is no member.
+            StepPeerNotFoundError: the message is a response from a non-member.
             ProposalDroppedError: the proposal was dropped.
             ValueError: a proposed membership change is malformed.
             RaftInvariantError: the message contradicts what is committed here.
@@ -263,9 +263,9 @@ class RawNode:
         step(self._raft, message)
 
     def read_index(self, context: bytes | memoryview) -> None:
-        """Ask for a read point; a later Ready has a `ReadState` with this context.
+        """Request a read index; a later Ready has a `ReadState` with this context.
 
-        Without a leader, or if messages are lost, there is no answer: ask again after a
+        Without a leader, or if messages are lost, there is no response: retry after a
         while, with another context.
 
         Memory: keeps a copy of `context` until that Ready.
@@ -276,12 +276,12 @@ class RawNode:
     def transfer_leader(self, node_id: int) -> None:
         """Ask the leader to hand over to a voter; proposals are dropped until then.
 
-        It gives up after an election timeout.
+        The leader abandons the transfer after an election timeout.
         """
         step(self._raft, Message(MessageType.TRANSFER_LEADER, sender=node_id))
 
     def forget_leader(self) -> None:
-        """Make a follower ready to vote for another leader at once."""
+        """Make a follower forget its leader, so that it can vote immediately."""
         step(self._raft, Message(MessageType.FORGET_LEADER))
 
     def report_unreachable(self, node_id: int) -> None:
@@ -301,7 +301,7 @@ class RawNode:
     # Ready and advance
 
     def has_ready(self) -> bool:
-        """Say whether there is anything to do; if so, call `ready`.
+        """Return whether the application has work to do; if so, call `ready`.
 
         Snapshots are not checked: they always come with a change of the hard state.
         """
@@ -363,8 +363,8 @@ class RawNode:
         """Report that everything in the last Ready has been done.
 
         Raises:
-            RaftInvariantError: no Ready has been taken since the last call, or writes
-                are reported by messages.
+            RaftInvariantError: no Ready has been taken since the last call, or
+                `async_storage_writes` is set.
         """
         if not self._allow_unstable:
             raise RaftInvariantError(
@@ -394,7 +394,11 @@ class RawNode:
         self._is_apply_paused = True
 
     def resume_apply(self) -> bool:
-        """End `pause_apply`; return whether this completes an advanced Ready."""
+        """End `pause_apply`.
+
+        Return True if `advance` was called during the pause for a Ready with committed
+        entries. Those entries now count as applied.
+        """
         handout, self._unapplied = self._unapplied, None
         self._is_apply_paused = False
         if handout is not None:
@@ -446,7 +450,7 @@ class RawNode:
                 committed[-1].index, size, allow_unstable=self._allow_unstable
             )
 
-    # Seen from outside
+    # Status and statistics
 
     @property
     def unstable_entries(self) -> list[Entry]:

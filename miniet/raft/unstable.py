@@ -16,7 +16,7 @@ class Unstable:
     `offset` on, the next write replaces them.
 
     Memory: a list slot per entry, and the entry itself until the storage has it, too.
-    `stable_to` drops the entries. Usually there is one batch of them.
+    `stable_to` drops the entries. Usually only one batch is unstable at a time.
     Source: etcd-io/raft v3.6.0 log_unstable.go.
     """
 

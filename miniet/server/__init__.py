@@ -14,7 +14,7 @@ The subpackages are listed from the lowest layer up; each imports only lower lay
     member       data, engine, and the loop that drives the engine
     services     a module for each gRPC service
     http         requests, responses, routes: health, version, metrics, memory
-    gateway      the methods of the table as paths that take and return JSON
+    gateway      the gRPC methods as HTTP paths that take and return JSON
     transport    sockets, TLS, gRPC and HTTP/1.1
     peers        connections to the other members of the cluster
 
@@ -53,6 +53,6 @@ Long operations, beyond what docs/compatibility.md describes:
   wait for at most three event loop iterations.
 - After watchers have caught up, a new watcher with a past revision waits up to 100 ms,
   as it does on etcd.
-- A count at a past revision scans the keys after a restart, or once many keys have been
-  created or deleted since; see `miniet.mvcc.key_log`.
+- Counting keys at a past revision needs a scan if the member has restarted since that
+  revision, or many keys have been created or deleted; see `miniet.mvcc.key_log`.
 """

@@ -65,7 +65,7 @@ class WalStatistics:
     tail_bytes: int
     """Bytes of records in the last segment, without pending records."""
     pending_bytes: int
-    """Bytes of records appended but not yet flushed: the memory of this log."""
+    """Bytes of records appended but not yet flushed, which the WAL holds in memory."""
     written_bytes: int
     """Bytes written to files since open, including the first records of segments."""
     fsync_count: int
@@ -117,7 +117,7 @@ class Wal:
         self._metadata = metadata  # repeated at the start of every segment
         self._sync = sync
         self._on_fsync = on_fsync
-        self._segment_bytes = segment_bytes  # size at which a segment is cut
+        self._segment_bytes = segment_bytes  # size at which a new segment begins
         # Locked segments, oldest first, numbered without gaps; `flush` writes to the
         # last of them.
         self._segments: list[SegmentFile] = []
@@ -154,10 +154,10 @@ class Wal:
         Args:
             directory: where to create the log; missing or empty.
             metadata: opaque bytes; `open` returns them.
-            sync: False: never wait for the disk; a power failure may lose the log.
+            sync: if False, never wait for the disk; a power failure may lose the log.
             on_fsync: called after each sync of a segment with its duration in
                 seconds, on the thread that syncs.
-            segment_bytes: size at which a segment is cut.
+            segment_bytes: size at which a new segment begins.
         Raises:
             WalExistsError: `directory` holds files.
         """
@@ -208,7 +208,8 @@ class Wal:
         Returns:
             the log and its contents; the log keeps none of the entries.
         Raises:
-            TornWriteError: the end is torn. Call `repair`, then open again, once.
+            TornWriteError: the last write is incomplete. Call `repair`, then retry
+                once.
             WalDamagedError: the log is damaged and cannot be repaired.
             WalMissingError, WalLockedError, SnapshotNotFoundError
         """
@@ -227,8 +228,8 @@ class Wal:
             # power failure would remove them, with all records written from now on.
             wal._sync_directory(path)
             wal._sync_directory(path.parent)
-            # Its last records may be in the page cache only. Raft takes them for
-            # durable, and acknowledges entries and votes without another write.
+            # That server's last records may be only in the page cache. Raft assumes
+            # that they are durable, and acknowledges them without another write.
             wal._sync_tail()
         except BaseException:
             wal._release_files()
@@ -252,7 +253,7 @@ class Wal:
             InvariantError: the entries are out of order, or the log cannot hold one
                 of them; nothing was appended.
             WalFailedError: the log has failed.
-        Memory: keeps the data of the entries until `flush`; large data without a copy.
+        Memory: keeps the entries' data until `flush`; large data is not copied.
         """
         self._check_usable()
         self._check_order(hard_state, entries)
@@ -261,9 +262,9 @@ class Wal:
             self._last_index = entries[-1].index
         if hard_state is not None and not hard_state.is_empty:
             self._hard_state = hard_state
-            # A follower may learn in one turn that an entry exists and that it is
-            # committed. If this write is torn, a record that says so must not prove
-            # that the entry was durable before; see `gather`.
+            # A follower may receive an entry and its commit index together. Record a
+            # commit index below the new entries: if this write is torn, a higher one
+            # would wrongly imply that they had been durable. See `gather`.
             self._is_commit_held_back = (
                 bool(entries) and 1 < entries[0].index <= hard_state.commit
             )
@@ -311,7 +312,7 @@ class Wal:
         """
         self._check_usable()
         snapshot = WalSnapshot(index, term)
-        # A start ignores snapshots above the commit index.
+        # Startup ignores snapshots above the commit index.
         self._append_held_back_commit()
         self._pending.add(
             RecordType.SNAPSHOT, encode_wal_snapshot(snapshot, conf_state)
@@ -320,7 +321,7 @@ class Wal:
         self.flush(sync=True)
 
     def release_to(self, index: int) -> None:
-        """Unlock the segments that a start at snapshot `index` does not need.
+        """Unlock the segments that a restart from snapshot `index` does not need.
 
         `purge` may then delete them.
         """
@@ -396,7 +397,7 @@ class Wal:
             self._is_commit_held_back = False
 
     def _append_held_back_commit(self) -> bool:
-        """Append the whole hard state if the log has a lower commit index."""
+        """Append the current hard state if the WAL recorded a lower commit index."""
         if not self._is_commit_held_back:
             return False
         self._is_commit_held_back = False

@@ -88,7 +88,7 @@ class Outbox:
 
     @property
     def is_half_full(self) -> bool:
-        """Whether at least half of the room is taken."""
+        """Whether at least half of the capacity for watcher responses is used."""
         return 2 * self.room_count <= self._responses_max
 
     @property
@@ -108,7 +108,7 @@ class Outbox:
         return True
 
     def put_control(self, response: WatchResponse) -> None:
-        """Append the response to a request."""
+        """Queue a control response, such as created or canceled."""
         self._controls.append(response)
         self._account.control_count += 1
         self._queue.append(response)
@@ -116,7 +116,7 @@ class Outbox:
             self._on_output()
 
     def request_progress(self, revision: int) -> None:
-        """Answer a progress request now, or when all watchers of the stream are synced.
+        """Send a progress response as soon as all watchers of the stream are synced.
 
         If several requests wait, they get one common response.
         """

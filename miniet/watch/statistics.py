@@ -16,16 +16,16 @@ class WatchStatistics:
     unsynced_count: watchers that need older events from the store.
     victim_count: watchers that keep a batch because their stream was full.
     slow_watcher_count: unsynced watchers and victims (etcd's metric).
-    compacted_count: watchers that only keep their id, because their history is
-        compacted.
-    pending_control_count: answers to requests that wait in streams.
+    compacted_count: watchers whose history is compacted. They keep their ID, but get no
+        more events.
+    pending_control_count: queued control responses, such as created or canceled.
     pending_response_count: other responses that wait in streams.
     pending_event_count: events in these responses, counted once per watcher.
     pending_event_bytes: encoded size of these events, counted once per watcher.
     victim_event_count, victim_event_bytes: the same for the batches of victims.
     held_event_count: distinct events that wait in streams or with victims.
     held_event_bytes: encoded size of these events: the memory that slow clients cost.
-    events_total: events that were taken from streams to be sent, since the start.
+    events_total: events that were taken from streams to be sent, since startup.
     """
 
     stream_count: int

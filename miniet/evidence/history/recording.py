@@ -1,4 +1,4 @@
-"""The file of `miniet record`: the records of `Evidence`, one JSON document per line.
+"""The file format of `miniet record`: `Evidence` records, one JSON document per line.
 
     {"format":"miniet recording","version":1}
     {"names":[...]}     the series of the samples that follow
@@ -7,8 +7,8 @@
     {"gap":{...}}       a `Gap`
     {"down_s":time}     the first failed attempt after a sample
 
-Lines are appended, so a kill can only tear the last one. A full file is replaced by a
-thinned copy of about half its size.
+Lines are appended, so a kill can only tear the last one. When the file reaches its size
+limit, it is *thinned*: replaced by a copy of about half the size, with fewer records.
 """
 
 import json
@@ -33,7 +33,7 @@ VERSION = 1
 BYTES_MIN, BYTES_DEFAULT, BYTES_MAX = 256 << 10, 8 << 20, 32 << 20
 _HEADER = {"format": FORMAT, "version": VERSION}
 _LEAD_UP = 20
-"""Samples that thinning keeps before a restart or a `Detail`."""
+"""A thinned file keeps this many samples before a restart or a `Detail`."""
 
 Record = MetricSample | Detail | Gap | float
 
@@ -42,7 +42,7 @@ def is_recording(line: str) -> bool:
     """Return whether a line starts a recording.
 
     Raises:
-        ValueError: it has a newer version.
+        ValueError: the recording has an unsupported format version.
     """
     header = None
     with suppress(ValueError):
@@ -55,10 +55,10 @@ def is_recording(line: str) -> bool:
 
 
 def parse_recording(lines: Iterable[str], name: str) -> list[Evidence]:
-    """Return the part for a recording; damaged lines are skipped with a note.
+    """Parse a recording into `Evidence`; damaged lines are skipped with a note.
 
     Raises:
-        ValueError: it has no samples.
+        ValueError: the recording has no samples.
     """
     found = [record for record, _ in _decode(lines)]
     samples = sorted((r for r in found if isinstance(r, MetricSample)), key=time_of)
@@ -82,8 +82,8 @@ class RecordingFile:
     """Appends to a new or existing recording, and keeps it within `bytes_max`.
 
     Raises:
-        EvidenceError: the file is something else, or another recorder writes to it.
-        OSError: it cannot be written.
+        EvidenceError: the file is not a recording, or another recorder is using it.
+        OSError: the file cannot be written.
     """
 
     def __init__(self, path: Path, bytes_max: int = BYTES_DEFAULT) -> None:
@@ -104,7 +104,7 @@ class RecordingFile:
         self._file.write(_line(_HEADER) if is_new else "\n")  # ends a torn line
 
     def append(self, record: Record) -> None:
-        """Write a record through to the OS. No fsync: the disk may be etcd's."""
+        """Write and flush a record. Skip fsync, because etcd may use the same disk."""
         text = self._encoder.encode(record)
         if self._file.tell() + len(text) > self._bytes_max:
             self._thin()
@@ -115,7 +115,7 @@ class RecordingFile:
 
     @property
     def detail_bytes_max(self) -> int:
-        """The room for `Detail` records after thinning."""
+        """The maximum total size of the `Detail` records in a thinned file."""
         return self._bytes_max // 5
 
     def close(self) -> None:
@@ -143,7 +143,11 @@ class RecordingFile:
         self._file, self._encoder = _open_locked(self._path), encoder
 
     def _choose(self) -> set[int]:
-        """Choose the records to keep: an outline, incidents, and the newest."""
+        """Return the positions of the records to keep when the file is thinned.
+
+        These are the highs and lows of the whole period, the samples that lead up to a
+        restart or a `Detail`, and the newest records.
+        """
         times, resident = array("d"), array("d")
         samples, sizes, incidents, details, outages = (array("q") for _ in range(5))
         before = None

@@ -1,7 +1,7 @@
-"""The collector: a shell script for nodes without Python, and its copy of the host.
+"""The collector script for nodes without Python, and the parser of its `host.txt`.
 
-The copy is one text file. After the line `miniet host copy 1`, each section starts
-with `==> KIND NAME`, and each of its lines with `|`. The kinds are:
+`host.txt` holds copies of host files. After the line `miniet host copy 1`, each section
+starts with `==> KIND NAME`, and each of its lines with `|`. The kinds are:
 
     fact   pid, node, time or started
     file   the text of a file
@@ -31,7 +31,7 @@ _FORMAT, _VERSION = "miniet host copy ", "1"
 
 
 def collector_script() -> str:
-    """Return the script, with the lists of what is safe to copy."""
+    """Return the script, filled in with the settings and log fields to copy."""
     script = files(__package__).joinpath("collector.sh").read_text()
     lists = {
         "FLAGS": sorted({*KEPT, *KEPT_IN_FILES, "config-file"}),
@@ -48,7 +48,7 @@ def collector_script() -> str:
 
 
 def _for_awk(pattern: str) -> str:
-    """Rewrite the Python syntax that the log's patterns use as a POSIX expression."""
+    """Convert a log pattern from Python's regex syntax to POSIX syntax, for awk."""
     pattern = re.sub(r"\(\?P<\w+>\)|\?P<\w+>|\?:", "", pattern).replace("/", r"\/")
     for python, posix in ((r"\d", "[0-9]"), (r"\w", "[a-z0-9]"), (r"\S", "[^ ]")):
         pattern = pattern.replace(python, posix)
@@ -56,7 +56,7 @@ def _for_awk(pattern: str) -> str:
 
 
 def parse_host_copy(text: str, name: str) -> list[Evidence]:
-    """Read the collector's `host.txt` as a live host is read; nothing for other text.
+    """Parse `host.txt` with the readers for a live host; return [] for other text.
 
     Raises:
         ValueError: the copy is incomplete, or has a newer format.

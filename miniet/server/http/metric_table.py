@@ -24,19 +24,19 @@ class MemberStatistics:
     is_leader: bool
     is_learner: bool = False
     leader_changes_total: int
-    """How often the member saw a new leader; 1 after a start."""
+    """How often the member saw a new leader; 1 after startup."""
     proposals_pending_count: int
-    """Proposals that are not yet answered."""
+    """Proposals that have no result yet."""
     proposals_failed_total: int
     "Proposals that were rejected or timed out."
     slow_applies_total: int
     """Entries that took longer to apply than the warning limit."""
     health_successes_total: int
-    """Requests of `/health` that were answered with true."""
+    """Requests to `/health` that reported a healthy member."""
     health_failures_total: int
-    """Requests of `/health` that were answered with false."""
+    """Requests to `/health` that reported an unhealthy member."""
     compacted_unix_s: float = 0.0
-    """When the last compaction ended; 0: there was none since the start."""
+    """When the last compaction ended; 0 if there has been none since startup."""
     quota_bytes: int
     "Database size quota in bytes."
     auth_revision: int = 1
@@ -45,7 +45,7 @@ class MemberStatistics:
     feature_gates: Sequence[tuple[str, str, bool]] = ()
     """Name, stage and state of each feature gate."""
     alarms: Sequence[tuple[str, str]] = ()
-    """Member, in hexadecimal, and kind of each active alarm."""
+    """The hexadecimal member ID and the type of each active alarm."""
     probe_results: Mapping[tuple[str, str], bool] = field(default_factory=dict)
     """For each (probe, check), whether it succeeded the last time."""
     probe_results_total: Mapping[tuple[str, str, str], int] = field(

@@ -1,13 +1,13 @@
-"""`Driver`: runs the engine in turns, and its periodic work by the clock.
+"""`Driver`: runs the engine's raft loop and its periodic tasks.
 
-One turn handles all requests since the last turn: their proposals share one write of
-the log and one fsync. The fsync runs on a thread while the event loop applies entries
-that were committed earlier. For a single request on a fast disk, the event loop does
-the fsync itself.
+A *turn* is one iteration of the raft loop. It handles all requests since the last turn,
+so their proposals share one WAL write and one fsync. The fsync runs on a thread while
+the event loop applies entries that were committed earlier. For a single request on a
+fast disk, the event loop does the fsync itself.
 
 Long work runs in steps (see `miniet.steps`). Steps that change the state alternate with
 turns; long reads share the remaining time through a `Pacer`. Compaction, lease expiry
-and watch delivery get turns under any write load, and the raft loop waits only for its
+and watch delivery still run under any write load, and the raft loop waits only for its
 own disk; `tests/simulation/liveness` checks this.
 """
 
@@ -51,11 +51,13 @@ _APPLIED_POLL_S: Final = 0.002
 _GATHER_QUIET_ROUNDS: Final = 10
 # Not Final, because a test changes the value and compiled code copies constants.
 _GATHER_S_MAX = 0.01
-# A request of this size is written at once, while the next one arrives.
+# A request this large is not delayed for batching; it is written while the next request
+# arrives.
 _LARGE_BYTES: Final = 64 * 1024
 
-# After a disconnect, many watchers resume within a short time. A pass over the history
-# waits for them if there are more than a few.
+# After a disconnect, many watchers resume within a short time. If more than this many
+# are unsynced, the catch-up waits for the rest, so that they share one pass over the
+# history.
 _BURST_WATCHERS_MIN: Final = 8
 _BURST_POLL_S: Final = 0.002
 _BURST_S_MAX: Final = 0.25
@@ -64,7 +66,7 @@ _BURST_S_MAX: Final = 0.25
 # work to a thread and back would take longer, and no other request waits.
 _SYNC_HERE_S_MAX: Final = 0.001
 
-# A removed member still answers what it was asked before.
+# A removed member keeps running this long, to respond to pending requests.
 _REMOVAL_GRACE_S: Final = 1.0
 
 
@@ -74,8 +76,8 @@ class Driver:
     Args:
         tick_s: heartbeat interval.
         compaction_pause_s: pause between two batches of a compaction.
-        on_failure: called once if a turn fails after `wait_serving`; the member cannot
-            go on after that.
+        on_failure: called once if the raft loop fails after `wait_serving` has
+            returned. The member cannot continue.
     """
 
     def __init__(
@@ -97,7 +99,7 @@ class Driver:
         self._compaction_pause_s = compaction_pause_s
         self._on_failure = on_failure
         self.link: Link | None = None
-        """The other members; None for a member alone."""
+        """The connection to the other members; None in a single-member cluster."""
         self._work = asyncio.Event()
         self._compaction = asyncio.Event()
         self._pauses_begun = self._pauses_ended = 0  # between batches of a compaction
@@ -112,8 +114,9 @@ class Driver:
         self._exclusive: list[tuple[Steps[None], asyncio.Future[None]]] = []
         self._is_stopped = False
         self._watch_pass_due = False
-        # Requests proposed so far; proposed and not yet answered; settled in this round
-        # of the event loop, which count as unanswered until the round ends.
+        # Counts of all proposals, of pending ones, and of those that completed in this
+        # event loop iteration. A completed proposal counts as pending until the
+        # iteration ends.
         self._proposed_total = self._unanswered_count = self._settled_count = 0
         self._gathered_total = 0  # `_proposed_total` when the last turn began
         # Whether a large request came since the last turn began.
@@ -123,17 +126,18 @@ class Driver:
         self._tasks: list[asyncio.Task[None]] = []
         self._has_ended = False
         self.failed = False
-        """Whether a turn failed: then the backend must not commit its open changes."""
+        """Whether a fatal error occurred. If so, the backend must not commit."""
         self.was_removed = False
-        """Whether the member was removed from the cluster, and so ends soon."""
+        """Whether the member was removed from the cluster, and will stop soon."""
 
     # ---- start and stop
 
     def start(self) -> None:
-        """Start the turns and the periodic work on the running event loop."""
+        """Start the raft loop and the periodic work on the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._serving = self._loop.create_future()
-        # Start the thread now: a stop needs it, and Python starts none while it exits.
+        # Start the thread now: `stop` needs it, and Python cannot start threads during
+        # interpreter shutdown.
         self._executor.submit(int)
         self._spawn(self._turns())
         self._spawn(self._every(self._tick_s, self._tick))
@@ -147,14 +151,14 @@ class Driver:
         self._work.set()
 
     async def wait_serving(self) -> None:
-        """Wait until the member can serve: it leads and has published its name.
+        """Wait until the member has published its name and can serve clients.
 
-        Raise the error of a turn that fails before that.
+        If the raft loop fails first, raise its error.
         """
         await self._serving
 
     async def stop(self) -> None:
-        """End the turns, answer all waiting requests, make the log durable."""
+        """Stop the raft loop, fail all pending requests, and sync the WAL."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -195,7 +199,7 @@ class Driver:
             self.fail(error)
 
     def fail(self, error: BaseException) -> None:
-        """Stop the member, because it cannot go on; do nothing if it has failed."""
+        """Stop the member after a fatal error; do nothing if it has already failed."""
         if self.failed:
             return
         self.failed = True
@@ -209,7 +213,7 @@ class Driver:
         self._fail(error)
 
     def _fail(self, error: BaseException) -> None:
-        if self._has_ended:  # a removed member may fail before its grace is over
+        if self._has_ended:  # a removed member may fail during its grace period
             return
         self._has_ended = True
         self._refuse_requests()
@@ -252,8 +256,8 @@ class Driver:
 
     def _settle_proposal(self, future: "asyncio.Future[Any]", outcome: object) -> None:
         if not self._settled_count:
-            # The client may send its next request as soon as it has this answer. So the
-            # answered request counts as unanswered until the next round of the loop.
+            # The client may send its next request as soon as it has this response. So
+            # this request counts as pending until the next event loop iteration.
             self._loop.call_soon(self._count_answered)
         self._settled_count += 1
         settle(future, outcome)
@@ -269,7 +273,7 @@ class Driver:
     def call(
         self, request: Callable[[Callable[[Any], None]], None]
     ) -> "asyncio.Future[Any]":
-        """Call `request` with a callback; return a future that gets the answer."""
+        """Call `request` with a callback; return a future for the callback's result."""
         future = self._loop.create_future()
         request(partial(settle, future))
         self._work.set()
@@ -281,7 +285,7 @@ class Driver:
             raise StoppedError
 
     def wake(self) -> None:
-        """Start a turn: the engine has new work."""
+        """Wake the raft loop, because the engine has new work."""
         self._work.set()
 
     # ---- long work
@@ -308,7 +312,7 @@ class Driver:
                     await self._wait_turn(pacer)
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run work in steps that needs no fixed revision and changes no state."""
+        """Run `steps`, which must not change state or need a fixed revision."""
         work = Work(steps)
         while True:
             if self.engine.store.is_loading:
@@ -340,9 +344,10 @@ class Driver:
             await self._idle.wait()
 
     async def wait_applied(self) -> None:
-        """Wait for the entries that are committed now, and then as in `wait_idle`.
+        """Wait until all currently committed entries are applied, then `wait_idle`.
 
-        During a long entry, a faster follower may already acknowledge later ones.
+        While this member applies a long entry, a faster follower may already
+        acknowledge later entries.
         """
         index = self.engine.committed_index
         await self.wait_idle()
@@ -353,7 +358,7 @@ class Driver:
             await self.wait_idle()
 
     async def wait_caught_up(self) -> None:
-        """Wait for the entries that raft has committed, unless they are held."""
+        """Wait until raft's committed entries are applied, unless `hold` stops them."""
         index = self.engine.raft_status().hard_state.commit
         while self.engine.applied_index < index and not self.engine.holds_entries:
             self.check_running()
@@ -363,7 +368,8 @@ class Driver:
         """Wait until the compactions accepted so far pause or end.
 
         etcd locks its backend for a whole batch, so a defragmentation or a backup
-        cannot overtake one. They wait neither for a pause nor for later compactions.
+        must wait for the current batch. Neither waits for the pause between batches, or
+        for later compactions.
         """
         store = self.engine.store
         revision, pauses = store.compact_revision, self._pauses_ended
@@ -429,14 +435,17 @@ class Driver:
             self._wake_compaction()
 
     def _wake_compaction(self) -> None:
-        """Call this after every turn: under load, the turns never pause."""
+        """Wake the compaction task if it has work.
+
+        Call this after every turn, because under load the raft loop is never idle.
+        """
         if self.engine.store.compaction_pending:
             self._compaction.set()
 
     async def _step_apply(self) -> bool:
-        """Let others run, then do the engine's next step; True if it was the last."""
+        """Yield to other tasks, then run one apply step; True if it was the last."""
         await pause()
-        # While the store loads, the streams wait for this work.
+        # Never defer loading the store: the watch streams are waiting for it.
         if not self.engine.store.is_loading and self.watch_turns.defers_write():
             return False
         self._apply_steps_total += 1
@@ -455,7 +464,7 @@ class Driver:
         """Wait a moment for requests that are on their way, if several clients wait.
 
         Do not wait if nothing was proposed since the last turn: the clients wait for
-        their answers, which this turn may bring.
+        their responses, which this turn may produce.
         """
         seen = self._proposed_total
         is_alone = self._unanswered_count < 2 or seen == self._gathered_total
@@ -473,7 +482,7 @@ class Driver:
         engine, link = self.engine, self.link
         leads = engine.is_leader
         if link is not None and leads:
-            # The followers write while this member does.
+            # Send first, so that the followers write their WALs in parallel.
             link.send(ready.messages)
         if ready.snapshot is not None:
             await self._install(ready, ready.snapshot)
@@ -482,8 +491,8 @@ class Driver:
             await self._write_and_apply(ready)
         if link is not None:
             if not leads:
-                # The messages promise what is durable now. Committed membership
-                # changes are applied, so no removed member gets a vote.
+                # These messages acknowledge state that is only now durable. Committed
+                # membership changes are applied, so no removed member gets a vote.
                 link.send(ready.messages)
             engine.persisted(ready)
             link.end_turn()
@@ -491,7 +500,7 @@ class Driver:
             engine.persisted(ready)
 
     async def _install(self, ready: Ready, snapshot: Snapshot) -> None:
-        """Write a leader's snapshot and what comes with it; then switch to its data."""
+        """Persist a leader's snapshot and the rest of `ready`, then install it."""
         assert self.link is not None
         log, run = self._log, self._loop.run_in_executor
         try:
@@ -525,18 +534,20 @@ class Driver:
             # The thread mostly waits for the disk, and does not hold the GIL meanwhile.
             durable = self._loop.run_in_executor(self._executor, log.flush, True)
             if _overlaps(ready):
-                # An entry must be durable before it is applied. Only at the first start
-                # does one turn write an entry and apply it.
+                # An entry must be durable before it is applied. A single turn both
+                # writes and applies an entry only at the first startup.
                 await durable
                 engine.begin_apply(ready)
             else:
                 if self.link is not None and engine.is_leader:
-                    # Let the messages leave before the event loop is busy: in one
-                    # round their streams write them, in the next they are sent.
+                    # Send the messages first, because applying blocks the event loop.
+                    # That takes two iterations: one to write them to their streams, and
+                    # one to send them.
                     await sleep(0)
                     await sleep(0)
                 engine.begin_apply(ready)
-                # With one step per sync, long work would be as slow as the disk.
+                # Keep applying during the sync. Otherwise long work would advance only
+                # one step per sync.
                 while engine.is_applying and not durable.done():
                     await self._step_apply()
                 await durable
@@ -550,7 +561,7 @@ class Driver:
             )
         except OSError as error:
             # The log keeps the entries that the snapshot would have released. The next
-            # snapshot is due after as many entries again. etcd would exit here.
+            # attempt follows after a full snapshot interval. etcd would exit here.
             logger.error(
                 "cannot save raft snapshot index=%d error=%s", snapshot.index, error
             )
@@ -586,7 +597,8 @@ class Driver:
         watch.step_progress()
 
     async def _catch_up(self) -> None:
-        # Other long reads must not slow this down, or it might not outrun the writes.
+        # Use a separate pacer: if other long reads slowed the watchers down, they might
+        # never catch up with the writes.
         watch, pacer, due_s = self.engine.watch, Pacer(), 0.0
         while True:
             await self._unsynced.wait()
@@ -604,15 +616,15 @@ class Driver:
     async def _delay_new_watchers(self, until_s: float) -> None:
         """Wait if the next pass would begin a new watcher's catch-up.
 
-        A client that reconnects endlessly then leaves time for the writes. In etcd,
-        every new watcher waits for the next period.
+        This keeps a client that reconnects endlessly from starving writes. In etcd,
+        every such watcher waits for the next periodic sync.
         """
         oldest = next(iter(self.engine.watch.places.unsynced), None)
         if oldest is not None and oldest.min_revision == oldest.start_revision:
             await sleep(until_s - self._loop.time())
 
     async def _wait_for_streams(self) -> None:
-        """Wait while the watch streams are behind, but no longer than the writes do."""
+        """Wait while the watch streams are behind, but only until a write proceeds."""
         seen = self._apply_steps_total
         while self.watch_turns.is_behind and seen == self._apply_steps_total:
             await pause()
@@ -672,7 +684,7 @@ class Driver:
 
 
 def _reporting(steps: Steps[None], done: "asyncio.Future[None]") -> Steps[None]:
-    """Pass the outcome of maintenance to its caller; an error must not stop turns."""
+    """Run `steps`; pass errors to `done`, so that they do not stop the raft loop."""
     try:
         yield from steps
         settle(done, None)
@@ -684,7 +696,7 @@ def _reporting(steps: Steps[None], done: "asyncio.Future[None]") -> Steps[None]:
 
 
 def _overlaps(ready: Ready) -> bool:
-    """Tell whether `ready` applies entries that it also asks to write."""
+    """Return whether `ready` has an entry that must be both written and applied."""
     committed, entries = ready.committed_entries, ready.entries
     return bool(committed and entries) and committed[-1].index >= entries[0].index
 

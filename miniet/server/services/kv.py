@@ -29,8 +29,8 @@ from miniet.server.services.convert import (
 from miniet.server.services.large_responses import is_large, response_steps
 from miniet.server.services.service import Service
 
-# A thread reads larger txns, so that other clients are served meanwhile: nested txns of
-# 2 MiB can have a million empty comparisons, which take 3 seconds.
+# Larger txns are decoded on a thread, so that other clients are served meanwhile. A
+# nested txn of 2 MiB can have a million empty comparisons, which take 3 seconds.
 _LARGE_TXN_BYTES: Final = 64 * 1024
 
 
@@ -44,7 +44,7 @@ class KvService(Service):
         self._counts_nested = self._release.counts_nested_puts
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return the gRPC methods of this service."""
         by_request = Unchecked.BY_REQUEST
         is_guarded = self._release.guards_compaction_and_alarms
         compactor = self._callers.check_root if is_guarded else self._callers.identity
@@ -80,7 +80,7 @@ class KvService(Service):
     def _unless_encoded(
         self, encode: Callable[[bytes, Any], bytes]
     ) -> Callable[[Any], bytes]:
-        """Return an encoder that passes on what `_encode_large` has encoded."""
+        """Return an encoder that leaves the bytes from `_encode_large` unchanged."""
         small = self._with_header(encode)
         return lambda result: result if isinstance(result, bytes) else small(result)
 
@@ -143,8 +143,9 @@ class KvService(Service):
         return await self._encode_large(result) if is_large(result) else result
 
     async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
-        """Compare, then run one of two branches; do not log a txn that only reads."""
-        # Not the client's bytes: Go and Python read a repeated `oneof` differently.
+        """Compare, then run one of two branches; a read-only txn skips the raft log."""
+        # Serialize again instead of logging the client's bytes, because Go and Python
+        # parse a repeated `oneof` differently.
         body = request.SerializeToString()
         if len(body) < _LARGE_TXN_BYTES:
             record = txn_request(request)
@@ -175,8 +176,9 @@ class KvService(Service):
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
         """Keep a txn out of the log if some members would deny it and others not.
 
-        Older releases check too little at apply; see `engine.authorization`. Up to 3.6,
-        an etcd also skips the ranges of a txn that another member proposed.
+        Older releases skip some permission checks when they apply a txn; see
+        `engine.authorization`. Up to 3.6, an etcd also skips the ranges of a txn that
+        another member proposed.
         """
         check = self._engine.authorization.check_operation
         if self._release.authorizes_txn_put_options:
@@ -191,7 +193,7 @@ class KvService(Service):
     async def compact(
         self, call: Call, request: rpc_pb2.CompactionRequest
     ) -> rpc_pb2.CompactionResponse:
-        """Remove old revisions; with `physical`, wait until the backend has none."""
+        """Remove old revisions; with `physical`, wait until they are deleted."""
         result = await self._driver.propose(
             RequestKind.COMPACTION, request.SerializeToString()
         )

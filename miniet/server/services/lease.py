@@ -4,11 +4,12 @@ A leader can be replaced without knowing it, for example while its disk hangs. S
 response to a renewal or a `LeaseTimeToLive`, including "not found", waits until a
 quorum has confirmed the leader; see `engine.leader_checks`. A single voter needs no
 confirmation. Followers forward these requests over up to 64 reused connections, and
-repeat them when the leader changes; so does a former leader whose disk still hangs.
+retry them when the leader changes. A former leader does the same, even while its disk
+still hangs.
 
-The renewal of a lease that is unknown or has a committed revocation also waits for the
-queued entries, and delays the later responses on its stream. As in etcd, `LeaseLeases`
-lists the state of the member that receives it.
+If a lease is unknown or its revocation is committed, its renewal also waits until the
+queued entries are applied. That delays later responses on the same stream. As in etcd,
+`LeaseLeases` reads the local state of the member that receives the request.
 """
 
 from collections.abc import Callable
@@ -31,7 +32,7 @@ from miniet.server.services.service import Service
 from miniet.steps import Steps, drain, sort_steps
 
 _RENEWALS_MAX: Final = 256
-"""Renewals of one stream that are in progress concurrently."""
+"""The maximum number of concurrent renewals on one stream."""
 
 # Tags of `LeaseStatus.ID` and `LeaseTimeToLiveResponse.keys`.
 _ID: Final = b"\x08"
@@ -51,7 +52,7 @@ class LeaseService(Service):
         self._durations = durations
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return the gRPC methods of this service."""
         user = self._callers.only("user" if self._release.guards_leases else "anyone")
         return [
             unary("/etcdserverpb.Lease/LeaseGrant", Unchecked.BY_REQUEST, self.grant),
@@ -150,7 +151,7 @@ class LeaseService(Service):
         self,
         stream: Stream[rpc_pb2.LeaseKeepAliveRequest, rpc_pb2.LeaseKeepAliveResponse],
     ) -> None:
-        """Renew the lease of each request, in order; TTL 0: the lease is gone."""
+        """Renew each requested lease, in order; respond with TTL 0 if it is gone."""
         if self._leader_calls.network is not None:
             # Each renewal waits for a round of heartbeats; concurrent ones share it.
             renew = partial(self._renew, stream)

@@ -15,7 +15,7 @@ from miniet.watch import WatchCreate, WatchStream
 
 
 class WatchSource:
-    """Gives a call its encoded responses; see `Stream.send_from`."""
+    """Supplies the encoded responses of a Watch call; see `Stream.send_from`."""
 
     __slots__ = (
         "_call",
@@ -34,15 +34,15 @@ class WatchSource:
         self._encoder = encoder
         self._call = call
         self._wake = call.wake
-        # Whether the call has asked for responses and got none. After it gets some, it
-        # asks again as soon as its client has room.
+        # Whether the last `take` returned nothing, so the client can accept more.
+        # Otherwise, the transport calls `take` again as soon as the client has room.
         self._has_room = False
         # A large response that is being encoded; nothing else is sent meanwhile.
         self._preparing: asyncio.Task[list[bytes]] | None = None
         self.stream = driver.engine.watch.new_stream(self._on_output)
 
     def take(self) -> Sequence[list[bytes]]:
-        """Return the next messages as a single result, or no result."""
+        """Return a 1-tuple with the list of messages to send; () if there are none."""
         stream, sendable = self.stream, self._driver.watch_turns.sendable
         messages = self._next_messages()
         self._has_room = not messages
@@ -98,7 +98,7 @@ class WatchService(Service):
         self._encoder = WatchEncoder(driver.engine, self._headers)
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return the gRPC methods of this service."""
         return [
             streaming(
                 "/etcdserverpb.Watch/Watch",
@@ -143,7 +143,7 @@ class WatchService(Service):
             self._driver.kick_watchers()
 
     def _refusal(self, call: Call, create: WatchCreate) -> str:
-        """Return why the user may not watch these keys; empty: the user may.
+        """Return why the user may not watch these keys, or "" if it is allowed.
 
         As in etcd, a watcher is checked only when it is created.
         """
