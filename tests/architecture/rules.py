@@ -1,6 +1,6 @@
-"""Rules for the source code as tables, each with a function that finds breaches.
+"""Rules for the source code as tables, each with a function that finds violations.
 
-Every function takes the modules of a tree and yields one line per breach:
+Every function takes the modules of a tree and yields one line per violation:
 `file:line: what is wrong (the rule)`.
 """
 
@@ -23,8 +23,8 @@ CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
 COMMANDS = {"__init__", "__main__", "cli", "demo", "pytest_plugin"}
 
-# What a package may import of miniet besides itself. A dotted name allows one
-# module. A package that is not here may import nothing.
+# The other miniet packages that each package may import. A dotted name allows one
+# module. A package that is not listed may import none.
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
     "importing": {"compiled", "deprecated"},
@@ -58,7 +58,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "evidence": LEAVES
     | {"backend", "client", "datadir", "directories", "memory", "pb", "predict", "wal"},
     "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
-    # Its users catch the errors of a start, wherever the member runs.
+    # Users catch the same startup errors, whichever process runs the member.
     "cluster": LEAVES
     | {
         "client",
@@ -74,7 +74,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "lab": LEAVES
     | {"client", "cluster", "evidence", "inspection", "memory", "predict", "report"}
     | {"directories", "server.errors"},
-    # A client that asks to be added, and then a server.
+    # The observer acts as a client to join the cluster, and then runs a server.
     "observer": LEAVES
     | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"}
     | {"directories"},
@@ -109,8 +109,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     | COMPONENTS
     | {"directories", "inspection", "memory", "pb", "wire"},
 }
-# The same for the subpackages of the server. Each may import `errors`; the modules on
-# top may import every subpackage.
+# The allowed imports among the server's subpackages. Each may import `errors`. Modules
+# directly in `server` may import every subpackage.
 SERVER_MAY_IMPORT: dict[str, set[str]] = {
     "settings": set(),
     "rpc": set(),
@@ -121,12 +121,13 @@ SERVER_MAY_IMPORT: dict[str, set[str]] = {
     "transport": {"settings", "rpc", "http"},
     "peers": {"settings", "rpc", "http", "member", "transport"},
 }
-# Decoding an entry's data or a batch of pairs: the message dies inside the function.
+# These modules decode entries or key-value pairs with protobuf, but no message outlives
+# the decoding function.
 ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
-# It reads the node's watch streams. The model still imports nothing of the core.
+# This module reads ToyNode's watch streams. The model imports nothing from the core.
 ALSO_MAY_IMPORT["testing.node_target"] = {"watch"}
 
-# Who may use which library. A dotted name is one module.
+# The packages that may use each library. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
     "asyncio": {"server", "embedded", "testing.caches", "trace.block"} | COMMANDS,
     "grpc": {"client", "testing"} | COMMANDS,
@@ -158,17 +159,18 @@ ONLY_IN: dict[str, set[str]] = {
     "yaml": {"evidence", "yaml_loader"},
 }
 
-# Of the standard library: the core and the engine neither reach out nor wait.
+# Standard modules that the core and the engine may not import, because they must not
+# access the OS or block.
 NEVER_IN_CORE = {
     "concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os",
     "pathlib", "random", "secrets", "select", "selectors", "shutil", "signal",
     "socket", "ssl", "subprocess", "sys", "tempfile", "threading", "time", "uuid",
 }  # fmt: skip
-# The type of an injected generator; calling the module is what is forbidden.
+# Allowed as the type of an injected generator; `random`'s functions stay forbidden.
 ALLOWED_IN_CORE = {"random.Random"}
 ENGINE_MAY = {"logging"}
 
-# What setup.py compiles; it is read, not run, as everything here.
+# The code that setup.py compiles. Like all sources here, setup.py is parsed, not run.
 _SETUP = {
     ast.unparse(node.targets[0]): ast.literal_eval(node.value)
     for node in ast.parse((ROOT / "setup.py").read_text()).body
@@ -223,7 +225,7 @@ def imports_from_later_layers(modules: Modules) -> Iterator[str]:
 
 
 def imports_inside_server(modules: Modules) -> Iterator[str]:
-    """Inside the server, too, imports point down."""
+    """The server's subpackages import only what `SERVER_MAY_IMPORT` lists."""
     for module, found in _all_imports(modules):
         part = [*module.name.split("."), "", ""][2]
         parts = [*found.target.split("."), "", ""]
@@ -240,7 +242,7 @@ def imports_inside_server(modules: Modules) -> Iterator[str]:
 
 
 def forbidden_libraries(modules: Modules) -> Iterator[str]:
-    """Each library and each way of reaching out has its package."""
+    """Libraries and OS modules are imported only by the packages that may use them."""
     for module, found in _all_imports(modules):
         library = found.target.split(".")[0]
         own = module.name.removeprefix("miniet.")
@@ -276,7 +278,7 @@ def opened_files(modules: Modules) -> Iterator[str]:
 
 
 def import_cycles(modules: Modules) -> Iterator[str]:
-    """No module imports itself by way of others."""
+    """No module imports itself through other modules."""
     done: set[str] = set()
     for start in modules:
         yield from _cycles(modules, start, [], done)
@@ -314,7 +316,7 @@ def prints(modules: Modules) -> Iterator[str]:
 
 
 def patchable_calls(modules: Modules) -> Iterator[str]:
-    """An embedded server uses no clock or sleep that its user's tests replace."""
+    """An embedded server uses no clock or sleep that a user's tests might patch."""
     packages = {"server", "embedded", "cluster", "wal", "backend"}
     for module in modules.values():
         if module.package not in packages and module.name != "miniet.trace.block":
@@ -336,10 +338,10 @@ def patchable_calls(modules: Modules) -> Iterator[str]:
 
 
 def unslotted_records(modules: Modules) -> Iterator[str]:
-    """Memory boundary: what components keep is booked to the file that makes it.
+    """Components use records that tracemalloc attributes to the allocating file.
 
-    A NamedTuple is booked to no file, and a dataclass without slots brings a
-    dictionary along.
+    A NamedTuple is not attributed to any source file, and a dataclass without slots has
+    an extra `__dict__` per instance.
     """
     for module in modules.values():
         if module.package not in COMPONENTS:
@@ -353,7 +355,7 @@ def unslotted_records(modules: Modules) -> Iterator[str]:
 
 
 def long_functions(modules: Modules) -> Iterator[str]:
-    """No function is above the limit, its docstring not counted."""
+    """No function exceeds `FUNCTION_LINES_MAX` lines, excluding its docstring."""
     for module in modules.values():
         for node in module.nodes:
             if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -369,10 +371,10 @@ def long_functions(modules: Modules) -> Iterator[str]:
 
 
 def waits_in_handlers(modules: Modules) -> Iterator[str]:
-    """Compiled: nothing waits, or yields, while it handles an error.
+    """Compiled code does not await or yield while it handles an exception.
 
-    mypyc 2.4 would leave the error as the one that its thread is handling, for good:
-    every later one is shown with it, and what its frames hold is not let go.
+    mypyc 2.4 would leave that exception set as the thread's current one forever. Every
+    later exception would be chained to it, and its frames would never be freed.
     """
     compiled = {name.removesuffix(".py").replace("/", ".") for name in COMPILED_MODULES}
     for module in modules.values():

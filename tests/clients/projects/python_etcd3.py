@@ -56,7 +56,7 @@ def test_tls_and_users(etcd_factory):
 
 
 class Cache(threading.Thread):
-    """A copy of the keys under /app/. With `skips`, it ignores what was compacted."""
+    """A copy of the keys under /app/. With `skips`, it skips compacted events."""
 
     def __init__(self, client, skips):
         super().__init__(daemon=True)
