@@ -2,7 +2,8 @@
 
 Results are cached by seed, so an interrupted run resumes and rescoring is quick. The
 exit status is 1 if a seed could not be run, or if the default seeds score worse than
-in the recorded run. A missed target is only printed. Generating needs Linux and root.
+the baseline in score.py. A missed accuracy target is printed, but does not change the
+exit status. Generating incidents needs Linux and root.
 """
 
 import argparse
@@ -86,7 +87,7 @@ def _parse_arguments() -> argparse.Namespace:
 
 
 def _check_requirements() -> None:
-    """Exit with a list of all that is missing, before any server starts."""
+    """If any prerequisites are missing, list them and exit before a server starts."""
     missing = []
     for find in (*(partial(find_etcd, each) for each in RELEASES), find_apiserver):
         try:
@@ -152,7 +153,11 @@ def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
 
 
 def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
-    """Print the tables for these seeds, or all cached; return False on a regression."""
+    """Print the scores of `seeds`, or of all cached seeds if `seeds` is None.
+
+    Return False if there is a regression, a seed is not cached, or a `--healthy` scrape
+    gets a finding.
+    """
     cached = {int(file.parent.name) for file in options.cache.glob(f"*/{TRUTH_FILE}")}
     wanted = set(seeds or cached)
     found = sorted(cached & wanted)

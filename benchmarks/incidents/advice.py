@@ -1,4 +1,4 @@
-"""Follows the doctor's advice on a live incident, then tests its memory limits."""
+"""Follows the doctor's advice on a live incident, then tests the advised limits."""
 
 import os
 import re
@@ -33,20 +33,26 @@ from .views import collect_live, credentials_for
 ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _FIRST_REQUESTS = 30
-"""What a member has served when it is diagnosed right after a restart."""
+"""The number of requests sent to a restarted member before it is diagnosed."""
 _WRITES_TO_RELEASE_WAL = 1000
-"""etcd holds the entries that it read at startup for some writes, even if it has
-truncated its log. Pipelined writes are applied in batches, and count for less."""
+"""The number of writes that make etcd release the WAL entries it read at startup.
+
+etcd holds these entries for a while, even if it has truncated its raft log. Pipelined
+writes are less effective here, because etcd applies them in batches.
+"""
 _RAISE = re.compile(r"(?i)(?:raise the|check that any) memory limit")
 _LIMIT = re.compile(
     r"limit(?::| to| is at least)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?"
 )
 _TIGHT_SHARES = (0.65, 0.9)
-"""The member's peak as a share of its limit. The doctor warns from 0.85 on."""
+"""The range of the member's peak memory usage, as a fraction of a tight limit.
+
+The doctor warns at 0.85 and above.
+"""
 
 
 def can_follow(plan: Plan) -> bool:
-    """Return whether `fixes` can change the clients of all causes in a plan."""
+    """Return whether the plan has causes, and the `fixes` module handles them all."""
     return bool(plan.causes) and not any(CAUSES[name].is_alone for name in plan.causes)
 
 
@@ -96,7 +102,10 @@ def follow_advice(seed: int, folder: Path) -> str:
 
 
 def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
-    """Follow a whole report from top to bottom. Only the report changes the limit."""
+    """Diagnose a member under a tight memory limit, and follow all steps in order.
+
+    The limit changes only when the report asks for a change.
+    """
     with run_incident(replace(plan, limit_bytes=0)) as incident:
         incident.plan, member = replace(plan, is_restarted=False), incident.member
         visits, operator = Visits(incident, folder), _Operator(incident)
@@ -104,7 +113,7 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
         operator.limits.append(tighten(member, share))
         visits.diagnose(f"tight-limit-{view}")
         evidence = collect_live(incident, view)
-        if Facts(evidence).needs_value_sizes:  # the report asks for this source
+        if Facts(evidence).needs_value_sizes:  # the report asks for the data directory
             evidence = merge([evidence, collect(member.data_dir)])
         diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
         printed, last_paragraph = one_limit(evidence.capture, diagnosis)
@@ -137,9 +146,13 @@ def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
 def _after_second_restart(
     incident: Incident, visits: Visits, fixed: Mapping[Planted, str]
 ) -> list[Trial]:
-    """Resume the load, and try the limit that no longer covers the old WAL."""
+    """Resume the load after the second restart, and test the newly advised limit.
+
+    This limit no longer includes the memory needed to replay the old WAL.
+    """
     list(_usual_load(incident, fixed))
-    visits.reports.clear()  # their limits do not cover the history of this load
+    # The earlier reports' limits do not allow for the history that this load wrote.
+    visits.reports.clear()
     visits.diagnose("second-restart-under-load")
     incident.stop()
     limit = visits.lowest_limit()
@@ -166,25 +179,33 @@ def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
 
 
 class _Operator:
-    """Carries out steps. Settings and restarts apply to the diagnosed member."""
+    """Carries out the steps of a report, as a human operator would.
+
+    Settings and restarts apply to the diagnosed member.
+    """
 
     def __init__(self, incident: Incident, visits: Visits | None = None) -> None:
         self._incident, self._visits = incident, visits
         self.fixed: dict[Planted, str] = {}
-        """The clients that were changed, each with the sentence that advised it."""
+        """Maps each cause whose client was fixed to the text of the advised step."""
         self.limits: list[int] = []
-        """The member's memory limits so far; empty if the operator manages none."""
+        """The memory limits set so far, in bytes; empty if this run sets none."""
 
     def measure(self, finding: Finding, result: Followed) -> Followed:
-        """Follow a finding and measure what that frees, on the basis of its promise."""
+        """Follow a finding's steps, and measure the memory that they free.
+
+        The metric matches the promised saving: peak RSS for large ranges, otherwise the
+        live heap. For causes in the backend, resident backend pages count too.
+        """
         incident, planted = self._incident, self._subject(finding)
         cause = planted.cause if planted else ""
         before, process = read(incident.client), incident.member.process
         self.follow(finding)
         if cause == "large-ranges":
-            incident.restart()  # resets the peak
+            incident.restart()  # resets the peak RSS
         if incident.member.process is not process:
-            # The other cause is not fixed yet, so its memory must not count as freed.
+            # The restart also freed the memory of causes that are not fixed yet. Plant
+            # them again, so that their memory does not count as freed.
             for other in incident.plan.planted:
                 if other != planted and other.cause in _ENDED_BY_RESTART:
                     incident.run_load(other)
@@ -208,7 +229,10 @@ class _Operator:
         )
 
     def set_limit(self, text: str, least: int = 0) -> None:
-        """Set the first limit in a text. Its GOMEMLIMIT applies at the next start."""
+        """Apply the first memory limit that `text` mentions, or `least` if higher.
+
+        A GOMEMLIMIT that accompanies the limit takes effect at the next startup.
+        """
         member, found = self._incident.member, _LIMIT.search(text)
         if not found:
             raise ServerError("the report has no memory limit")
@@ -221,7 +245,7 @@ class _Operator:
         """Run commands and apply settings exactly as printed."""
         incident, planted = self._incident, self._subject(finding)
         if finding.confidence is Confidence.POSSIBLE:
-            planted = None  # a suspicion asks for more evidence, not for a fix
+            planted = None  # such a finding asks for more evidence, not for a fix
         for step in finding.steps:
             text = f"{step.precondition} {step.text}"
             if self.limits and _RAISE.search(text):
@@ -276,7 +300,7 @@ class _Operator:
             )
 
     def _settled(self) -> Reading:
-        """Wait while etcd is still releasing the state of closed connections."""
+        """Return a reading once etcd has released the state of closed connections."""
         latest = read(self._incident.client)
         while True:
             time.sleep(2)
@@ -289,7 +313,7 @@ class _Operator:
 def _try_limit(
     incident: Incident, advised: MemoryLimit, fixed: Mapping[Planted, str]
 ) -> Trial:
-    """Start the stopped member under a limit, and put it through an ordinary day."""
+    """Start the stopped member under a limit, then load, defragment and restart it."""
 
     def stages() -> Iterator[str]:
         yield "startup"
@@ -306,7 +330,7 @@ def _try_limit(
 
 
 def _usual_load(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
-    """Run all clients. Yield each stage's name before it."""
+    """Run all clients. Yield the name of each stage before running the stage."""
     for planted in incident.plan.planted:
         yield planted.cause
         if planted in fixed:
@@ -318,7 +342,7 @@ def _usual_load(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[st
 
 
 def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
-    """Resume the load, defragment and restart. Yield each stage's name before it."""
+    """Resume the load, defragment and restart. Yield a stage's name as it begins."""
     yield from _usual_load(incident, fixed)
     yield "the defragmentation"
     incident.client.send([("Maintenance/Defragment", b"")])
@@ -328,7 +352,7 @@ def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[
 
 
 def _failure(stages: Iterator[str], is_oom_killed: Callable[[], bool]) -> str:
-    """Run the stages, and return what went wrong; empty if nothing did."""
+    """Run the stages. Return a description of the failure, or "" on success."""
     begun = []
     try:
         begun.extend(stages)

@@ -59,7 +59,7 @@ def kube_apiserver(etcd_url: str, folder: Path, rng: random.Random) -> Iterator[
 
 
 def find_apiserver() -> str:
-    """Return its path; raise `ServerError` if it is not installed."""
+    """Return the path of kube-apiserver; raise `ServerError` if it is missing."""
     path = os.pathsep.join([*os.get_exec_path(), str(PREFIX / "bin")])
     binary = shutil.which("kube-apiserver", path=path)
     if binary is None:

@@ -12,14 +12,15 @@ from .plan import GIB, Plan, log_uniform
 _ROOTS = {
     "application": (b"/service/", b"/gateway/", b"/prod/eu/", b"cluster/"),
     "kubernetes": (b"/registry/",),
-    # Custom resources: a real API server could not decode these values as its own.
+    # Use a custom resource prefix, because a real API server could not decode these
+    # values as built-in resources.
     "kube-apiserver": (b"/registry/example.com/",),
 }
 _KINDS = b"pods configmaps secrets events jobs endpoints routes reports tasks".split()
 
 
 def value_size(rng: random.Random, median: int = 1200) -> int:
-    """Draw a size; one in a hundred is over 20 times the median."""
+    """Return a random size in bytes. About 1% of sizes exceed 20 times the median."""
     return min(16 + int(median * rng.lognormvariate(0, 1.3)), 400_000)
 
 
@@ -32,7 +33,8 @@ class Background:
         self._is_kubernetes = plan.background != "application"
         self.put = guarded_put if self._is_kubernetes else put
         root = rng.choice(_ROOTS[plan.background])
-        # Causes take their prefixes from the same list, so a name gives nothing away.
+        # Planted causes take their prefixes from the same list, so the doctor cannot
+        # recognize a cause by its prefix.
         prefixes = [root + kind + b"/" for kind in rng.sample(_KINDS, len(_KINDS))]
         self._prefixes, self.spare_prefixes = prefixes[2:], prefixes[:2]
         median = log_uniform(rng, *((2500, 4500) if plan.is_large else (300, 1800)))
@@ -49,7 +51,7 @@ class Background:
         self._sessions = root + b"sessions/"
 
     def key_in(self, prefix: bytes) -> bytes:
-        """Make up a key below a prefix."""
+        """Return a random key with this prefix."""
         team = min(int(self._rng.paretovariate(1)), 30)
         return prefix + b"team-%d/%012x" % (team, self._rng.getrandbits(48))
 
@@ -75,7 +77,7 @@ class Background:
                 connection.wait(stream)
 
     def run(self, count: int) -> None:
-        """Send `count` requests of the usual mix."""
+        """Send `count` requests, a random mix of lists, gets, puts and heartbeats."""
         self._client.send(self._request() for _ in range(count))
 
     def list_all(self) -> None:
@@ -101,7 +103,7 @@ class Background:
             yield from self.heartbeats(int(ratio + self._rng.random()))
 
     def compact(self) -> None:
-        """Compact all history, and leave the marker that Kubernetes leaves."""
+        """Compact all history. A Kubernetes load also writes `compact_rev_key`."""
         self._client.send(self.heartbeats(1))
         revision = self._client.status().header.revision
         if self._is_kubernetes:
@@ -111,7 +113,10 @@ class Background:
         self._client.send([("KV/Compact", request.SerializeToString())])
 
     def _archive(self) -> Iterator[Call]:
-        """Write the objects that are only ever listed, until the database is full."""
+        """Yield writes until the backend reaches `_archive_bytes`.
+
+        The objects that they create are later listed, but never updated.
+        """
         rng, median = self._rng, log_uniform(self._rng, 3000, 8000)
         while self._archive_bytes and self._database_bytes() < self._archive_bytes:
             for _ in range(200):

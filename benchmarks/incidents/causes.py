@@ -1,6 +1,7 @@
-"""The clients that leave memory behind, one function for each cause.
+"""Clients that make etcd retain memory, with one function for each cause.
 
-Bytes per key, lease, watcher and connection only size the load. The truth is measured.
+The estimates of bytes per key, lease, watcher and connection are used only to choose
+the size of a load. The ground truth is measured separately.
 """
 
 import http.client
@@ -50,7 +51,8 @@ def _fragmentation(load: Load) -> None:
         writes = load.objects(load.size, median=16_000)
         load.store(writes, len(writes))
         for team in range(4):
-            for digit in range(16):  # in parts: a deletion reads the values
+            # Delete in small ranges, because etcd reads the values that it deletes.
+            for digit in range(16):
                 part = load.prefix + b"team-%d/%x" % (team, digit)
                 load.client.send([calls.delete_prefix(part)])
     else:
@@ -59,14 +61,14 @@ def _fragmentation(load: Load) -> None:
 
 
 def _key_shape(load: Load) -> tuple[int, int, int]:
-    """Draw the median value size, the transactions and the tenants of `_many_keys`."""
+    """Choose the median value size, txn count and tenant count for `_many_keys`."""
     median = log_uniform(load.rng, 30, 120)
     count = load.size // (330 + 2 * median) // _BATCH
     return median, count, 20 if load.variant == "per-tenant" else 1
 
 
 def key_batches(load: Load) -> list[bytes]:
-    """Return prefixes that cover `_many_keys`, with at most 1,000 keys each."""
+    """Return prefixes that cover all keys of `_many_keys`, at most 1,000 per prefix."""
     _, count, tenants = _key_shape(load)
     return [
         load.prefix + b"team-%d/%011d" % (tenant, tens)

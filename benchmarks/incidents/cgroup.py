@@ -21,7 +21,7 @@ def memory_limit(member: Member, size: int) -> Iterator[Callable[[], bool]]:
         try:
             group.set_limit(size)
             evict(member.data_dir)
-            # With fsync, as in production: dirty pages count against the limit.
+            # Enable fsync as in production: dirty pages count against the limit.
             member.command = [*command, "--unsafe-no-fsync=false"]
             member.cgroup = group
             yield group.is_oom_killed
@@ -31,7 +31,10 @@ def memory_limit(member: Member, size: int) -> Iterator[Callable[[], bool]]:
 
 
 def tighten(member: Member, share: float) -> int:
-    """Limit a running member so that its peak so far is `share` of the limit."""
+    """Set and return a memory limit for a running member.
+
+    The limit is the member's peak memory usage so far, divided by `share`.
+    """
     cgroup = member.cgroup
     evict(member.data_dir)  # without fsync, dirty pages have piled up
     member.command.append("--unsafe-no-fsync=false")

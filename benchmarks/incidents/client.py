@@ -31,7 +31,7 @@ def guarded_put(key: bytes, size: int, *, succeeds: bool = True) -> Call:
 
 
 def put_batch(puts: Iterable[tuple[bytes, int, int]]) -> Call:
-    """Build one transaction from keys, value sizes and leases."""
+    """Build one txn with a put for each (key, value size, lease ID) tuple."""
     txn = pb.TxnRequest()
     for key, size, lease in puts:
         request = txn.success.add().request_put
@@ -40,7 +40,6 @@ def put_batch(puts: Iterable[tuple[bytes, int, int]]) -> Call:
 
 
 def grant(lease: int, ttl: int) -> Call:
-    """Build a lease grant."""
     return "Lease/LeaseGrant", pb.LeaseGrantRequest(
         ID=lease, TTL=ttl
     ).SerializeToString()
@@ -81,13 +80,13 @@ def watch(key: bytes, revision: int = 0, *, prev_kv: bool = False) -> Call:
 
 
 def authenticate(name: str) -> Call:
-    """Build a login."""
+    """Build an Authenticate request."""
     request = pb.AuthenticateRequest(name=name, password=PASSWORD)
     return "Auth/Authenticate", request.SerializeToString()
 
 
 def add_user(name: str) -> Call:
-    """Build the creation of a user."""
+    """Build a UserAdd request."""
     request = pb.AuthUserAddRequest(name=name, password=PASSWORD)
     request.options.no_password = False
     return "Auth/UserAdd", request.SerializeToString()
@@ -117,13 +116,13 @@ class Client:
             self._log_in()
 
     def connect(self, owner: str, **options: int) -> Connection:
-        """Open a connection that stays open until its owner is disconnected."""
+        """Open a connection that stays open until `disconnect(owner)` is called."""
         connection = Connection(f"127.0.0.1:{self.member.port}", self._token, **options)
         self._connections.setdefault(owner, []).append(connection)
         return connection
 
     def disconnect(self, owner: str | None = None) -> None:
-        """Close the connections of one owner, or all."""
+        """Close the connections of `owner`, or all connections if `owner` is None."""
         for name in [owner] if owner else list(self._connections):
             for connection in self._connections.pop(name, []):
                 connection.close()
@@ -144,13 +143,12 @@ class Client:
         self._log_in()
 
     def send(self, calls: Iterable[Call]) -> None:
-        """Make calls, while the background's watchers keep reading."""
+        """Pipeline the calls, and meanwhile read the background watchers' events."""
         self._main.pipeline(self._recorded(calls))
         self.drain("background")
         self.peak_log_bytes = max(self.peak_log_bytes, self.log_bytes())
 
     def status(self) -> pb.StatusResponse:
-        """Return the member's status."""
         return pb.StatusResponse.FromString(self._main.call("Maintenance/Status"))
 
     def back_up(self) -> None:
@@ -158,7 +156,7 @@ class Client:
         self._main.pipeline([("Maintenance/Snapshot", b"")])
 
     def log_bytes(self) -> int:
-        """Add up the requests that etcd's retention rule keeps in the raft log."""
+        """Estimate the raft log's size from the requests that etcd still retains."""
         last = self.status().raftIndex
         is_old = self._plan.release in OLD_RELEASES
         truncated_at = self.member.snapshot_index() if is_old else last

@@ -1,4 +1,4 @@
-"""What an operator does for a step that is a sentence, such as "fix the client"."""
+"""Carries out the doctor's manual steps, such as "fix the client"."""
 
 import re
 import urllib.request
@@ -33,7 +33,8 @@ def fix_client(incident: Incident, planted: Planted, advice: str) -> None:
             for _ in range(int(advised[1].replace(",", ""))):
                 _call_v2(incident, "PUT", "unused?value=")
             _call_v2(incident, "DELETE", "unused")
-        incident.write_until_snapshot()  # the last snapshot is a copy of the v2 store
+        # Replace the last raft snapshot, which holds a copy of the old v2 store.
+        incident.write_until_snapshot()
     elif cause in IN_BACKEND:
         if cause == "many-keys":
             client.send(map(delete_prefix, key_batches(incident.load_of(planted))))
@@ -47,9 +48,10 @@ def _call_v2(incident: Incident, method: str, path: str) -> None:
 
 
 def run_fixed_client(incident: Incident, planted: Planted, advice: str) -> None:
-    """Do the client's work in the advised way. A fixed leak adds no load."""
+    """Run the client's load as the advice recommends. For a leak, do nothing."""
     client = incident.client
-    if planted.cause == "raft-log":  # small values, until they have replaced the log
+    if planted.cause == "raft-log":
+        # Small writes push the large entries out of the raft log.
         client.send(incident.background.heartbeats(5200))
         incident.write_until_snapshot()
     elif planted.cause == "large-ranges":

@@ -22,8 +22,9 @@ TRUTH_FILE = "truth.json"
 def generate(seed: int, folder: Path) -> str:
     """Generate an incident and return a progress line.
 
-    An attempt that times out, or whose measurements contradict its plan, is recorded
-    and redrawn. The doctor has no part in that decision.
+    If an attempt times out, or its measurements contradict its plan, it is recorded as
+    rejected and a new random attempt is made. This decision does not depend on the
+    doctor's diagnosis.
     """
     rejected = []
     started = _cpu_seconds()

@@ -22,7 +22,10 @@ from .truth import NOTABLE_BYTES, Reading, Truth, effect, read
 _WAL_BYTES = 2 * 64_000_000
 """Every member has two WAL files in use, so this much page cache is normal."""
 _CACHE_KEPT_SHARE = 0.85
-"""With less left after the evidence is saved, the kernel has reclaimed the cache."""
+"""The fraction of the page cache that must remain after the evidence is saved.
+
+If less remains, the kernel is assumed to have reclaimed the cache.
+"""
 
 
 class Incident:
@@ -51,7 +54,7 @@ class Incident:
         self._readings: dict[str, tuple[Reading, Reading]] = {}
 
     def develop(self) -> None:
-        """Run the background and plant the causes."""
+        """Run the background load and plant the causes."""
         plan, rng = self.plan, self.plan.random("incident")
         if plan.has_auth:
             self.client.enable_auth()
@@ -83,7 +86,7 @@ class Incident:
             self._stack.enter_context(kube_apiserver(self.member.url, self.folder, rng))
         for planted in plan.planted:
             if planted is not stored:
-                # A forced collection would remove garbage that is itself the cause.
+                # If the cause is uncollected garbage, a forced GC would remove it.
                 is_idle = planted.cause != "garbage"
                 before = read(self.client, collect=is_idle)
                 self.run_load(planted)
@@ -93,7 +96,8 @@ class Incident:
         # The evidence must not come from a quiet server with a freshly collected heap.
         self.background.run(rng.randint(300, 1500))
         self.commit()
-        # Read now: collecting the evidence changes the page cache and the garbage.
+        # Measure now, because collecting the evidence changes the page cache and the
+        # amount of garbage.
         self._diagnosed = read(self.client, collect=False)
 
     def prefix_of(self, planted: Planted) -> bytes:
@@ -120,7 +124,7 @@ class Incident:
         )
 
     def restart(self) -> None:
-        """Restart the member. Only the background's clients reconnect."""
+        """Restart the member. Only the background clients reconnect."""
         self.stop()
         self.start()
 
@@ -130,14 +134,14 @@ class Incident:
         self.member.stop()
 
     def start(self) -> None:
-        """Start the stopped member and the background's clients."""
+        """Start the stopped member and reconnect the background clients."""
         self.member.start()
         wait_for(self.member.is_healthy, "the restart")
         self.client.reconnect()
         self.background.connect()
 
     def commit(self) -> None:
-        """Cause the backend commits after which etcd reports freed pages."""
+        """Trigger a few backend commits, so that etcd reports its freed pages."""
         for _ in range(3):
             self.client.send(self.background.heartbeats(1))
             time.sleep(0.15)
@@ -154,7 +158,8 @@ class Incident:
         }
         is_reclaimed = now.cache + now.mapped < _CACHE_KEPT_SHARE * seen.cache
         if "page-cache" in planted and is_reclaimed:
-            planted["page-cache"] = 0  # the evidence may not show it, so redraw
+            # The evidence may not show the cache. A size of 0 rejects this attempt.
+            planted["page-cache"] = 0
         others = {
             "raft-log": self.client.peak_log_bytes,
             "fragmentation": final.resident(final.backend - final.backend_in_use),
@@ -180,7 +185,10 @@ class Incident:
         return Truth(planted, side_effects, history), final
 
     def write_until_snapshot(self) -> None:
-        """Keep a restart from reading the writes so far back into the raft log."""
+        """Send small writes until a raft snapshot covers all earlier writes.
+
+        A restart then does not load the earlier writes back into the raft log.
+        """
         index = self.client.status().raftIndex
         while self.member.snapshot_index() < index:
             self.client.send(self.background.heartbeats(500))
@@ -188,7 +196,10 @@ class Incident:
 
 @contextmanager
 def run_incident(plan: Plan) -> Iterator[Incident]:
-    """Yield the developed incident, then stop its servers and delete their data."""
+    """Yield an incident with its causes planted.
+
+    On exit, stop its servers and delete their data.
+    """
     with ExitStack() as stack:
         incident = Incident(plan, stack)
         incident.develop()

@@ -1,4 +1,4 @@
-"""`Load`: what the client of one cause works with."""
+"""`Load`: the parameters and helpers for planting one cause."""
 
 import random
 from collections.abc import Iterable, Iterator, Sequence
@@ -16,14 +16,14 @@ _SLOW_GROWTH_ENTRIES = 25_000
 
 @dataclass(frozen=True)
 class Load:
-    """What one misbehaving client works with."""
+    """The parameters, connections and helpers of one misbehaving client."""
 
     plan: Plan
     client: Client
     background: Background
     followers: Sequence[Member]
     stack: ExitStack
-    """Ends with the incident."""
+    """Cleanup callbacks that run when the incident ends."""
     rng: random.Random
     cause: str
     variant: str
@@ -57,7 +57,10 @@ class Load:
         return writes
 
     def grow_slowly(self, writes: Iterable[Call], count: int) -> None:
-        """Spread writes out, so that the raft log never holds most of them."""
+        """Interleave `writes` with small heartbeat writes.
+
+        As a result, the raft log never holds most of `writes` at the same time.
+        """
         ratio = max(_SLOW_GROWTH_ENTRIES / count - 1, 0)
         self.client.send(self.background.among_heartbeats(writes, ratio))
 
@@ -67,7 +70,8 @@ class Load:
             self.client.send(writes)
         else:
             self.grow_slowly(writes, count)
-            self.client.send([("Maintenance/HashKV", b"")])  # a corruption check
+            # The corruption check reads the backend, which makes its pages resident.
+            self.client.send([("Maintenance/HashKV", b"")])
 
     def call_concurrently(self, requests: Sequence[Call]) -> None:
         """Make each call on a new connection, which stays open."""

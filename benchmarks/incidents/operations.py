@@ -1,6 +1,7 @@
-"""The causes that pass, or lie outside the heap: operations, files and Go's settings.
+"""Causes that are transient or outside the live heap: operations, files, Go settings.
 
-`DATA` stores what a cause works on, so that those writes are not measured as the cause.
+The functions in `DATA` write the keys that a cause needs. They run beforehand, so that
+the memory for those writes is not attributed to the cause.
 """
 
 import math
@@ -21,12 +22,16 @@ from .plan import MIB, log_uniform
 from .servers import wait_for
 
 _WRITING_AFTER_SEND_S = 20
-"""From 30 s after a snapshot send, further writes make etcd truncate its log again."""
+"""How long to keep writing after a snapshot send.
+
+This is below 30 s, after which further writes make etcd truncate its raft log again.
+"""
 
 
 def list_shape(load: Load) -> tuple[int, int]:
-    """Draw the size of a listed prefix, and the number of its clients."""
-    if load.variant in ("keys-only", "sorted"):  # short calls, of which few overlap
+    """Choose the bytes stored under a prefix, and how many clients list it."""
+    if load.variant in ("keys-only", "sorted"):
+        # These calls are short, so few of them overlap.
         return load.size // 3, load.rng.randint(4, 8)
     response = min(load.rng.randint(12, 40) * MIB, load.size // 5)
     return response, max(round(load.size / (1.7 * response)), 3)
@@ -134,7 +139,7 @@ def _snapshot_send(load: Load) -> None:
 
 
 def _slow_peer(load: Load) -> None:
-    """A follower that gets a fiftieth of its time, while the writes continue."""
+    """A follower that is paused for 98% of the time, while the writes continue."""
     _take_leadership(load)
     process, is_over = load.followers[0].process, threading.Event()
 

@@ -1,8 +1,9 @@
 """Incidents that unfold while a real Prometheus and `miniet record` watch a real etcd.
 
-Each load except the sawtooth grows until the kernel kills etcd in its cgroup, and etcd
-then restarts. Sampling is once a second, so a minute stands for 15 in production. The
-doctor must give the time and the cause from each source alone. Needs root.
+Each load except the healthy `_sawtooth` grows until etcd is OOM-killed in its cgroup.
+etcd is then restarted. Metrics are sampled every second, so one minute here corresponds
+to 15 minutes in production. The doctor must find the time and the cause of the kill
+from each source alone. Needs root.
 """
 
 import argparse
@@ -37,9 +38,15 @@ VIEWS = {
 _STEPS_MAX = 200
 _QUIET_STEPS = 8
 _TIME_ERROR_S = 3
-"""The client notices the kill a step late, and etcd's start time is rounded."""
+"""The tolerance for the reported time of the OOM kill.
+
+The client notices the kill one step late, and etcd's start time is rounded.
+"""
 Load = Callable[[Plan, Client, Background], Iterator[None]]
-"""Prepares its data, then does one second's work for each further item."""
+"""A generator function that runs a load step by step.
+
+The first `next()` prepares the data. Each later call does one second's work.
+"""
 
 
 def _list_burst(plan: Plan, client: Client, usual: Background) -> Iterator[None]:
@@ -123,7 +130,7 @@ def _monitor(stack: ExitStack, member: Member, scratch: Path, file: Path) -> str
 
 
 def generate(seed: int, folder: Path) -> None:
-    """Run one incident, and save its evidence and its truth."""
+    """Run one incident, and save its evidence and its ground truth."""
     cause, load = LOADS[seed % len(LOADS)]
     is_healthy, killed_s = cause == "healthy", None
     plan = _plan(seed, is_healthy=is_healthy)
@@ -168,7 +175,11 @@ def generate(seed: int, folder: Path) -> None:
 
 
 def judge(sources: list[Path], truth: dict) -> str:
-    """Return `ok`, with the confidence and the error in time, or what is wrong."""
+    """Diagnose `sources`, and return `ok` or `MISS` with details.
+
+    If the kill and its cause were found, the details are the confidence and the error
+    of the kill's reported time. Otherwise, they describe the mismatch.
+    """
     diagnosis = miniet.diagnose(*sources)
     kinds = [finding.kind for finding in diagnosis.findings]
     if truth["cause"] == "healthy":
@@ -178,10 +189,11 @@ def judge(sources: list[Path], truth: dict) -> str:
     kill, cause = diagnosis.findings[:2]
     event = next(e for e in diagnosis.timeline.events if e.kind is EventKind.OOM_KILL)
     error_s = abs(event.time_s - truth["killed_s"])
-    # etcd logs only slow unary requests, so the log cannot name the other clients.
+    # etcd logs only slow unary requests, so among these loads the log can identify only
+    # the client that sends large ranges.
     if truth["cause"] == "large-ranges" and len(sources) > 1:
         text = " ".join(cause.evidence)
-        # etcd 3.5 and later log the client, but only of a request above 300 ms.
+        # etcd 3.5 and later log the client's address if a request takes over 300 ms.
         is_logged = any(b'"request stats"' in each.read_bytes() for each in sources)
         if truth["prefix"] not in text or (is_logged and "127.0.0.1" not in text):
             return "MISS: no client and prefix"
@@ -192,7 +204,7 @@ def judge(sources: list[Path], truth: dict) -> str:
 
 
 def main() -> bool:
-    """Run uncached seeds, score all, and return whether all are right."""
+    """Run the uncached seeds, score every seed, and return True if none is a miss."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", type=int, nargs="*", default=range(100, 108))
     parser.add_argument("--cache", type=Path, default=Path("build/incidents-over-time"))

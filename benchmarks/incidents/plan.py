@@ -9,10 +9,13 @@ MIB = 1 << 20
 GIB = 1 << 30
 RELEASES = ("3.4", "3.5", "3.6", "3.7")
 OLD_RELEASES = ("3.4", "3.5")
-"""These have a v2 API, and truncate the raft log every --snapshot-count entries."""
+"""Releases with a v2 API, which truncate the log every --snapshot-count entries."""
 CATCH_UP_ENTRIES = 5000
 _SHORT_LOG = "--snapshot-count=10000"
-"""kubeadm's setting. It also lets the writes that plant a cause leave the raft log."""
+"""kubeadm's setting.
+
+With it, etcd also truncates the log entries that were written to plant a cause.
+"""
 
 
 @dataclass(frozen=True)
@@ -20,20 +23,24 @@ class Cause:
     """The ways in which one cause is planted."""
 
     weight: int
-    """Incidents in each block of seeds that have it as their main cause."""
+    """The number of incidents per block of seeds in which this is the main cause."""
     variants: tuple[str, ...]
     mib: tuple[int, int] = (56, 320)
-    """Range of the memory that it aims to take. The low end is barely worth a look."""
+    """The range of the cause's target size, in MiB. The low end is barely a problem."""
     is_slow: bool = False
-    """Takes too much CPU time to be a second cause, or to run on three members."""
+    """Whether planting is too CPU-intensive for a second cause or for three members."""
     is_alone: bool = False
-    """Needs a server of its own, or would hide the measurement of a second cause."""
+    """Whether this cause is excluded from random pairing with another cause.
+
+    Such a cause needs its own server, or would mask the other cause's memory usage.
+    """
 
 
 _RANGES = ("ongoing", "in-txn", "just-ended", "keys-only", "past", "sorted")
 _GARBAGE = ("gogc-high", "gogc-off", "gomemlimit-high", "gogc-high", "only-gomemlimit")
-# In planting order: a later cause does not undo an earlier one. The weights follow the
-# ranking of causes in public reports, flattened so that each cause occurs.
+# The causes are planted in this order, so that none undoes an earlier one. The weights
+# follow the ranking of causes in public reports, but are evened out so that every cause
+# occurs.
 CAUSES = {
     "fragmentation": Cause(2, ("deleted", "compacted")),
     "hot-key-history": Cause(2, ("one-key", "few-keys")),
@@ -60,7 +67,7 @@ IN_BACKEND = ("fragmentation", "hot-key-history", "many-keys", "many-revisions")
 STORED = (*IN_BACKEND, "v2-store")
 """Causes that are planted before the restart, if the incident has one."""
 SPIKES = ("large-ranges", "large-deletes", "watch-fan-out", "defragmentation")
-"""Causes that raise the peak of RSS, and leave nothing live."""
+"""Causes that raise the peak RSS, but leave no live heap behind."""
 REPLICATION = ("snapshot-send", "slow-peer")
 IN_CONTAINER = ("page-cache", "tmpfs")
 """Causes outside the process. Only the cgroup shows them."""
@@ -81,7 +88,11 @@ _DECK = [
     for number in range(cause.weight)
 ]
 BLOCK = len(_DECK)
-"""Seeds 0 to 49, 50 to 99 and so on have the same mix, a fifth of it healthy."""
+"""The number of seeds in a block.
+
+Each block (seeds 0 to 49, 50 to 99, and so on) has the same mix of main causes. A fifth
+of its servers are healthy.
+"""
 
 
 @dataclass(frozen=True)
@@ -94,7 +105,10 @@ class Planted:
 
     @property
     def needs_bulk_load(self) -> bool:
-        """Whether it works on more data than the raft log may show as recent writes."""
+        """Whether the cause's data must be loaded in bulk before a restart.
+
+        Otherwise, so much data would stand out as recent writes in the raft log.
+        """
         if self.cause == "large-ranges":
             return self.variant in ("keys-only", "sorted")
         return self.cause in ("large-deletes", "defragmentation", *IN_CONTAINER)
@@ -113,13 +127,13 @@ class Plan:
     keys: int
     has_auth: bool
     is_restarted: bool
-    """etcd restarts once its data is stored, which resets its counters and its peak."""
+    """Whether etcd restarts after storing its data, resetting counters and peak RSS."""
     flags: tuple[str, ...]
     planted: tuple[Planted, ...]
     is_large: bool = False
-    """The background has 50 to 250 MiB of live data, and lists all of it in pages."""
+    """Whether the background clients store 50 to 250 MiB, and list it all in pages."""
     is_huge: bool = False
-    """It has 2 GiB instead."""
+    """Whether the background clients store 2 GiB, instead of 50 to 250 MiB."""
     is_harmless: bool = False
     """The planted cause is too small to matter, so the server is healthy."""
     has_backup: bool = False
@@ -127,7 +141,7 @@ class Plan:
     environment: Mapping[str, str] = field(default_factory=dict)
     """Go's settings for the diagnosed member."""
     limit_bytes: int | None = None
-    """The memory limit of its own cgroup: 0 for no limit, None for no such cgroup."""
+    """The member's cgroup memory limit: 0 for no limit, None to create no cgroup."""
 
     @property
     def causes(self) -> list[str]:
@@ -135,7 +149,7 @@ class Plan:
         return [] if self.is_harmless else [each.cause for each in self.planted]
 
     def random(self, purpose: str) -> random.Random:
-        """Return a generator that is independent of those for other purposes."""
+        """Return a random generator whose seed depends on this plan and `purpose`."""
         return random.Random(f"{self.seed}/{self.attempt}/{purpose}")
 
     def __str__(self) -> str:
@@ -158,7 +172,7 @@ def log_uniform(rng: random.Random, low: float, high: float) -> int:
 
 
 def plan_incident(seed: int, attempt: int = 0) -> Plan:
-    """Plan an incident. Another attempt keeps the main cause and redraws the rest."""
+    """Plan an incident. `attempt` varies the random choices, but not the main cause."""
     block, position = divmod(seed, BLOCK)
     main, number = random.Random(f"block {block}").sample(_DECK, BLOCK)[position]
     cause = CAUSES.get(main, _HEALTHY)
@@ -208,7 +222,8 @@ def _plan_server(
         "--bcrypt-cost=4": has_auth,
     }
     is_slow = is_bulk or (main in CAUSES and CAUSES[main].is_slow)
-    # Without a restart, an old release's peak would be the raft log of the bulk load.
+    # Without a restart, the peak RSS of etcd 3.4 and 3.5 would come from the raft log
+    # entries that stored the data.
     restart_chance = (1 if is_old else 0.4) if is_stored else 0.15
     return Plan(
         seed=seed,
@@ -226,7 +241,7 @@ def _plan_server(
 
 
 def _enlarged(plan: Plan, is_huge: bool, rng: random.Random) -> Plan:
-    """Add live data. A restart stands in for the months in which it would grow."""
+    """Add live data to the plan, and a restart to simulate months of gradual growth."""
     if any(each.variant == "many-entries" for each in plan.planted):
         return plan
     quota = ["--quota-backend-bytes=8589934592"] * is_huge
@@ -242,7 +257,7 @@ def _enlarged(plan: Plan, is_huge: bool, rng: random.Random) -> Plan:
 
 
 def _with_short_catch_up(plan: Plan, rng: random.Random) -> Plan:
-    """Make a cluster that was tuned for a short raft log, which 3.4 does not allow."""
+    """Switch to three members with few catch-up entries, which needs etcd 3.5+."""
     release, count = rng.choice(RELEASES[1:]), rng.choice((100, 200, 500))
     prefix = "experimental-" if release == "3.5" else ""
     return replace(
@@ -259,7 +274,7 @@ def _with_short_catch_up(plan: Plan, rng: random.Random) -> Plan:
 
 
 def _deployed(plan: Plan, variant: str, rng: random.Random) -> Plan:
-    """Choose the container and Go's settings. Most of them are not a cause."""
+    """Choose the cgroup limit and Go's settings. In most plans they are harmless."""
     mib = plan.planted[0].target_bytes // MIB if plan.planted else 0
     limit = None
     if rng.random() < 0.5 or not set(plan.causes).isdisjoint(IN_CONTAINER):
@@ -277,7 +292,7 @@ def _deployed(plan: Plan, variant: str, rng: random.Random) -> Plan:
             environment = {"GOGC": "off", "GOMEMLIMIT": f"{3 * mib + 256}MiB"}
         case "gogc-low":
             environment = {"GOGC": str(rng.choice((5, 10, 15)))}
-        case "gomemlimit-low":  # the first cause outgrows it
+        case "gomemlimit-low":  # the planted raft log outgrows this limit
             environment = {"GOMEMLIMIT": f"{mib}MiB"}
         case _ if limit and rng.random() < 0.4:
             environment = {"GOMEMLIMIT": f"{limit * 8 // 10 // MIB}MiB"}
@@ -287,7 +302,7 @@ def _deployed(plan: Plan, variant: str, rng: random.Random) -> Plan:
 
 
 def _with_second_cause(main: str, variant: str, rng: random.Random) -> dict[str, str]:
-    """Return the variant of each cause, in planting order."""
+    """Sometimes add a second cause. Return each cause's variant, in planting order."""
     if variant == "gomemlimit-low":
         return {"raft-log": "failed-txn", main: variant}
     if CAUSES[main].is_alone or rng.random() >= 0.3:
@@ -309,10 +324,12 @@ def _plant(
     name: str, variant: str, is_stored: bool, has_long_log: bool, rng: random.Random
 ) -> Planted:
     if name == "raft-log" and is_stored:
-        variant = "failed-txn"  # the others compact history or reuse free pages
+        # The other variants would compact the stored history or reuse the free pages.
+        variant = "failed-txn"
     elif name == "raft-log" and variant != "failed-txn" and has_long_log:
         variant = "many-entries" if rng.random() < 0.6 else variant
-    # At 500 bytes for each watcher on a shared stream, more takes too long to create.
+    # A watcher on a shared stream takes only 500 bytes, so creating enough watchers for
+    # a larger size would take too long.
     low, high = (56, 72) if variant == "watchers" else CAUSES[name].mib
     if rng.random() < 0.25:
         high = min(high, round(1.25 * low))

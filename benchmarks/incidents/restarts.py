@@ -1,4 +1,4 @@
-"""Diagnoses a member again after a restart, which is when most operators arrive."""
+"""Diagnoses a member again after a restart, when most operators first look at it."""
 
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -13,19 +13,22 @@ from .incident import Incident
 from .views import credentials_for, load_evidence, save_evidence
 
 SECOND_RESTART = "second-restart"
-"""The moment at which a spike from the first restart must be gone."""
+"""The label of the diagnosis after the second restart.
+
+By then, any memory spike that the first restart caused must be gone.
+"""
 _VIEWS = ("host", "scrape-and-log")
-"""One that reads the WAL, and one that cannot."""
+"""One view that includes the WAL, and one view that does not."""
 _LEFT_IN_BACKEND = {
     "uncompacted": "history",
     "compacted": "free-pages",
     "many-entries": "free-pages",
 }
-"""What each load that fills the raft log leaves behind, as a kind of finding."""
+"""Maps variants of the `raft-log` load to the finding they cause in the backend."""
 
 
 def side_effects(incident: Incident) -> set[str]:
-    """Return the kinds of finding that a repeated load or a fix has made true."""
+    """Return the kinds of finding that are expected after a repeated load or a fix."""
     loads = (each.variant for each in incident.plan.planted if each.cause == "raft-log")
     kinds = {_LEFT_IN_BACKEND[name] for name in loads if name in _LEFT_IN_BACKEND}
     if incident.member.metrics()["etcd_disk_backend_defrag_duration_seconds_count"]:
@@ -34,13 +37,13 @@ def side_effects(incident: Incident) -> set[str]:
 
 
 class Visits:
-    """The reports on one member, by moment and view."""
+    """The doctor's reports on one member, keyed by point in time and evidence view."""
 
     def __init__(self, incident: Incident, folder: Path) -> None:
         self._incident, self._folder = incident, folder
         self.reports: dict[str, Diagnosis] = {}
         self.printed: list[int] = []
-        """The limit that each report printed; 0 if it was withheld."""
+        """The memory limit that each report advised, in bytes; 0 if it advised none."""
         self._expected: set[str] = set()
 
     def diagnose(self, moment: str) -> None:
@@ -74,7 +77,12 @@ class Visits:
     def new_problems(
         self, known: Collection[str], *, has_worked: bool
     ) -> Iterator[str]:
-        """Name the findings that are not `known`, or repeat a fix that worked."""
+        """Yield the unexpected findings, each with the name of its report.
+
+        A finding is unexpected if its kind is not in `known`, or if it asks to change
+        settings although the fix has worked. Expected side effects are skipped, and so
+        are spikes that still await a second restart.
+        """
         for name, report in self.reports.items():
             for each in report.findings:
                 is_followed_up = _is_open_spike(each) and SECOND_RESTART not in name

@@ -1,4 +1,4 @@
-"""Compares findings with the truth, and the totals with the targets."""
+"""Compares findings with the ground truth, and the scores with the accuracy targets."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -29,16 +29,19 @@ KINDS = {
     "garbage": {"gogc", "gomemlimit"},
     "frequent-collections": {"gogc", "gomemlimit"},
 }
-"""The kinds of finding that name each cause."""
+"""Maps each planted cause to the kinds of finding that identify it correctly."""
 UNDECIDED = {"unexplained", "freed-heap", "no-evidence"}
-"""Findings that name no cause. They are never right, and never a wrong cause."""
+"""Kinds of finding that name no cause. They count as neither hit nor wrong cause."""
 RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "scrape-and-log": 85, "remote": 80}
 WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
 LIMIT_FACTOR = 3
-"""An advised limit may be this many times the highest RSS."""
+"""The highest acceptable ratio of an advised memory limit to the peak RSS."""
 MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
-"""A size that the report calls measured is wrong if its error exceeds both."""
+"""The relative and absolute tolerances for a size that a report labels `measured`.
+
+The size is wrong if its error exceeds both tolerances.
+"""
 RECORDED_SEEDS = (*range(2000, 2015), *range(2016, 2041))
 RECORDED_HITS = {
     "host": (32, 33),
@@ -48,9 +51,15 @@ RECORDED_HITS = {
     "remote": (22, 22),
     "scrape": (21, 21),
 }
-"""The counts of `_HITS`, of 33 incidents with a cause. Raise them after a gain."""
+"""For each view, the baseline counts of the two scores in `_HITS`.
+
+The counts are out of 33 incidents with a cause. Raise them when the doctor improves.
+"""
 RUN_TO_RUN_HITS = 2
-"""The variation between runs: a seed fixes only the plan."""
+"""How far a count may fall below its baseline without being a regression.
+
+A seed determines only the plan, so the measurements vary between runs.
+"""
 _HITS = ("Planted cause first", "Every planted cause named")
 _NEVER = (
     "Wrong cause as certain",
@@ -62,13 +71,13 @@ _NEVER = (
 
 @dataclass(frozen=True)
 class Claim:
-    """What the score needs of a finding."""
+    """The fields of a finding that are used for scoring."""
 
     kind: str
     confidence: str
     size: int = 0
     states_residency: bool = False
-    """Whether it reports how much of its size is resident."""
+    """Whether the finding reports how much of `size` is resident."""
 
 
 @dataclass(frozen=True)
@@ -77,9 +86,9 @@ class Outcome:
 
     truth: Truth
     claims: Sequence[Claim]
-    """In the doctor's order; empty if it had no finding."""
+    """The findings, in the order in which the doctor ranked them; may be empty."""
     wrong_sizes: Sequence[str] = ()
-    """The parts whose size is called measured, but is not near the truth."""
+    """The memory components whose size is labelled `measured` but is inaccurate."""
     is_qualified: bool = False
     """Whether the report lists checks that it could not make."""
     is_overloaded: bool = False
@@ -92,14 +101,14 @@ class Outcome:
 
     @property
     def is_right(self) -> bool:
-        """A planted cause ranks first, or a healthy server has no finding."""
+        """Whether a planted cause ranks first, or a healthy server has no finding."""
         if not self.truth.planted:
             return not self.claims
         return self.first in _kinds(self.truth.planted)
 
     @property
     def is_certain_and_wrong(self) -> bool:
-        """A finding of any rank is certain of a cause that was not measured."""
+        """Whether any `certain` finding names a cause that the ground truth lacks."""
         allowed = UNDECIDED | _kinds([*self.truth.planted, *self.truth.side_effects])
         has_history = self.truth.history_bytes >= NOTABLE_BYTES
         return any(
@@ -111,7 +120,7 @@ class Outcome:
 
     @property
     def is_complete(self) -> bool:
-        """Each planted cause has a finding, of any rank."""
+        """Whether each planted cause has a finding, of any rank."""
         kinds = {claim.kind for claim in self.claims}
         return all(kinds & KINDS[cause] for cause in self.truth.planted)
 
@@ -134,7 +143,7 @@ class Outcome:
 
 
 def is_near(size: int, low: int, high: int) -> bool:
-    """Return whether a size is near enough to the truth to be called measured."""
+    """Return whether `size` is within tolerance of the true range, `low` to `high`."""
     truth = min(max(size, low), high)
     return abs(size - truth) <= max(MEASURED_BYTES, MEASURED_SHARE * truth)
 
@@ -149,20 +158,23 @@ class Trial:
     restart: str = ""
     """The restart before the report, if any: `plain`, `advised` or `second`."""
     earlier: Sequence[int] = ()
-    """The tight limit at the diagnosis, and those that the steps have set."""
+    """The limits before `limit`: the initial tight limit, then each step's limit."""
     printed: Sequence[int] = ()
-    """The limit in each report on the member; 0 if it was withheld."""
+    """The limit that each report advised, in bytes; 0 if it advised none."""
     peak: int = 0
     """The member's highest RSS, before and during the trial."""
 
     @property
     def demanded(self) -> int:
-        """The highest limit that a report printed; `limit` may be its worst case."""
+        """The highest limit that any report printed.
+
+        This can differ from `limit`, which may be the doctor's worst-case limit.
+        """
         return max(self.printed, default=0)
 
     @property
     def is_excessive(self) -> bool:
-        """The report demanded far more than the member ever used."""
+        """Whether a printed limit exceeds `LIMIT_FACTOR` times the peak RSS."""
         return self.demanded > LIMIT_FACTOR * self.peak
 
     def __str__(self) -> str:
@@ -193,20 +205,20 @@ class Followed:
     promised: int = 0
     freed: int = 0
     rss_drop: int = 0
-    """For information: Go takes minutes to return freed heap to the OS."""
+    """The fall in RSS. It is not scored: Go takes minutes to return heap to the OS."""
     trials: Sequence[Trial] = ()
     new_problems: Sequence[str] = ()
     """Findings after an advised restart that make the fix look harmful or useless."""
 
     @property
     def is_promise_kept(self) -> bool:
-        """The advice freed neither much less nor much more than promised."""
+        """Whether the freed and promised sizes agree within `PROMISE_FACTOR`."""
         low, high = sorted((self.promised, self.freed))
         return low > 0 and high <= PROMISE_FACTOR * low
 
     @property
     def has_survived(self) -> bool:
-        """A limit was advised, and every trial passed."""
+        """Whether a limit was advised, and every trial passed."""
         return bool(self.trials) and not any(trial.failure for trial in self.trials)
 
     def row(self) -> tuple[str, ...]:
@@ -224,7 +236,7 @@ class Followed:
 
 @dataclass(frozen=True)
 class Rate:
-    """A count among a total, with the percentages that it must stay between."""
+    """A count out of a total, with a target range in percent."""
 
     count: int
     total: int
@@ -239,7 +251,7 @@ class Rate:
 
     @property
     def is_met(self) -> bool:
-        """The target holds, without rounding."""
+        """Whether the unrounded percentage is within the target range."""
         return (
             self.at_least * self.total <= 100 * self.count <= self.at_most * self.total
         )
@@ -253,10 +265,11 @@ class Rate:
 
 
 def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
-    """Score one view. Healthy servers do not count towards "ranks first".
+    """Score one view. Healthy servers do not count towards "Planted cause first".
 
-    A view without the host cannot show the container. Such a cause is a miss, but the
-    process is rightly called healthy.
+    A view without host access cannot show page cache or tmpfs usage. In such a view, an
+    undetected cause of these kinds counts as a miss. It does not count towards "Healthy
+    when planted", because the etcd process itself is healthy.
     """
     planted = [each for each in outcomes if each.truth.planted]
     visible = [e for e in planted if "host" in view or e.cause not in IN_CONTAINER]
@@ -282,10 +295,10 @@ def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
 
 
 def _excuse_overload(outcomes: Iterable[Outcome]) -> Iterator[Outcome]:
-    """Drop the findings that the manual expects on an overloaded machine.
+    """Drop the false findings that are documented for an overloaded machine.
 
-    These are a follower that the incident slows down, reported as down, and the
-    findings of one healthy server.
+    Two errors are excused: reporting a deliberately slowed or restarted follower as
+    down, and the findings on at most one healthy server.
     """
     has_excused_healthy = False
     for each in outcomes:
@@ -298,7 +311,7 @@ def _excuse_overload(outcomes: Iterable[Outcome]) -> Iterator[Outcome]:
 
 
 def regressions(view: str, outcomes: Sequence[Outcome]) -> Iterator[str]:
-    """Name the rates of `RECORDED_SEEDS` that are worse than in the recorded run."""
+    """Yield a message for each score on `RECORDED_SEEDS` that has regressed."""
     score = rates(view, list(_excuse_overload(outcomes)))
     for name, recorded in zip(_HITS, RECORDED_HITS[view], strict=True):
         if score[name].count < recorded - RUN_TO_RUN_HITS:
@@ -309,7 +322,7 @@ def regressions(view: str, outcomes: Sequence[Outcome]) -> Iterator[str]:
 
 
 def confusion(outcomes: Sequence[Outcome], cause: str) -> str:
-    """List what was ranked first in the incidents with one cause."""
+    """Format how often each kind of finding ranked first in incidents with `cause`."""
     counts = Counter(each.first for each in outcomes if each.cause == cause)
     return ", ".join(f"{kind} {count}" for kind, count in counts.most_common())
 

@@ -28,7 +28,10 @@ class ServerError(Exception):
 
 
 def free_port() -> int:
-    """Return a port below the ephemeral range, which leaked connections fill up."""
+    """Return a free port below the ephemeral range.
+
+    The ephemeral ports can be used up by leaked connections.
+    """
     base = 10000 + os.getpid() % 1000 * 20
     for _ in range(20):
         port = base + next(_PORT_OFFSETS)
@@ -62,7 +65,7 @@ class Member:
         self.environment: dict[str, str] = {}
         self.cgroup: Cgroup | None = None
         self.peak_bytes = 0
-        """The highest RSS of the processes that were stopped or killed."""
+        """The highest RSS of this member's past processes, updated on stop or kill."""
         self.command = [
             binary,
             f"--name={name}",
@@ -76,7 +79,7 @@ class Member:
         ]
 
     def start(self) -> None:
-        """Start the process with an empty log, as a new container does."""
+        """Start the process with an empty log file, as a new container does."""
         command = [*(self.cgroup.enter if self.cgroup else ()), *self.command]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
@@ -119,7 +122,10 @@ class Member:
         return totals
 
     def collect_garbage(self) -> None:
-        """Stand in for four minutes, in which Go collects twice and empties pools."""
+        """Force two garbage collections, which also empty Go's buffer pools.
+
+        This replaces a wait of four minutes for Go's periodic collections.
+        """
         for _ in range(FORCED_COLLECTIONS):
             self.get("/debug/pprof/heap?gc=1")
 
@@ -142,7 +148,7 @@ class Member:
 
 
 def find_etcd(release: str) -> str:
-    """Return the path of a release; raise `ServerError` if it is not installed."""
+    """Return the path of a release's binary; raise `ServerError` if it is missing."""
     binary = find_binary("etcd", release)
     if binary is None:
         raise ServerError(
@@ -156,7 +162,8 @@ def configure_members(plan: Plan, folder: Path) -> list[Member]:
     binary = find_etcd(plan.release)
     members = [Member(binary, f"etcd-{n}", folder) for n in range(plan.members)]
     peers = ",".join(f"{member.name}={member.peer_url}" for member in members)
-    # Long enough for a busy machine. etcd derives its request timeout from it, too.
+    # The election timeout must be long enough for a busy machine. etcd also derives its
+    # request timeout from this value.
     election_ms = 2000 if plan.members == 1 else 5000
     for member in members:
         member.command += [

@@ -8,19 +8,22 @@ from .plan import IN_BACKEND, MIB, REPLICATION, SPIKES
 from .servers import FORCED_COLLECTIONS
 
 NOTABLE_BYTES = 32 * MIB
-"""About the RSS of an empty etcd. Anything smaller is not a cause."""
+"""The minimum size that counts as a cause: about the RSS of an empty etcd."""
 MAIN_BYTES = 48 * MIB
-"""The least that the largest planted cause must take."""
+"""The minimum size of the largest planted cause."""
 HEALTHY_HEAP_BYTES = 64 * MIB
 HEALTHY_SHARE = 0.05
-"""Of the database. A large one needs more heap, and a side effect matters less."""
+"""The fraction of the backend size that is tolerated as extra heap or a side effect.
+
+A large backend needs more heap, and makes a side effect less significant.
+"""
 FREQUENT_FACTOR = 4
-"""How many times as often as by default Go must collect for that to be a cause."""
+"""Frequent GC counts as a cause from this multiple of Go's default collection rate."""
 
 
 @dataclass(frozen=True)
 class Reading:
-    """Sizes in bytes at one moment."""
+    """A member's memory sizes, in bytes, and its counters at one moment."""
 
     rss: int
     peak: int
@@ -30,18 +33,18 @@ class Reading:
     backend_in_use: int
     mapped: int
     raft_log: int
-    """From the sizes of the requests sent; the other fields are measured."""
+    """Estimated from the sizes of the requests sent. The other fields are measured."""
     anonymous: int = 0
     cache: int = 0
     """The cgroup's active page cache, without the mapped database."""
     tmpfs: int = 0
     allocated: int = 0
-    """Since startup, as are the two counts below."""
+    """Bytes allocated since startup. The next two fields also count from startup."""
     collections: int = 0
     snapshots_sent: int = 0
 
     def bounds(self, part: str) -> tuple[int, int]:
-        """Return the least and the most that a part of the doctor's ledger can be."""
+        """Return lower and upper bounds for a part of the doctor's memory breakdown."""
         exact = {"raft-log": self.raft_log, "mapped-file": self.mapped}
         if part in exact:
             return exact[part], exact[part]
@@ -50,11 +53,11 @@ class Reading:
 
     @property
     def excess_garbage(self) -> int:
-        """Anonymous memory beyond twice the live heap, Go's default."""
+        """Anonymous memory above twice the live heap, which is Go's default GC goal."""
         return max(0, self.anonymous - 2 * self.heap)
 
     def resident(self, backend_bytes: int) -> int:
-        """Scale a part of the backend file by the share of the file that is in RSS."""
+        """Estimate the resident part of `backend_bytes` from the whole file's ratio."""
         return round(backend_bytes * min(self.mapped / self.backend, 1))
 
 
@@ -90,7 +93,8 @@ def effect(cause: str, before: Reading, after: Reading, final: Reading) -> int:
     """Return the bytes that a cause added, and that the final reading still shows."""
     if cause in SPIKES:
         return after.peak - before.rss if after.peak > before.peak else 0
-    if cause in REPLICATION:  # the leader may have freed it by the final reading
+    if cause in REPLICATION:
+        # Ignore `final`: the leader may have freed this memory by then.
         return after.heap - before.heap - max(0, after.raft_log - before.raft_log)
     if cause == "frequent-collections":
         return _extra_marked_bytes(before, after)
@@ -110,7 +114,7 @@ def effect(cause: str, before: Reading, after: Reading, final: Reading) -> int:
 
 
 def _extra_marked_bytes(before: Reading, after: Reading) -> int:
-    """Return the live heap that Go scanned in collections beyond its default rate."""
+    """Return the extra bytes that Go scanned by collecting above its default rate."""
     usual = (after.allocated - before.allocated) / after.heap
     count = after.collections - before.collections - FORCED_COLLECTIONS
     return (
@@ -124,9 +128,12 @@ class Truth:
 
     planted: Mapping[str, int]
     side_effects: Mapping[str, int]
-    """Notable, but not planted. Naming one is not wrong; ranking it first is a miss."""
+    """Causes of notable size that were not planted.
+
+    The doctor may report a side effect, but ranking it first counts as a miss.
+    """
     history_bytes: int = 0
-    """Old revisions in the database that were not planted, resident or not."""
+    """The size of old revisions that were not planted, whether resident or not."""
 
     def flaw(self, final: Reading) -> str:
         """Explain why the measurements contradict the plan; empty if they do not."""

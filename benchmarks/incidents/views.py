@@ -1,4 +1,4 @@
-"""The evidence that different operators have, saved to and loaded from a folder."""
+"""Saves and loads views: the sets of evidence that different operators can access."""
 
 import json
 import shutil
@@ -33,7 +33,7 @@ def credentials_for(incident: Incident) -> Credentials:
 
 
 def collect_live(incident: Incident, view: str) -> Evidence:
-    """Collect as `miniet doctor ENDPOINT` does, with no hint about the incident."""
+    """Collect evidence as `miniet doctor ENDPOINT` does, with no extra hints."""
     return collect(
         incident.member.url, credentials=credentials_for(incident), **_LIVE_VIEWS[view]
     )
