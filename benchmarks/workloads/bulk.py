@@ -11,7 +11,7 @@ KEYS = 500_000
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     rows = ("keys_only", "restart")
     figures = {}
     for row, sample in run_target(target, directory, KEYS, rows, shuffle=False).items():

@@ -2,7 +2,8 @@
 
 The bundle is a `.tar.gz` in the layout of OpenShift's must-gather. By size, it is 45%
 logs of other pods, 20% manifests, 15% node journals, 10% audit logs and 10% logs of
-three etcd members. All kinds mention etcd. A bundle of a tenth shows how time scales.
+three etcd members. Every kind of file mentions etcd. A second bundle, a tenth of the
+size, shows how the time scales.
 """
 
 import io
@@ -63,7 +64,7 @@ _KILL = (
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the results of one round."""
+    """Run one round and return its metrics."""
     directory.mkdir()
     small, whole = (_diagnose(directory / f"{n}.tar.gz", n) for n in (10, 1))
     return whole | {"tenth_cpu_share": small["cpu_s"] / whole["cpu_s"]}

@@ -1,10 +1,10 @@
-"""Clients on grpcio as a process of their own; prints what they measured as JSON.
+"""Runs grpcio clients in a separate process, and prints their measurements as JSON.
 
     python clients.py ENDPOINT CONNECTIONS CLIENTS PUTS
 
-Each client waits for its answer before it asks again. Requests are encoded before
-the clock starts and answers are not decoded, so that the clients, which share
-the machine with the server, cost as little as clients on grpcio can.
+Each client waits for a response before it sends the next request. The clients share the
+machine with the server, so they do as little work as possible: requests are encoded
+before timing starts, and responses are not decoded.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ def _put(draw: random.Random) -> bytes:
 async def _run(
     endpoint: str, connections: int, clients: int, bodies: list[bytes]
 ) -> dict[str, float]:
-    # Without a pool of their own, equal channels would share one connection.
+    # Without local subchannel pools, identical channels would share one connection.
     options = [("grpc.use_local_subchannel_pool", 1)]
     channels = [
         grpc.aio.insecure_channel(endpoint, options) for _ in range(connections)

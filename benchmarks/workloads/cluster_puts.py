@@ -15,9 +15,10 @@ LOAD = Load(method="KV/Put", request=PUT, connections=10, streams=10, calls=10_0
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round: puts at the leader, and at a follower.
+    """Measure one round of puts to the leader and to a follower.
 
-    `server_cpu_us` is of the member that has the clients, `cluster_cpu_us` of all.
+    `server_cpu_us` is the CPU time per put of the member that the clients connect to.
+    `cluster_cpu_us` is the sum over all members.
     """
     figures = {}
     with running_members(target, directory, 3) as members:

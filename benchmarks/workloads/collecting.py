@@ -1,7 +1,8 @@
-"""How long Python's cyclic collector holds puts up, in all and at a time.
+"""The total and the longest pause that Python's garbage collector causes during puts.
 
-The storage alone, in memory: 1,000,000 keys of 16 bytes put twice, each alone.
-A process of its own per round, as collections depend on all that was kept before.
+Only the storage layer runs, in memory. It puts 1,000,000 keys of 16 bytes twice, with
+one put per txn. Each round runs in a new process, because collections depend on all the
+objects that the process already holds.
 """
 
 import gc
@@ -13,7 +14,7 @@ import time
 from pathlib import Path
 
 TARGETS = ("miniet", "python")
-"""With the thresholds of `miniet serve`, and with Python's own."""
+"""`miniet` uses the GC thresholds of `miniet serve`; `python` uses the defaults."""
 
 KEYS = 1_000_000
 QUOTA_BYTES = 8 << 30
@@ -21,7 +22,7 @@ PUTS_PER_COMMIT = 10_000
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     answer = subprocess.run(
         [sys.executable, "-P", __file__, target],
         check=True,
@@ -34,7 +35,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 class Pauses:
-    """Measures the collections from now on."""
+    """Times every garbage collection after this object is created."""
 
     def __init__(self) -> None:
         self.total_s = self.longest_s = self._begun_s = 0.0
@@ -50,7 +51,7 @@ class Pauses:
 
 
 def run(target: str) -> dict[str, float]:
-    """Put the keys and return the figures."""
+    """Put the keys, and return the put rate and the collection times."""
     config = Config(quota_backend_bytes=QUOTA_BYTES)
     member = build_member(
         config,

@@ -20,7 +20,7 @@ RANGES = replace(
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server:
         first_put(server.endpoint)
         figures = write(server, "put", PUTS)
@@ -28,7 +28,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 def _answer(server: Running, load: Load) -> bytes:
-    """Make a call of a load; return the body of its answer."""
+    """Send the load's request once, and return the response body."""
     with urlopen(Request(f"http://{server.endpoint}{load.path}", load.body)) as answer:
         body: bytes = answer.read()
     return body

@@ -1,4 +1,7 @@
-"""Durable puts of 256 bytes over grpcio: 100 clients on 10 connections, then one."""
+"""Durable puts of 256 bytes over grpcio.
+
+The first load has 100 clients on 10 connections; the second has a single client.
+"""
 
 from pathlib import Path
 
@@ -13,7 +16,7 @@ PUTS_ALONE = 1_000
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server:
         first_put(server.endpoint)
         resident_bytes, cpu_s = server.resident_bytes(), server.cpu_s()

@@ -1,8 +1,9 @@
-"""Unary calls by `h2load`, nghttp2's load generator, which is C and nobody's client.
+"""Makes unary calls with `h2load`, nghttp2's load generator.
 
-It sends one gRPC message again and again: every call of a load is the same. A gRPC
-error is a success to it (HTTP status 200), so what became of the calls is judged by
-the revision after writes, and by the size of all answers after reads.
+h2load is written in C and is independent of both servers. It repeats one gRPC message,
+so all calls of a load are identical. It counts a gRPC error as a success, because the
+HTTP status is 200. This module therefore verifies writes by the revision, and reads by
+the total size of the responses.
 """
 
 import re
@@ -30,35 +31,35 @@ _DATA = re.compile(r"\((\d+)\) data$", re.MULTILINE)
 
 
 class FailedCallsError(Exception):
-    """Not every call of a load did what it should; its figures mean nothing."""
+    """At least one call of a load failed, so the measurements are invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """A call, and how often it is made."""
+    """A request, with the number of calls and their concurrency."""
 
     method: str
-    """`KV/Put`, of etcd's services."""
+    """The etcd service and method, such as `KV/Put`."""
     request: Message
     connections: int
     streams: int = 1
-    """Calls under way at once on each connection."""
+    """The number of concurrent calls on each connection."""
     calls: int
-    """Of all connections together."""
+    """The total number of calls over all connections."""
     is_json: bool = False
     """Whether to call the JSON gateway, by HTTP/1.1; then `streams` must be 1."""
     token: str = ""
-    """Of the user who makes the calls."""
+    """The auth token to send with each call, if any."""
 
     @property
     def path(self) -> str:
-        """Where the calls go."""
+        """The URL path of the request."""
         path = f"/etcdserverpb.{self.method}"
         return PREFIX + PATHS[path][0] if self.is_json else path
 
     @property
     def body(self) -> bytes:
-        """What each call sends."""
+        """The encoded request body."""
         if self.is_json:
             return MessageToJson(self.request, indent=None).encode()
         return framed(self.request)
@@ -79,12 +80,13 @@ class Load:
 def write(
     server: Running, name: str, load: Load, reader: Credentials = NO_CREDENTIALS
 ) -> dict[str, float]:
-    """Make calls that each move the revision by one; return the figures.
+    """Make calls that each increment the revision; return the metrics.
 
     Args:
-        reader: who may ask for the revision.
+        reader: the credentials for reading the revision.
+
     Raises:
-        FailedCallsError: a call failed, or the revision did not move by `calls`.
+        FailedCallsError: a call failed, or the revision did not grow by `load.calls`.
     """
     with EtcdClient(server.endpoint, credentials=reader) as client:
         before = client.status().header.revision
@@ -96,13 +98,13 @@ def write(
 
 
 def read(server: Running, name: str, load: Load, answer: bytes) -> dict[str, float]:
-    """Make calls whose answers are all as long as `answer`; return the figures.
+    """Make calls whose responses must be as long as `answer`; return the metrics.
 
     Args:
-        answer: the whole body of one; see `framed`.
+        answer: the complete body of one expected response; see `framed`.
 
     Raises:
-        FailedCallsError: a call failed, or an answer was of another length.
+        FailedCallsError: a call failed, or the responses had the wrong total length.
     """
     figures, data_bytes = _run(server, name, load)
     expected = load.calls * len(answer)
@@ -112,7 +114,7 @@ def read(server: Running, name: str, load: Load, answer: bytes) -> dict[str, flo
 
 
 def _run(server: Running, name: str, load: Load) -> tuple[dict[str, float], int]:
-    """Return the figures, and the bytes of DATA that came back."""
+    """Run h2load. Return the metrics and the total size of the response bodies."""
     body, log = (server.directory / f"h2load.{end}" for end in ("body", "log"))
     body.write_bytes(load.body)
     log.unlink(missing_ok=True)
@@ -143,7 +145,10 @@ def _run(server: Running, name: str, load: Load) -> tuple[dict[str, float], int]
 
 
 def _latencies(name: str, load: Load, log: Path) -> dict[str, float]:
-    """Read what the calls took, from the first byte sent to the end of the answer."""
+    """Return the mean, p50 and p99 latency from h2load's log.
+
+    A call's latency runs from the first byte sent to the end of the response.
+    """
     latencies_us = sorted(int(row.split()[2]) for row in log.read_text().splitlines())
     if len(latencies_us) != load.calls:
         raise FailedCallsError(f"{name}: {load.calls} calls, {len(latencies_us)} ended")
@@ -155,7 +160,7 @@ def _latencies(name: str, load: Load, log: Path) -> dict[str, float]:
 
 
 def framed(message: Message) -> bytes:
-    """Encode a message as gRPC sends it, with its length before it."""
+    """Encode a message with gRPC's length prefix."""
     body = message.SerializeToString()
     return prefix(len(body)) + body
 

@@ -1,7 +1,7 @@
 """A pipelining gRPC client on a blocking socket.
 
-grpcio spends more CPU time on a request than etcd does, and it hides the flow control
-that a stalled client is made of.
+grpcio is unsuitable for two reasons. It spends more CPU time on a request than etcd
+does, and it hides HTTP/2 flow control, which is needed to simulate a stalled client.
 """
 
 import socket
@@ -32,7 +32,7 @@ class CallError(Exception):
 
 
 class Connection:
-    """One HTTP/2 connection. It queues what it sends until it flushes or waits.
+    """One HTTP/2 connection. Output is buffered until a flush or a wait for input.
 
     The server can send `window` bytes on each stream, and more only after `allow`.
     A subclass that needs each call's outcome overrides the `on_` methods.
@@ -45,7 +45,7 @@ class Connection:
     ) -> None:
         self.token = token
         self.ended_count = 0
-        """Streams that the server has ended."""
+        """The number of streams that the server has ended."""
         self._pong_count = 0
         host, _, port = endpoint.rpartition(":")
         self._socket = socket.create_connection((host, int(port)), self.timeout_s)
@@ -59,7 +59,8 @@ class Connection:
         self._received: dict[int, int] = {}
         self._bodies: dict[int, bytearray] = {}
         self._consumed = 0
-        # Without a header table, a header block can be decoded alone, or not at all.
+        # Disable HPACK's dynamic table, so that each header block can be decoded
+        # independently or skipped.
         settings = _SETTING.pack(_HEADER_TABLE_SIZE, 0)
         settings += _SETTING.pack(_INITIAL_WINDOW_SIZE, window)
         self._frame(_SETTINGS, 0, 0, settings)
@@ -81,7 +82,7 @@ class Connection:
         return bytes(self._bodies.pop(stream)[5:])
 
     def pipeline(self, calls: Iterable[tuple[str, bytes]]) -> None:
-        """Make unary calls, about 128 or 1 MiB at a time, and drop the responses."""
+        """Make unary calls in batches of 128 calls or about 1 MiB; drop responses."""
         size = 0
         for method, request in calls:
             self.open(method, request, is_last=True)
@@ -94,7 +95,10 @@ class Connection:
     def open(
         self, method: str, request: bytes | None = None, *, is_last: bool = False
     ) -> int:
-        """Queue the start of a call of a method or full path; return its stream."""
+        """Queue the start of a call, and return its stream ID.
+
+        `method` is a name such as `KV/Range`, or a full URL path.
+        """
         stream = self._next_stream
         self._next_stream += 2
         self._received[stream] = self._unacknowledged[stream] = 0
@@ -106,7 +110,8 @@ class Connection:
     def send(self, stream: int, request: bytes, *, is_last: bool = False) -> None:
         """Queue a message, waiting for flow control if necessary."""
         rest = memoryview(len(request).to_bytes(5) + request)
-        while rest and stream in self._unacknowledged:  # the server may end it early
+        # The server may end the stream before the whole message is sent.
+        while rest and stream in self._unacknowledged:
             stream_window = self._initial_window - self._unacknowledged[stream]
             size = min(len(rest), _FRAME_BYTES, self._send_window, stream_window)
             if size <= 0:
@@ -119,7 +124,7 @@ class Connection:
             rest = rest[size:]
 
     def cancel(self, stream: int) -> None:
-        """End an open call, and drop what still arrives for it."""
+        """Cancel an open call, and discard any data that arrives for it later."""
         del self._received[stream], self._unacknowledged[stream]
         self._frame(_RST_STREAM, 0, stream, _CANCEL.to_bytes(4))
 
@@ -180,17 +185,17 @@ class Connection:
             self._socket.settimeout(self.timeout_s)
 
     def on_data(self, stream: int, payload: bytes) -> None:
-        """Take a part of an open call's responses."""
+        """Handle a DATA frame of an open call."""
         if stream in self._bodies:
             self._bodies[stream] += payload
 
     def on_end(self, stream: int, trailers: bytes, size: int) -> None:
-        """Take the end of a call whose responses had `size` bytes."""
+        """Handle the end of a call whose responses totalled `size` bytes."""
         if not size:
             raise CallError(decode_headers(trailers)["grpc-message"])
 
     def on_reset(self, stream: int, reason: bytes) -> None:
-        """Take the server's reset of a call."""
+        """Handle an RST_STREAM frame from the server."""
         raise ConnectionError("the server reset a stream")
 
     def _frame(
@@ -242,7 +247,8 @@ class Connection:
     def _handle_data(self, stream: int, payload: bytes) -> None:
         if stream in self._received:
             self._received[stream] += len(payload)
-            if self._received[stream] % _REFILL < len(payload):  # a large backup
+            if self._received[stream] % _REFILL < len(payload):
+                # Refill the stream's window, which a large backup would exhaust.
                 self._frame(_WINDOW_UPDATE, 0, stream, _REFILL.to_bytes(4))
             self.on_data(stream, payload)
         self._consumed += len(payload)
@@ -264,7 +270,7 @@ class Connection:
 
 @lru_cache
 def decode_headers(block: bytes) -> dict[str, str]:
-    """Decode a header block of a `Connection`. Most blocks repeat an earlier one."""
+    """Decode a header block. The result is cached, because most blocks repeat."""
     return dict(hpack.Decoder().decode(block))
 
 

@@ -1,9 +1,9 @@
-"""What a server imports at its start, beside asyncio, ssl and protobuf alone.
+"""The server's import time, compared with importing only asyncio, ssl and protobuf.
 
-Processor time of whole processes, the interpreter's own start included. A message
-module stands for protobuf: it imports what all of them need. `miniet serve` hardly
-collects garbage while it imports, and leaves out later what it has imported: so it is
-here.
+Each value is the CPU time of a whole process, including interpreter startup. One
+generated message module represents protobuf, because it imports what every such module
+needs. `miniet serve` rarely collects garbage during its imports, and excludes the
+imported objects from later collections. This benchmark imitates that behaviour.
 """
 
 import os
@@ -25,7 +25,7 @@ gc.freeze()
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     cpu_ms = {name: _cpu_s(code) * 1000 for name, code in _PROGRAMS.items()}
     return {
         **{f"{name}_cpu_ms": figure for name, figure in cpu_ms.items()},
@@ -34,8 +34,8 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 def _cpu_s(code: str) -> float:
-    """Run Python code in a process of its own; return its processor time."""
-    # Compiled modules are kept, as they are where it is installed.
+    """Run Python code in a new process, and return the CPU time of that process."""
+    # Allow bytecode caching, as in a normal installation.
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
     pid = os.posix_spawn(
         sys.executable,

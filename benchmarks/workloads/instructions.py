@@ -1,8 +1,8 @@
 """Machine instructions of a put in `pipeline`, counted by valgrind.
 
-Times on a shared machine move by a tenth, which hides a change of 2 %. This count moves
-by less than 1 %. It is the difference between a long and a short run, so the start of
-the process is not in it.
+Timings on a shared machine vary by 10%, which hides a change of 2%. The instruction
+count varies by less than 1%. It is the difference between a long and a short run, so it
+excludes process startup.
 """
 
 import os
@@ -14,7 +14,7 @@ from pathlib import Path
 TARGETS = ("miniet",)
 NEEDS = ("valgrind",)
 
-# Both are more than the 5,000 entries after which the raft log is first cut.
+# Both runs exceed the 5,000 entries after which the raft log is first truncated.
 SHORT_PUTS, LONG_PUTS = 6_000, 16_000
 
 _PROGRAM = """
@@ -26,20 +26,20 @@ pipeline.measure("miniet", pathlib.Path(sys.argv[2]), int(sys.argv[3]))
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     short, long = (_count(directory, puts) for puts in (SHORT_PUTS, LONG_PUTS))
     return {"instructions_per_put": (long - short) / (LONG_PUTS - SHORT_PUTS)}
 
 
 def _count(directory: Path, puts: int) -> int:
-    """Return the instructions of a whole process that makes so many puts."""
+    """Return the instruction count of a whole process that makes `puts` puts."""
     counts = Path(f"{directory}-{puts}.counts")
     benchmarks = Path(__file__).parents[1]
     subprocess.run(
         [
             *("valgrind", "--tool=cachegrind", "--cache-sim=no"),
             f"--cachegrind-out-file={counts}",
-            # With -B both runs find the same modules compiled.
+            # -B writes no bytecode, so both runs see the same bytecode cache.
             *(sys.executable, "-B", "-P", "-c", _PROGRAM),
             *(benchmarks, f"{directory}-{puts}", str(puts)),
         ],

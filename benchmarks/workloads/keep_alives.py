@@ -1,4 +1,4 @@
-"""Keep-alives of one lease, a stream for each: one request, one answer, the end."""
+"""Keep-alives of one lease. Each uses a new stream for one request and response."""
 
 from pathlib import Path
 
@@ -15,7 +15,7 @@ TTL_S = 600
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)
         lease = client.grant(TTL_S)
@@ -26,7 +26,8 @@ def measure(target: str, directory: Path) -> dict[str, float]:
             streams=10,
             calls=40_000,
         )
-        # A lease that is gone would be answered with a TTL of 0, which is shorter.
+        # For an expired lease, the response would have a TTL of 0 and be shorter, so
+        # the length check in `read` would fail.
         answer = rpc_pb2.LeaseKeepAliveResponse(
             header=client.status().header, ID=lease, TTL=TTL_S
         )

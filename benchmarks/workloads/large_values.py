@@ -1,8 +1,12 @@
-"""Large values: puts of 1 MiB to one key, from the first put to the restart.
+"""Puts, a range, a backup and a restart with large values.
 
-Puts of 1 MiB, one at a time and four at once, and of 100 KiB, 16 at once; a range of 50
-values of 1 MiB; `etcdctl snapshot save`; and, after puts until the log holds 1 GiB,
-the peak of memory and the restart until the first read.
+A round measures, in order:
+
+- puts to one key: 1 MiB with 1 and 4 calls in flight, and 100 KiB with 16 in flight;
+- a range of 50 values of 1 MiB;
+- `etcdctl snapshot save`;
+- the peak memory usage, after further puts have grown the raft log to 1 GiB;
+- the time from a restart to the first read.
 """
 
 import subprocess
@@ -24,13 +28,13 @@ LOADS = {
     "put_1mib_x4": (MIB, 4, 200),
     "put_100kib_x16": (100 << 10, 16, 2_000),
 }
-"""Bytes of the value, calls at once on one connection, calls."""
+"""For each load: value bytes, concurrent calls on one connection, and total calls."""
 RANGE_KEYS = 50
 LOG_BYTES = 1 << 30
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures = {}
     with running(target, directory) as server:
         first_put(server.endpoint)
@@ -65,7 +69,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 def _save_snapshot(server: Running) -> float:
     """Return the seconds that `etcdctl snapshot save` takes."""
-    # Not Python's grpcio: it needs a whole core here, and is slower than the server.
+    # Use etcdctl: Python's grpcio would need a whole core, and be the bottleneck.
     file = server.directory / "snapshot.db"
     command = [
         "etcdctl",

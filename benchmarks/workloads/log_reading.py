@@ -1,8 +1,8 @@
 """Time and peak RSS to read a 1 GiB etcd log as evidence.
 
-The log is that of an overloaded member: two of three lines are slow requests, from 50
-clients in 200 namespaces, and the third is the trace that etcd writes with them.
-Every tenth request is a large list; the others are small reads, which are sampled.
+The log imitates an overloaded member with 50 clients and 200 namespaces. Each slow
+request produces three lines: a warning, a trace and the request's statistics. Every
+tenth request is a large list. The others are small reads, which the log reader samples.
 """
 
 import json
@@ -26,7 +26,7 @@ print(read_process().peak_resident_bytes, time.process_time())
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the results of one round."""
+    """Run one round and return its metrics."""
     lines = list(overload_lines(20_000))
     block = "".join(lines).encode()
     repeats, count = -(-_LOG_BYTES // len(block)), len(lines)

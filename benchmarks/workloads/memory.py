@@ -1,9 +1,9 @@
-"""What a key, a revision, a connection, a stream, a watcher take for good.
+"""The memory retained per key, revision, connection, stream and watcher.
 
-Three servers under the same load: miniet, with tracing, which books every byte to a
-component and takes memory of its own; miniet without, and etcd, whose growth can be
-told by what is resident alone. That holds the raft log and touched pages of the
-backend's file, too, where keys are put.
+Three servers get the same load. `miniet_traced` attributes every byte to a component,
+but tracing itself takes memory. For untraced miniet and for etcd, only RSS growth is
+available. In the steps that put keys, RSS growth also includes the raft log and the
+backend pages that were touched.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ WATCHERS = CONNECTIONS * WATCHERS_PER_STREAM
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     kind = "booked" if target == "miniet_traced" else "resident"
     with ExitStack() as stack:
         server = stack.enter_context(running(target, directory))
@@ -41,7 +41,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
             "stream": (lambda: _open(connections), CONNECTIONS),
             "watcher": (lambda: _watch(connections), WATCHERS),
         }
-        fill(client, KEYS, KEYS + 100, 1)  # what only the first puts take
+        fill(client, KEYS, KEYS + 100, 1)  # warm up, to exclude one-time allocations
         figures = {}
         before_bytes = _held_bytes(server, kind)
         for name, (step, count) in steps.items():
@@ -53,7 +53,10 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 def _held_bytes(server: Running, kind: str) -> int:
-    """Return what is resident; or booked, without the raft log, which forgets."""
+    """Return the RSS if `kind` is "resident", otherwise the traced bytes.
+
+    The traced bytes exclude the raft log, because its entries are truncated later.
+    """
     if kind == "resident":
         return server.resident_bytes()
     traced = read_capture(server.endpoint).traced
@@ -63,7 +66,7 @@ def _held_bytes(server: Running, kind: str) -> int:
 
 
 def _connect(server: Running, stack: ExitStack, connections: list[Connection]) -> None:
-    """Open connections, with the settings that every client begins with."""
+    """Open the connections, and send the initial HTTP/2 settings on each."""
     for _ in range(CONNECTIONS):
         connection = stack.enter_context(closing(Connection(server.endpoint)))
         connections.append(connection)
@@ -71,14 +74,14 @@ def _connect(server: Running, stack: ExitStack, connections: list[Connection]) -
 
 
 def _open(connections: list[Connection]) -> None:
-    """Begin a watch stream on each, without a watcher."""
+    """Open a watch stream on each connection, without creating a watcher."""
     for connection in connections:
         connection.open("Watch/Watch")
         connection.ping()
 
 
 def _watch(connections: list[Connection]) -> None:
-    """Create watchers of keys that are there, a key for each watcher."""
+    """Create the watchers, each on a different existing key."""
     for number, connection in enumerate(connections):
         creates = (
             rpc_pb2.WatchRequest(create_request=rpc_pb2.WatchCreateRequest(key=key(at)))

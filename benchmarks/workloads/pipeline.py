@@ -1,8 +1,8 @@
-"""The way of a put from proposal to applied, without a network.
+"""The path of a put from proposal to apply, without a network.
 
-The real engine, log and backend on disk, and the thread that writes and syncs the
-log while the batch before is applied, as the server's driver has it. Requests come
-in batches, as they do when clients wait for each other's sync.
+This uses the real engine, with the WAL and the backend on disk. As in the server's
+driver, a thread writes and syncs the WAL while the previous batch is applied. Requests
+arrive in batches, as they do when concurrent clients queue up behind an fsync.
 """
 
 import random
@@ -28,7 +28,7 @@ VALUE_BYTES = 256
 
 
 class Answers:
-    """Counts what was answered, and refuses to count a refusal."""
+    """Counts successful responses, and raises the error of a failed request."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -40,7 +40,7 @@ class Answers:
 
 
 def measure(target: str, directory: Path, puts: int = PUTS) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     bodies = [
         rpc_pb2.PutRequest(
             key=b"key-%012d" % number, value=random.randbytes(VALUE_BYTES)
@@ -78,7 +78,7 @@ def _member(directory: Path) -> Iterator[BuiltMember]:
 
 
 def _turn(member: BuiltMember, executor: ThreadPoolExecutor) -> None:
-    """Carry out one turn of the engine, as `Driver` does."""
+    """Persist and apply one `Ready` batch of the engine, as `Driver` does."""
     engine, log = member.engine, member.log
     ready = engine.ready()
     if ready is None:

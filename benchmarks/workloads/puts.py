@@ -13,11 +13,11 @@ NEEDS = ("h2load",)
 PUT = rpc_pb2.PutRequest(key=b"key", value=bytes(256))
 
 SHAPES = ((1, 1, 2_000), (10, 10, 40_000), (100, 10, 40_000), (1_000, 1, 20_000))
-"""Connections, streams on each, calls of all together."""
+"""For each load: connections, streams per connection, and total calls."""
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures = {}
     with running(target, directory) as server:
         first_put(server.endpoint)

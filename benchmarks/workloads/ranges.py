@@ -1,9 +1,12 @@
 """Reads of one key, linearizable and serializable, and of 1,000 keys.
 
-Nothing is written meanwhile, which is etcd's best case. etcd 3.4 copies its read buffer
-for every read, as large as the largest batch of puts made it and until a batch without
-puts comes: 52 us of processor time a read without, 106 after a few puts, 312 after
-loading 10,000 keys (one run, serializable). So such batches are made before the reads.
+There are no concurrent writes, which is etcd's best case.
+
+etcd 3.4 copies its read buffer for every read. The buffer keeps the size of the largest
+batch of puts until etcd commits a batch without puts. In one run, a serializable read
+took 52 us of CPU time with no earlier puts, 106 us after a few puts, and 312 us after
+loading 10,000 keys. So before the reads, this workload grants leases to trigger commits
+without puts.
 """
 
 import time
@@ -21,7 +24,7 @@ NEEDS = ("h2load",)
 KEYS = 10_000
 TTL_S = 600
 BATCH_S = 0.3
-"""Longer than the 0.1 s after which both servers commit what was written."""
+"""The wait for a backend commit. Both servers commit every 0.1 s."""
 ONE = key(KEYS // 2)
 
 RANGES = {
@@ -29,11 +32,11 @@ RANGES = {
     "serializable": (rpc_pb2.RangeRequest(key=ONE, serializable=True), 10, 40_000),
     "thousand_keys": (rpc_pb2.RangeRequest(key=ONE, range_end=key(6_000)), 1, 2_000),
 }
-"""The request, streams on each of ten connections, calls."""
+"""For each load: the request, streams on each of ten connections, and total calls."""
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures = {}
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)

@@ -1,4 +1,4 @@
-"""Servers and clients as processes of their own; miniet or a real etcd serves."""
+"""Runs miniet, etcd and benchmark clients as separate processes."""
 
 import json
 import os
@@ -30,9 +30,10 @@ ETCD_3_6 = Path.home() / ".cache/miniet/etcd/3.6.14/etcd"
 ETCD_3_7 = Path.home() / ".cache/miniet/etcd/3.7.1/etcd"
 
 CURRENT_TARGETS = ("miniet", "miniet_interpreted", "etcd_3_6", "etcd_3_7")
-"""Both builds, and the current etcd releases."""
+"""Compiled and interpreted miniet, and the current etcd releases."""
 
-# What is installed, compiled if it is, not what lies in the present directory.
+# -P selects the installed miniet, which may be compiled, instead of the source in the
+# working directory.
 _MINIET = [sys.executable, "-P", "-m", "miniet", "serve"]
 _INTERPRETED = ["env", f"{INTERPRETED_VARIABLE}=1", *_MINIET]
 _PROGRAMS = {
@@ -47,19 +48,19 @@ _PROGRAMS = {
 
 @dataclass(slots=True, frozen=True)
 class Running:
-    """A server that was started; it may not answer yet."""
+    """A server process that has started, but may not be ready for requests yet."""
 
     pid: int
     endpoint: str
     directory: Path
-    """For files of those who load it; its data are in a directory inside."""
+    """A directory for the load generators' files. It contains the data directory."""
 
     def resident_bytes(self, kind: str = "VmRSS") -> int:
-        """Return what the process has in memory now.
+        """Return a memory size from /proc/PID/status, in bytes.
 
         Args:
-            kind: `VmRSS`: all, its page file's map included; `RssAnon`: without files;
-                `RssFile`: files only; `VmHWM`: the highest `VmRSS` so far.
+            kind: `VmRSS` for the whole RSS, including the mapped backend; `RssAnon`
+                for anonymous pages; `RssFile` for file pages; `VmHWM` for peak RSS.
         """
         for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
             if line.startswith(f"{kind}:"):
@@ -67,7 +68,7 @@ class Running:
         raise OSError(f"process {self.pid} has no {kind}")
 
     def cpu_s(self) -> float:
-        """Return the processor time that the process has used, system time too."""
+        """Return the user plus system CPU time that the process has used."""
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -121,7 +122,7 @@ def _started(
         f"--advertise-client-urls={client}",
         *flags,
     ]
-    # Compiled modules are kept, as they are where it is installed.
+    # Allow bytecode caching, as in a normal installation.
     environment = {"PYTHONDONTWRITEBYTECODE": ""}
     with open(f"{directory}.log", "wb") as log:
         process = Process(command, os.getpgrp(), output=log, environment=environment)
@@ -132,13 +133,13 @@ def _started(
 
 
 def first_put(endpoint: str) -> None:
-    """Put one key as soon as the server takes it."""
+    """Put one key as soon as the server accepts connections."""
     first_answer(endpoint, "KV/Put", rpc_pb2.PutRequest(key=b"first", value=b"put"))
 
 
 def first_answer(endpoint: str, method: str, request: Message) -> None:
-    """Make one call of one of etcd's methods as soon as the server takes it."""
-    # Not left to gRPC, which waits 100 ms and more before it tries again.
+    """Wait until the server accepts connections, then make one unary call."""
+    # Poll the port directly, because gRPC waits at least 100 ms between attempts.
     host, _, port = endpoint.rpartition(":")
     deadline_s = time.monotonic() + ANSWER_TIMEOUT_S
     while True:
@@ -162,7 +163,7 @@ def key(number: int) -> bytes:
 def fill(
     client: EtcdClient, begin: int, end: int, value_bytes: int = VALUE_BYTES
 ) -> None:
-    """Put keys number `begin` to `end`, in txns of 100."""
+    """Put the keys numbered from `begin` to `end - 1`, in txns of 100 keys."""
     value = bytes(value_bytes)
     client.attach_all(
         (0, [(key(number), value) for number in range(first, first + KEYS_PER_TXN)])

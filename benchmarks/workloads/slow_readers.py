@@ -1,8 +1,8 @@
-"""Eight clients ask for 100 MiB each at once and read it slowly: what does it take?
+"""The server's memory while eight concurrent clients each read 100 MiB slowly.
 
-The store has 100 values of 1 MiB. A client takes 256 KiB a millisecond at most and
-lets no more than that be sent ahead. What is looked at meanwhile is the memory of the
-server that is not of its files: the backend's map is not in it.
+The store has 100 values of 1 MiB. Each client has a flow control window of 256 KiB, and
+reads at most that much per millisecond. The workload samples the server's anonymous
+RSS, which excludes the mapped backend.
 """
 
 import time
@@ -27,7 +27,7 @@ TURN_S = 0.001
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server:
         first_put(server.endpoint)
         with EtcdClient(server.endpoint) as client:
@@ -49,7 +49,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 def _read_slowly(server: Running) -> int:
-    """Read all answers and return the most that the server held meanwhile."""
+    """Read all responses, and return the server's peak anonymous RSS in that time."""
     with ExitStack() as held, DefaultSelector() as selector:
         for _ in range(CLIENTS):
             connection = Connection(server.endpoint, window=1 << 18)

@@ -1,8 +1,10 @@
-"""From nothing to the first acknowledged put.
+"""The time from startup to the first acknowledged put.
 
-As a process: from its start, with an empty data directory, to the answer to a client
-that is there already and tries every millisecond. In process: from `miniet.Server()`
-with everything imported, nothing kept on disk, to the answer.
+For a separate process, timing begins when the server is launched on an empty data
+directory. The client is already running, and tries to connect every millisecond.
+
+For the embedded server, timing begins at `miniet.Server()`. All modules are already
+imported, and nothing is stored on disk.
 """
 
 import time
@@ -16,7 +18,7 @@ TARGETS = ("miniet", "etcd")
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     started_s = time.perf_counter()
     with running(target, directory) as server:
         first_put(server.endpoint)

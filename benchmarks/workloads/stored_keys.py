@@ -1,6 +1,6 @@
-"""What puts cost with 1,000 to 1,000,000 keys stored before them.
+"""The cost of puts to a store that already holds 1,000 to 1,000,000 keys.
 
-The keys have 16 bytes and values of 256; what is put is one of them, in the middle.
+Keys are 16 bytes and values 256 bytes. All measured puts overwrite the middle key.
 """
 
 from pathlib import Path
@@ -19,7 +19,7 @@ PUTS = 20_000
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures = {}
     stored = 0
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:

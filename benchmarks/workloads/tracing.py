@@ -1,8 +1,8 @@
-"""How long a server stands still when its memory is traced and captured.
+"""How long a server pauses to start, capture and stop memory tracing.
 
-A server without clients, and beside it in the same process a keyIndex of about
-1,000,000 traced blocks. A task on the server's loop asks every millisecond to run;
-what is measured is the longest time that it had to wait.
+The server has no clients. Its process also holds a keyIndex of about 1,000,000 traced
+allocations. A task on the server's event loop tries to wake every millisecond, and the
+workload reports the longest gap between two wakeups.
 """
 
 import asyncio
@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 TARGETS = ("apart", "in_process")
-"""Where the traces are read: in a forked child as the server does it, or not."""
+"""`apart` forks a child to read the traces, like the server; `in_process` does not."""
 
-KEYS = 200_000  # five blocks each
+KEYS = 200_000  # five allocations per key
 _KEYS_PER_TURN = 1_000
 _TICK_S = 0.001
 _SETTLE_S = 0.2
@@ -51,7 +51,7 @@ class Ticker:
             before_s = now_s
 
     async def gap_ms_during(self, work: Callable[[], Awaitable[object]]) -> float:
-        """Return the longest gap from the beginning of `work` to a bit after it."""
+        """Return the longest gap between ticks during `work` and shortly afterwards."""
         await asyncio.sleep(_SETTLE_S)
         self._gap_s_max = 0.0
         await work()
@@ -60,7 +60,7 @@ class Ticker:
 
 
 async def run(target: str, directory: str) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures: dict[str, float] = {}
     read = tracing.read_traced_apart if target == "apart" else tracing.read_traced
     async with miniet.AsyncServer(directory):
@@ -70,7 +70,8 @@ async def run(target: str, directory: str) -> dict[str, float]:
         index = TreeIndex()
         for begin in range(0, KEYS, _KEYS_PER_TURN):
             for number in range(begin, begin + _KEYS_PER_TURN):
-                # All over the index, as clients put them, and so all over the heap.
+                # Insert keys out of order, as clients do, so that neighbouring keys are
+                # scattered over the heap.
                 index.put(b"key/%012d" % (number * 7_919 % 1_000_003), number + 2, 0)
             await asyncio.sleep(0)
         begun_s = time.perf_counter()

@@ -1,4 +1,4 @@
-"""Durable txns of one compare, which holds, and one put of 256 bytes."""
+"""Durable txns with one successful comparison and one put of 256 bytes."""
 
 from pathlib import Path
 
@@ -27,7 +27,7 @@ LOAD = Load(method="KV/Txn", request=TXN, connections=10, streams=10, calls=30_0
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)
         client.put(PUT.key)

@@ -27,7 +27,7 @@ LOAD = Load(method="KV/Txn", request=TXN, connections=10, streams=10, calls=10_0
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round: one member, a user, three members."""
+    """Measure one member without and with authentication, then three members."""
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)
         client.put(KEY)

@@ -18,14 +18,17 @@ NEEDS = ("h2load",)
 
 LOAD = Load(method="KV/Put", request=PUT, connections=10, streams=10, calls=10_000)
 ORDER = ("off", "on", "on", "off")
-"""So that both come equally early: a key with more revisions takes longer."""
+"""The order of the runs without and with authentication.
+
+It is symmetric for fairness, because puts slow down as the key gains revisions.
+"""
 
 ROOT = Credentials(user="root", password="root")
 _LOGIN = rpc_pb2.AuthenticateRequest(name="writer", password="writer")
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round; `on_of_off` are ratios of them."""
+    """Return one round's metrics. `on_of_off_*` are ratios of auth on to auth off."""
     found: dict[str, list[dict[str, float]]] = {"off": [], "on": []}
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)
@@ -73,7 +76,7 @@ def add_users(client: EtcdClient, key: bytes) -> None:
 
 
 def _call(client: EtcdClient, request: Message) -> Any:
-    """Make the call of the service `Auth` that a request is for."""
+    """Call the `Auth` method that matches the request's type."""
     name = type(request).__name__.removesuffix("Request")
     is_of_all = name in ("AuthEnable", "AuthDisable", "Authenticate")
     method = name if is_of_all else name.removeprefix("Auth")

@@ -1,9 +1,9 @@
-"""One key, 1,000 watchers: from a put until all of them have its event.
+"""The time from a put until all 1,000 watchers of the key have received the event.
 
-Ten clients on a connection and a stream each, as etcd's own client has it, with 100
-watchers on the stream. One client more puts: first so that each put waits for all
-events of the one before, then as fast as it is answered. Events are counted by a mark
-in their values, so that the clients decode none.
+Ten clients have 100 watchers each. Like etcd's own client, each uses one connection and
+one stream. Another client sends the puts. In the first phase, it waits for all events
+of a put before sending the next. In the second phase, it waits only for the put's
+response. The clients count events by a marker in the values, without decoding them.
 """
 
 import statistics
@@ -30,7 +30,7 @@ PUT = rpc_pb2.PutRequest(key=b"key", value=VALUE)
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     with running(target, directory) as server:
         first_put(server.endpoint)
         resident_bytes = server.resident_bytes()
@@ -50,7 +50,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 class _Watched:
-    """A client that puts, and the streams that must hear of it."""
+    """A client that sends puts, and the watch streams that receive the events."""
 
     def __init__(self, putting: Connection, watchers: Watchers) -> None:
         self._putting = putting
@@ -61,7 +61,7 @@ class _Watched:
             self._selector.register(connection, EVENT_READ)
 
     def put_all(self, count: int) -> float:
-        """Put one after the other; return the seconds until all events are there."""
+        """Send `count` puts in sequence; return the seconds until all events arrive."""
         missing = count * WATCHERS
         last = self._putting.ended_count + count
         started_s = time.perf_counter()

@@ -1,7 +1,7 @@
-"""10,000 watchers of a key each resume 30,000 revisions back, on 10 streams.
+"""10,000 single-key watchers on 10 streams resume from 30,000 revisions ago.
 
-This includes creating the watchers. etcd pauses between its passes over the history, so
-the server's CPU time is the fairer figure.
+The time includes creating the watchers. etcd pauses between its passes over the
+history, so the server's CPU time is a fairer metric than the elapsed time.
 """
 
 import time
@@ -20,7 +20,7 @@ WATCHERS, REVISIONS, CONNECTIONS = 10_000, 30_000, 10
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     requests = [
         rpc_pb2.WatchCreateRequest(key=key(number), start_revision=2)
         for number in range(WATCHERS)

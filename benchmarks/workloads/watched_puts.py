@@ -26,7 +26,7 @@ STREAMS = {"own_streams": 10, "shared_streams": 1}
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
-    """Return the figures of one round."""
+    """Run one round and return its metrics."""
     figures = {}
     with running(target, directory) as server, ThreadPoolExecutor(1) as pool:
         first_put(server.endpoint)

@@ -1,4 +1,4 @@
-"""Watch clients that count events by a mark in their values, and decode none."""
+"""Watch clients that count events by a marker in the values, without decoding them."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -24,7 +24,7 @@ class Watchers:
             for connection in connections
             for _ in range(streams)
         ]
-        # The last bytes of each stream: a mark may arrive in two parts.
+        # Keep the last bytes of each stream, because a marker may span two reads.
         self._tails = dict.fromkeys(self._streams, b"")
 
     def create(self, requests: Sequence[rpc_pb2.WatchCreateRequest]) -> None:
@@ -41,7 +41,7 @@ class Watchers:
             connection.wait_messages(count // len(self._connections))
 
     def wait_events(self, count: int) -> None:
-        """Receive `count` events of `VALUE`, on all streams together."""
+        """Receive `count` events with the value `VALUE`, summed over all streams."""
         with DefaultSelector() as selector:
             for connection in self._connections:
                 selector.register(connection, EVENT_READ, connection)
