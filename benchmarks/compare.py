@@ -1,11 +1,14 @@
-"""Did a change cost anything? This tree against another commit of it.
+"""Compares the performance of this working tree with that of another commit.
 
     python benchmarks/compare.py COMMIT [WORKLOAD] [--rounds N]
 
-Checks COMMIT out beside this tree and runs one of `workloads` (`pipeline` if none is
-named) on both in turn, a process each, so that what the machine does meanwhile meets
-both. A ratio is that of two neighbours in time, and the median of the ratios is the
-figure; processor time says more than puts per second where others use the machine.
+The script checks COMMIT out into a temporary worktree. It then runs one module of
+`workloads` (default: `pipeline`) on the two trees alternately, so that other load on
+the machine affects both. Each run gets a new process.
+
+Each round gives the ratio of this tree's value to COMMIT's, and the result is the
+median of these ratios. On a shared machine, CPU time is more reliable than puts per
+second.
 """
 
 import argparse
@@ -32,7 +35,7 @@ print(json.dumps(workload.measure("miniet", Path(sys.argv[2]))))
 
 
 def main() -> None:
-    """Measure and show."""
+    """Run the rounds and print the ratios."""
     parser = argparse.ArgumentParser(description="Did a change cost anything?")
     parser.add_argument("commit", help="the commit to compare with")
     parser.add_argument("workload", nargs="?", default="pipeline")
@@ -44,7 +47,7 @@ def main() -> None:
             trees = (ROOT, other) if number % 2 else (other, ROOT)
             figures = {tree: _round(tree, arguments.workload) for tree in trees}
             if not number:
-                continue  # to warm up
+                continue  # the first round is a warm-up
             for name, value in figures[ROOT].items():
                 ratio = value / figures[other][name]
                 ratios.setdefault(name, []).append(ratio)
@@ -68,7 +71,7 @@ def _checked_out(commit: str) -> Iterator[Path]:
 
 
 def _round(tree: Path, workload: str) -> dict[str, float]:
-    """Run one round on the package of `tree`, with the workload of this one."""
+    """Run one round, with miniet from `tree` and the workload from this checkout."""
     path = os.pathsep.join((str(tree), str(Path(__file__).parent)))
     with tempfile.TemporaryDirectory(prefix="miniet-bench-") as directory:
         finished = subprocess.run(
@@ -76,7 +79,7 @@ def _round(tree: Path, workload: str) -> dict[str, float]:
             check=True,
             capture_output=True,
             text=True,
-            # Processes that it starts must not find the package where they stand.
+            # Child processes must not import miniet from their working directory.
             env={**os.environ, "PYTHONPATH": path, "PYTHONSAFEPATH": "1"},
         )
     figures: dict[str, float] = json.loads(finished.stdout)

@@ -1,4 +1,4 @@
-"""Measures what a test pays for the embedded server.
+"""Measures the time that the embedded server adds to a test.
 
 python benchmarks/embedded.py               # latencies, and a first pytest run
 python benchmarks/embedded.py --etcd PATH   # memory budgets against a real etcd
@@ -29,21 +29,21 @@ from miniet.units import size
 ROUNDS = 100
 FIRST_RUN_ROUNDS = 15
 FIRST_RUN_TARGET = 1.2
-"""The most CPU time for a first pytest run, relative to one with `--assert=plain`."""
+"""The limit for a first pytest run's CPU time, relative to `--assert=plain`."""
 FIRST_RUN_FILES = {
     "test_first.py": "def test_put(etcd):\n    assert etcd.client().put('a') == 2\n",
     "miniet-0.dist-info/METADATA": "Name: miniet\nVersion: 0\n",
     "miniet-0.dist-info/RECORD": "miniet/__init__.py,,\n",
     "miniet-0.dist-info/entry_points.txt": "[pytest11]\nminiet = miniet.pytest_plugin",
 }
-"""One test, and the metadata from which pytest learns of an installed wheel."""
+"""One test, and the metadata that makes pytest treat miniet as an installed wheel."""
 WORKLOADS = {
     "one hot key, 500 x 100 kB": (500, 1, [100_000]),
     "4,000 keys of 10 kB": (4000, 4000, [10_000]),
     "8,000 puts to 1,000 keys, mixed sizes": (8000, 1000, [200, 500, 2000, 20_000]),
     "200 keys of 10 kB": (200, 200, [10_000]),
 }
-"""Puts, distinct keys and value sizes."""
+"""For each workload: the number of puts, the number of keys, value sizes in bytes."""
 
 
 def expire_lease(etcd: miniet.Server) -> None:
@@ -85,7 +85,7 @@ def start_times_ms(process: bool) -> list[float]:
 
 
 def report(name: str, measure: Callable[[bool], list[float]]) -> None:
-    """Print the median and p99 on a thread, and in a child process."""
+    """Print the median and p99 times for a threaded and a child-process server."""
     cells = []
     for times_ms in map(measure, (False, True)):
         p99 = statistics.quantiles(times_ms, n=100, method="inclusive")[-1]
@@ -94,7 +94,10 @@ def report(name: str, measure: Callable[[bool], list[float]]) -> None:
 
 
 def pytest_cpu_s(project: Path, *options: str) -> float:
-    """Time a pytest run that has pip's bytecode of miniet, but none from pytest."""
+    """Return the CPU time of a pytest run, after deleting pytest's cached bytecode.
+
+    miniet's ordinary bytecode, which pip compiles at installation, is kept.
+    """
     for cached in project.rglob("*-pytest-*.pyc"):
         cached.unlink()
     command = [sys.executable, "-m", "pytest", "test_first.py", *options]

@@ -1,10 +1,11 @@
-"""How soon an action of `miniet explore` appears.
+"""Measures how long `miniet explore` takes to show the result of a click.
 
     python benchmarks/explorer.py [ROUNDS]
 
-In Chromium, the time from a click to the frame after the redrawn diagram. Each round
-runs every action of the form with its default of one 1 MiB value, then all lessons.
-Like a reader, it waits for the traced sizes before the next click, and times them too.
+The time runs from a click in Chromium to the first frame after the diagram is redrawn.
+Each round runs every action of the form with its default of one 1 MiB value, then all
+lessons. As a user would, the script waits for the traced memory sizes to appear before
+it clicks again. It reports this wait separately.
 """
 
 import shutil

@@ -1,9 +1,10 @@
-"""The time of `inspect` on a large store, and the latency that it causes for others.
+"""Times `inspect` on a large store, and the latency that it causes for other clients.
 
     python benchmarks/inspection.py [--keys N] [--rounds N] [--shuffle]
 
-The store and the second client are those of large_store.py. The table shows the slowest
-round of each row. `first` is the server's first inspection, which includes its imports.
+The store and the client that measures latency come from large_store.py. The table shows
+the slowest round of each row. The row `first` is the server's first inspection, which
+includes the time to import the inspection code.
 """
 
 import argparse

@@ -38,7 +38,7 @@ class _Windows:
             self.pause()
 
     def pause(self) -> None:
-        """End a window of scanning, and pause for as long."""
+        """End the current scanning window, and pause for the same length of time."""
         now = time.monotonic()
         self.scanning.append((self._begun, now))
         time.sleep(now - self._begun)
@@ -93,7 +93,7 @@ def _counters(etcd: RealEtcd) -> dict[str, float]:
 
 
 def main(binary: str, key_count: str, seed: str, *checkouts: str) -> None:
-    """Fill an etcd, and scan it with each checkout after a restart."""
+    """Fill an etcd. For each miniet checkout, restart that etcd and scan its keys."""
     keys = generate_keys("kubernetes", int(key_count), int(seed))
     with TemporaryDirectory() as folder:
         data = Path(folder, "data")
@@ -107,7 +107,7 @@ def main(binary: str, key_count: str, seed: str, *checkouts: str) -> None:
                 )
         for checkout in (".", *checkouts):
             with RealEtcd(data, binary=binary) as etcd:
-                Path(f"/proc/{etcd.pid}/clear_refs").write_text("5")  # resets the peak
+                Path(f"/proc/{etcd.pid}/clear_refs").write_text("5")  # resets VmHWM
                 before = _counters(etcd)
                 command = [sys.executable, "-m", "miniet", "keys", etcd.client_url]
                 subprocess.run(command, cwd=checkout, capture_output=True, check=True)

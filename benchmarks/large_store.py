@@ -2,12 +2,14 @@
 
     python benchmarks/large_store.py [--keys N ...] [--rows ROW ...] [--targets T ...]
 
-Each target starts with default flags on an empty directory and is filled with 300-byte
-values. While a row runs, a second process sends a small serializable read every 2 ms;
-its highest latency is the row's wait. Large responses are received but not decoded.
-The speedup is the time of the faster etcd in the same round, divided by the target's.
-All values are medians over the rounds. The target `miniet` is the installed build, so
-`make bench-large` runs this script from the compiled installation.
+Each target (a server) starts with default flags on an empty directory and is filled
+with 300-byte values. Each row of the output measures one operation. While the operation
+runs, a second process sends a small serializable read every 2 ms. The column `wait ms`
+is the highest latency of these reads. Large responses are received but not decoded.
+
+The speedup is the time of the faster etcd in the same round, divided by the target's
+time. All values are medians over the rounds. The target `miniet` is the installed
+build, so `make bench-large` runs this script from the compiled installation.
 """
 
 import argparse
@@ -43,7 +45,7 @@ ETCDS = {"etcd_3_6": ETCD_3_6, "etcd_3_7": ETCD_3_7}
 TARGETS = ("miniet", "miniet_interpreted", *ETCDS)
 
 Sample = dict[str, float]
-"""seconds, cpu_seconds of the server, and wait_ms of the other client."""
+"""Elapsed `seconds`, the server's `cpu_seconds` and the probe client's `wait_ms`."""
 Round = dict[str, dict[str, Sample]]
 """Samples by target and row."""
 
@@ -61,7 +63,10 @@ class Client:
         self.channel = grpc.insecure_channel(endpoint, options)
 
     def call(self, method: str, message: str = "", **fields: Any) -> bytes:
-        """Call `method`, such as `KV/Range`; `message` names an irregular request."""
+        """Call `method`, such as `KV/Range`.
+
+        Pass the request type as `message` if it is not named after the method.
+        """
         request = getattr(rpc_pb2, message or f"{method.partition('/')[2]}Request")
         send = self.channel.unary_unary(f"/etcdserverpb.{method}")
         return send(request(**fields).SerializeToString(), timeout=TIMEOUT_S)
@@ -111,12 +116,15 @@ ROWS: dict[str, Callable[[Client, int], object] | None] = {
     "delete": lambda client, _: client.call("KV/DeleteRange", **ALL),
     "compact": _compact,
 }
-"""The rows in the order in which they run; each gets the revision before it."""
+"""The operations, in running order. Each takes a client and the current revision."""
 
 
 @contextmanager
 def _writes(client: Client, keys: int) -> Iterator[None]:
-    """Create, update and delete keys all over the range, starting a second early."""
+    """Create, update and delete random keys while the `with` block runs.
+
+    The writes begin one second before the block.
+    """
     done, rng = threading.Event(), random.Random(2)
 
     def write() -> None:
@@ -152,7 +160,7 @@ def _probe(endpoint: str, pipe: Connection) -> None:
 
 
 class Session:
-    """A running server with its client, until `stack` is closed."""
+    """A server and its client. Both run until `stack` is closed."""
 
     def __init__(self, stack: ExitStack, target: str, directory: Path) -> None:
         begun_s = time.perf_counter()
@@ -166,7 +174,7 @@ class Session:
         self._stack = stack
 
     def start_probe(self) -> None:
-        """Start the other client."""
+        """Start the probe client, which measures read latency from another process."""
         self.client.call("KV/Put", key=b"probe", value=b"value")
         context = multiprocessing.get_context("spawn")
         self._pipe, pipe = context.Pipe()
@@ -180,7 +188,7 @@ class Session:
         return self._pipe.recv()
 
     def measure(self, operation: Callable[[], object]) -> Sample:
-        """Time one row; the wait includes the commit that follows a write."""
+        """Time one operation. `wait_ms` also covers the backend commit that follows."""
         self._longest_wait_s()
         cpu_s, begun_s = self._server.cpu_s(), time.perf_counter()
         operation()
@@ -245,7 +253,7 @@ def show(keys: int, rows: Sequence[str], rounds: list[Round]) -> None:
 
 
 def main() -> None:
-    """Run what the command line selects."""
+    """Run the operations on the targets that the command line selects."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )

@@ -2,10 +2,10 @@
 
     sudo python benchmarks/limits.py [--shares 1.0,0.7] [--search] ETCD...
 
-For every etcd and every load: fill a data directory, ask `memory_limit` for the limit,
-then start the etcd in a control group with a share of it and let it live: start, more
-of the load, a defragmentation, clients that list everything, another start. It has
-survived if it was not killed and answered throughout.
+For each etcd binary and each load, the script fills a data directory and gets the
+advised limit from `memory_limit`. It then runs etcd in a cgroup with a fraction of that
+limit, through these stages: startup, more puts, defragmentation, listing all keys, more
+puts and a restart. etcd survives if it is not OOM-killed and responds throughout.
 """
 
 import argparse
@@ -40,7 +40,7 @@ LOADS = {
     "values of 1 KiB": Workload(puts=100_000, keys=100_000, value_size=1024),
 }
 MORE_SHARE = 0.1
-"""Of the load, what is put again under the limit."""
+"""The fraction of a load's puts that each write stage repeats under the limit."""
 SEARCH_STEPS = 5
 
 _LAUNCHER = """#!/bin/sh
@@ -51,7 +51,7 @@ exec "$@"
 
 
 class Group:
-    """A control group for memory, of version 1 or 2."""
+    """A memory cgroup, v1 or v2."""
 
     def __init__(self) -> None:
         is_old = (GROUPS / "memory").is_dir()
@@ -68,32 +68,32 @@ class Group:
 
     @property
     def kill_count(self) -> int:
-        """Processes that the kernel has killed for memory."""
+        """The number of processes that were OOM-killed in this cgroup."""
         events = (self.path / self._events).read_text()
         return int(events.partition("oom_kill ")[2].split()[0])
 
     def limit(self, size: int | None) -> None:
-        """Set the limit; None for none."""
+        """Set the memory limit in bytes, or remove it if `size` is None."""
         none = "-1" if self._limit.endswith("bytes") else "max"
         (self.path / self._limit).write_text(none if size is None else str(size))
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One life under one limit."""
+    """The result of running etcd through the stages under one memory limit."""
 
     share: float
-    """Of the advised limit."""
+    """The limit as a fraction of the advised limit."""
     limit_bytes: int
     ended_in: str
-    """Where it ended or did not answer within a minute; empty: it survived."""
+    """The stage in which etcd exited or hung for a minute; empty if it survived."""
     is_killed: bool
-    """The kernel killed it; else it was too slow."""
+    """Whether etcd was OOM-killed. Any other failure is reported as too slow."""
     seconds: float
 
 
 class Subject:
-    """One etcd with one load, whose data is put back before every trial."""
+    """One etcd binary with one load. Its data is restored before every trial."""
 
     def __init__(self, binary: str, load: Workload, group: Group, folder: Path) -> None:
         self._load = load
@@ -116,12 +116,12 @@ class Subject:
         self.counts = self._fill()
 
     def advise(self) -> MemoryLimit:
-        """Ask for the limit, with the counts of the load."""
+        """Return the memory limit that the model advises for this load."""
         profile = profile_of(self.version, go=self._go)
         return memory_limit(self.counts, profile, listing_clients=LISTING_CLIENTS)
 
     def live(self, advice: MemoryLimit, share: float) -> Trial:
-        """Live under a share of the advised limit."""
+        """Run all stages with the memory limit set to `share` times the advised one."""
         self._put_back()
         limit = round(share * advice.limit_bytes)
         go = advice.go_limit_bytes
@@ -169,7 +169,10 @@ class Subject:
         )
 
     def _put_back(self) -> None:
-        """Copy the data, and have its pages charged to who reads them next."""
+        """Restore the data directory, and drop its files from the page cache.
+
+        The pages are then charged to etcd's cgroup when etcd reads them.
+        """
         data = self._cluster.members[0].data_dir
         shutil.rmtree(data, ignore_errors=True)
         shutil.copytree(self._kept, data)
@@ -188,7 +191,7 @@ class Subject:
 
 
 def _put(client: EtcdClient, load: Workload, share: float) -> None:
-    """Put a share of the load, the keys in turn as its plan has it."""
+    """Send the fraction `share` of the load's puts, cycling through its keys."""
     value = os.urandom(load.value_size)
     names = (
         f"{number % load.keys:0{load.key_size}}".encode()
@@ -202,14 +205,14 @@ def _put(client: EtcdClient, load: Workload, share: float) -> None:
 
 
 def _versions(binary: str) -> tuple[str, str]:
-    """Ask a program for its version and the Go that it was built with."""
+    """Return the etcd version and the Go version of a binary."""
     said = subprocess.run([binary, "--version"], capture_output=True, text=True)
     found = dict(line.split(": ", 1) for line in said.stdout.splitlines())
     return found["etcd Version"], found["Go Version"]
 
 
 def _search(subject: Subject, advice: MemoryLimit) -> Iterator[Trial]:
-    """Halve the way between a share that survives and one that does not."""
+    """Bisect for the lowest fraction of the advised limit at which etcd survives."""
     low, high = 0.3, 1.2
     for _ in range(SEARCH_STEPS):
         trial = subject.live(advice, (low + high) / 2)
@@ -218,7 +221,7 @@ def _search(subject: Subject, advice: MemoryLimit) -> Iterator[Trial]:
 
 
 def main() -> None:
-    """Judge every etcd under every load."""
+    """Test the limits for every etcd binary under every selected load."""
     parser = argparse.ArgumentParser(description="Try memory limits on real etcds.")
     parser.add_argument("etcd", nargs="+", help="programs to start")
     parser.add_argument("--shares", default="1.0,0.7", help="of the advised limit")

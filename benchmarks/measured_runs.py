@@ -1,8 +1,9 @@
-"""Measured runs of real etcds, and the counts that each of their stages had.
+"""Loads measured runs of real etcds, and derives the model's inputs for each stage.
 
-A run's parameters say what its clients did; `PlannedMember` keeps the counts of
-that. Of what was measured only three things go in: sizes of the backend's file,
-its bytes in use, and the events that were pending. No heap or resident figure does.
+A run's parameters describe what its clients did. Replaying these actions on a
+`PlannedMember` gives the `Counts` (of keys, raft entries and so on) that the model
+needs. The model gets only three measured values: the backend's file size, its bytes in
+use, and the number of pending events. It gets no heap or RSS measurement.
 """
 
 import json
@@ -26,16 +27,16 @@ LOAD_KEY_BYTES = 14
 LEASE_KEY_BYTES = 24
 EVENT_KEY_BYTES = 16
 STREAMED_KEYS = 10
-"""In the first part of an answer by RangeStream, whatever their size."""
+"""The number of keys in RangeStream's first response, regardless of value size."""
 DEFAULT_IN_FLIGHT = 16
-"""Requests at once where a run does not say."""
+"""The number of concurrent requests for a run that does not specify `concurrency`."""
 
 Parameters = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """One measured stage; sizes in bytes, None for what was not taken."""
+    """The measurements of one stage. Sizes are in bytes; None means not measured."""
 
     stage: str
     rss: int
@@ -46,45 +47,48 @@ class Sample:
     """HeapAlloc after a forced collection, which came after `rss` was read."""
     pending_events: int
     components: dict[str, int]
-    """Of the heap profile; what is below 100 KiB is left out."""
+    """Bytes per component in the heap profile, omitting components below 100 KiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeasuredRun:
-    """One process from its start to its end."""
+    """The measurements of one etcd process, from startup to exit."""
 
     scenario: str
     version: str
     go: str
-    """The Go that its binary was built with."""
+    """The Go version that the etcd binary was built with."""
     parameters: Parameters
     node: str
     profile_period: int
-    """Bytes of allocation per sample of its heap profiles."""
+    """The sampling period of the heap profiles, in allocated bytes."""
     samples: tuple[Sample, ...]
 
     @property
     def profile(self) -> Profile:
-        """The profile that stands for its release."""
+        """The model's profile for this run's etcd and Go versions."""
         return profile_of(self.version, go=self.go)
 
     @property
     def is_fitted(self) -> bool:
-        """Whether it is of the half on which constants were fitted, by checksum."""
+        """Whether this run was used to fit the model's constants.
+
+        A checksum of the run's description selects half of the runs for fitting.
+        """
         text = json.dumps([self.scenario, self.version, self.node, self.parameters])
         return zlib.crc32(text.encode()) % 2 == 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Judged:
-    """A stage beside its prediction."""
+    """A measured stage and the model's prediction for it."""
 
     run: MeasuredRun
     sample: Sample
     counts: Counts
     prediction: Prediction
     unknown: str
-    """Why its counts are not known; empty if they are."""
+    """The reason why `counts` is uncertain; empty if it is reliable."""
 
 
 def load_runs(folder: Path = DATA) -> list[MeasuredRun]:
@@ -112,7 +116,7 @@ def _load(file: Path) -> list[MeasuredRun]:
 
 
 def judge(run: MeasuredRun) -> Iterator[Judged]:
-    """Walk through a run with the model beside it."""
+    """Replay a run on the model, and yield each stage with its prediction."""
     environment = run.parameters.get("env", {})
     count = run.parameters.get("snapshot_count", "default")
     snapshot_count = None if count == "default" else count
@@ -161,9 +165,9 @@ def _sample(row: dict[str, Any]) -> Sample:
 
 
 class _Player:
-    """Does to a planned member what was done to the measured one.
+    """Replays the actions of a measured run on a `PlannedMember`.
 
-    Every stage of every run is one of the patterns in `_STAGES`.
+    The name of every stage must match a pattern in `_STAGES`.
     """
 
     def __init__(
@@ -177,7 +181,7 @@ class _Player:
             snapshot_count=snapshot_count,
             catch_up=p.get("catchup_entries", CATCHUP_ENTRIES),
         )
-        self._done = 0  # puts of the load that is counted by its total
+        self._done = 0  # puts replayed so far; stage names give cumulative totals
         self._rested = 0
         self._opened = FILE_BYTES_MIN
         self._is_opening = False
@@ -185,7 +189,7 @@ class _Player:
         self._in_flight = p.get("concurrency", DEFAULT_IN_FLIGHT)
 
     def play(self, sample: Sample) -> float:
-        """Do what leads to the stage; return the seconds of rest in it."""
+        """Replay the actions that lead to a stage; return its idle time in seconds."""
         for pattern, act in _STAGES:
             found = re.fullmatch(pattern, sample.stage)
             if found:
@@ -194,7 +198,7 @@ class _Player:
         raise ValueError(f"no way to reach the stage {sample.stage!r}")
 
     def counts(self, sample: Sample) -> Counts:
-        """The member's counts, with what was measured of the file and of events."""
+        """Return the counts, with the measured backend sizes and pending events."""
         counts = self._member.counts()
         if self._is_opening:
             self._opened, self._is_opening = sample.db, False
@@ -214,7 +218,7 @@ class _Player:
         )
 
     def unknown(self, sample: Sample, after: Sample) -> str:
-        """Why the counts may not be those that the process had; empty if they are."""
+        """Return why the counts may differ from the real etcd's; otherwise ""."""
         if self._member.is_cut_open:
             return "chance decides whether the raft log had been cut"
         if after.pending_events > 1.2 * sample.pending_events > 0:
@@ -222,10 +226,13 @@ class _Player:
         return ""
 
     def nothing(self) -> None:
-        """Only time has passed."""
+        """Handle a stage in which the clients did nothing."""
 
     def rest(self, seconds: str) -> int:
-        """`idle 300s` counts from the same moment as `idle 60s`."""
+        """Return the seconds since the previous idle stage.
+
+        Idle times are cumulative: `idle 300s` comes 240 s after `idle 60s`.
+        """
         passed = int(seconds) - self._rested
         self._rested = int(seconds)
         return passed
@@ -352,7 +359,7 @@ class _Player:
 
     def hold(self, seconds: str) -> int:
         p = self._p
-        # A part that nobody reads has the next one behind it.
+        # While one chunk of a stream is unread, etcd also holds the next chunk.
         keys = 2 * STREAMED_KEYS if p["mode"] == "stream" else p["keys"]
         size = keys * p["value_size"]
         if seconds == "8":
@@ -404,4 +411,4 @@ _STAGES: tuple[tuple[str, Callable[..., int | None]], ...] = (
     (r"answers not read, \+(\d+)s", _Player.hold),
     (r"answers read", _Player.take),
 )
-"""How each stage is reached; the first pattern that fits counts."""
+"""Patterns of stage names, each with its replay method. The first match is used."""

@@ -5,8 +5,9 @@
 ETCD is the path of an etcd binary; the node emulates its release. A full run takes a
 few minutes, and needs Linux, 4 GiB of memory and 3 GiB of disk.
 
-To add an experiment, write a function like those below. It gets a new, empty member
-with the built-in client's calls and `restart`. Each call of `measure` adds a row.
+To add an experiment, write a function with the `@experiment()` decorator. Its argument
+`etcd` is a new, empty member that has the built-in client's methods and `restart`. Each
+call to a method of its argument `measure` adds a row to the table.
 """
 
 import json
@@ -29,7 +30,7 @@ EXPERIMENTS = {}
 
 
 def experiment(**settings):
-    """Register a function; `settings` are arguments of `ToyNode`, and etcd's flags."""
+    """Register an experiment. `settings` go to `ToyNode`, and to etcd as flags."""
 
     def register(function):
         EXPERIMENTS[function.__name__] = function, settings
@@ -182,7 +183,7 @@ class EtcdMeter:
         self._empty_heap_bytes = self._live_heap_bytes()
 
     def heap(self, label):
-        """Record by how much the whole live heap exceeds that of the empty member."""
+        """Record the growth of the whole live heap since the member was empty."""
         growth = self._live_heap_bytes() - self._empty_heap_bytes
         self.readings.append(Reading(label, "heap", growth))
 
@@ -201,7 +202,8 @@ class EtcdMeter:
     @contextmanager
     def peak(self, label):
         """Record the bytes that etcd allocates; Go does not report a peak."""
-        self._live_heap_bytes()  # or gRPC could reuse an earlier response's buffer
+        # Force a collection, so that gRPC cannot reuse an earlier response's buffer.
+        self._live_heap_bytes()
         before = self._allocated_bytes()
         yield
         self.readings.append(Reading(label, "peak", self._allocated_bytes() - before))
@@ -225,7 +227,7 @@ class EtcdMeter:
 
 
 class RestartingClient(SlowClient):
-    """Adds the node's `restart` to a client whose unread events stay in etcd."""
+    """A client that leaves unread events in etcd, and has `restart` like `ToyNode`."""
 
     def __init__(self, member):
         super().__init__(member.endpoint, timeout_s=300)
@@ -238,7 +240,7 @@ class RestartingClient(SlowClient):
 
 
 def compare(binary, name, **arguments):
-    """Run an experiment on both; return each reading of the node with that of etcd."""
+    """Run an experiment on a `ToyNode` and on etcd; return (node, etcd) readings."""
     function, settings = EXPERIMENTS[name]
     release = release_of_binary(binary)
     settings = {"emulate": release.name, **settings}
@@ -259,7 +261,7 @@ def compare(binary, name, **arguments):
         Cluster(1, directory, command=command, has_gates=False) as cluster,
         RestartingClient(cluster.leader) as client,
     ):
-        client.get("any")  # the connection counts as part of the empty member
+        client.get("any")  # connect first, so that the baseline includes the connection
         on_etcd = EtcdMeter(cluster.leader)
         function(client, on_etcd, **arguments)
     return list(zip(on_node.readings, on_etcd.readings, strict=True))

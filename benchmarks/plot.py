@@ -1,9 +1,10 @@
-"""Draws what `run.py` found: how many times as good as etcd, a bar for each load.
+"""Plots the results of `run.py`: miniet's speedup over etcd, with one bar per load.
 
-A rate counts as miniet's over etcd's, a latency as etcd's over miniet's, so that a
-longer bar is always better and less than 1 is a load that miniet loses. A bar is as
-long as the median over the rounds; the thin line goes from the least to the greatest.
-Where the bar is of a compiled miniet, a circle is where the same miniet is interpreted.
+For a rate, the speedup is miniet's value divided by etcd's. For a latency, it is etcd's
+value divided by miniet's. So a longer bar is always better, and a value below 1 means
+that miniet is slower. A bar shows the median over the rounds, and a thin line spans the
+minimum to the maximum. If the bar shows the compiled build, a circle marks the
+interpreted build.
 """
 
 from collections.abc import Mapping
@@ -12,26 +13,29 @@ from pathlib import Path
 from typing import Any
 
 _REACHED, _SHORT, _LOST, _INK = "#009E73", "#E69F00", "#D55E00", "#010203"
-"""The target reached; better than etcd, but short of it; worse than etcd. Okabe and
-Ito's colours, which people who do not see red or green tell apart."""
+"""The three bar colours, and the colour of lines.
+
+A bar either reaches its target, beats etcd but misses its target, or loses to etcd. The
+bars use Okabe and Ito's palette, which is safe for red-green colour blindness.
+"""
 _WIDTH_IN = 8.0
 _DPI = 150
 
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """A load, and what it is to reach."""
+    """One bar of the plot: a metric of a workload, and its target speedup."""
 
     label: str
     workload: str
     figure: str
     target: float | None = None
-    """Times as good as etcd, at the least; None: only to be looked at."""
+    """The minimum speedup over etcd to aim for; None if there is no target."""
 
     def ratios(
         self, results: Mapping[str, Any], target: str
     ) -> tuple[float, float, float] | None:
-        """Return least, median and greatest times as good; None: not measured."""
+        """Return the minimum, median and maximum speedup, or None if not measured."""
         try:
             found = results[self.workload][target][self.figure]["of_etcd"]
         except KeyError:
@@ -64,7 +68,7 @@ BARS = (
 
 
 def save(results: Mapping[str, Any], path: Path) -> bool:
-    """Draw the loads that were measured on both servers; False: there are none.
+    """Plot the loads measured on both miniet and etcd; return False if there are none.
 
     Raises:
         ImportError: matplotlib is not installed.
@@ -86,7 +90,7 @@ def save(results: Mapping[str, Any], path: Path) -> bool:
         interpreted = bar.ratios(results, "miniet_interpreted")
         if interpreted is not None:
             axes.plot(interpreted[1], place, "o", color="white", markeredgecolor=_INK)
-        # Beside the axes, where it meets no mark.
+        # Put the label to the right of the axes, where it overlaps nothing.
         axes.text(
             1.01,
             place,

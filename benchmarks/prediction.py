@@ -1,10 +1,10 @@
-"""Holds the Go model against measured etcds; see README.md beside this file.
+"""Compares the Go memory model with measured etcds; see README.md beside this file.
 
     python benchmarks/prediction.py [--worst N] [--plot FILE] [--fit]
 
-Counts of every stage are worked out from what the clients did, the model predicts,
-and the prediction is compared with what was measured. Constants were fitted on half
-of the runs, chosen by checksum; both halves are shown.
+For each stage of a run, the script derives the model's inputs from the clients'
+actions, and compares the prediction with the measurement. The model's constants were
+fitted on half of the runs, chosen by checksum. The output shows both halves.
 """
 
 import argparse
@@ -22,9 +22,9 @@ from miniet.predict import calibration
 from miniet.predict.go_sizes import size_class
 
 LIVE_BYTES_MIN = 20 * MIB
-"""Stages with less are mostly an empty server."""
+"""The smallest live heap that is scored. Below it, etcd's fixed overhead dominates."""
 NOISE_MAX = 0.15
-"""A component is judged where its heap profile's sampling is no noisier than this."""
+"""A component is scored only if its relative sampling error is at most this value."""
 SCENARIOS = {
     "A": "case study",
     "A2": "- and restarts",
@@ -69,13 +69,13 @@ FITTED: tuple[tuple[str, int | None], ...] = (
     ("UNTOUCHED_CONNECTION_BYTES", 1),
     ("MEAN_BATCH_SHARE", None),
 )
-"""Constants that `--fit` looks at, with the place in a triple."""
+"""The constants that `--fit` varies, each with a tuple index, or None for a scalar."""
 FACTORS = (0.7, 0.8, 0.9, 0.95, 1.0, 1.05, 1.1, 1.25, 1.4)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Errors:
-    """Absolute relative errors of some stages."""
+    """A summary of the magnitudes of the relative errors in a set of stages."""
 
     count: int
     median: float
@@ -83,7 +83,7 @@ class Errors:
 
     @classmethod
     def of(cls, values: Iterable[float]) -> "Errors":
-        """Sum them up; all 0 where there are none."""
+        """Summarize the errors. All fields are 0 if `values` is empty."""
         errors = sorted(map(abs, values))
         if not errors:
             return cls(count=0, median=0.0, worst=0.0)
@@ -103,30 +103,33 @@ def judge_all(runs: Sequence[MeasuredRun] | None = None) -> list[Judged]:
 
 
 def live_error(stage: Judged) -> float:
-    """Relative error of the live heap of a stage that has one."""
+    """Return the relative error of the live heap, which must have been measured."""
     assert stage.sample.live is not None
     return stage.prediction.live_heap.likely / stage.sample.live - 1
 
 
 def is_large(stage: Judged) -> bool:
-    """Whether the live heap was measured, and it or its prediction reaches the cut."""
+    """Whether the measured or predicted live heap reaches `LIVE_BYTES_MIN`.
+
+    A stage whose live heap was not measured is never large.
+    """
     live, predicted = stage.sample.live, stage.prediction.live_heap.likely
     return live is not None and max(live, predicted) >= LIVE_BYTES_MIN
 
 
 def is_live_judged(stage: Judged) -> bool:
-    """Whether a stage counts for the live heap."""
+    """Whether a stage is included in the live heap score."""
     return is_large(stage) and not stage.unknown
 
 
 def component_errors(stage: Judged) -> dict[str, float]:
-    """Relative errors of the components that the stage's profile shows well."""
+    """Return the relative error of each component large enough to sample reliably."""
     if not is_live_judged(stage):
         return {}
     least = max(MIB, stage.run.profile_period / NOISE_MAX**2)
     predicted = {key: band.likely for key, band in stage.prediction.components.items()}
-    # The profile books the lease's copies of attached keys to who makes stored
-    # pairs: the two have their string conversion in common.
+    # The heap profile attributes a lease's copies of its keys to the backend, because
+    # they come from the same string conversion as stored key-value pairs.
     counts = stage.counts
     if counts.attached_key_count:
         mean = counts.attached_key_bytes / counts.attached_key_count
@@ -141,21 +144,22 @@ def component_errors(stage: Judged) -> dict[str, float]:
 
 
 def is_inside(stage: Judged) -> bool:
-    """Whether the measured RSS lies in the predicted band."""
+    """Whether the measured RSS lies in the predicted range."""
     band = stage.prediction.resident
     return band.low <= stage.sample.rss <= band.high
 
 
 def width(stage: Judged) -> float:
-    """The band of RSS: high over low."""
+    """Return the upper bound of the predicted RSS divided by the lower bound."""
     return stage.prediction.resident.high / stage.prediction.resident.low
 
 
 def by_release(stages: Sequence[Judged]) -> dict[str, tuple[Errors, float]]:
-    """Judge the half that was not fitted to, each minor release apart.
+    """Score the runs that were not used for fitting, grouped by minor release.
 
     Returns:
-        By `3.5`: errors of the live heap, and the share of RSS inside its band.
+        For each release, such as `3.5`: the live heap errors, and the fraction of
+        stages whose RSS is within the predicted range.
     """
     found = {}
     for line in sorted({stage.run.profile.release.line for stage in stages}):
@@ -170,7 +174,7 @@ def by_release(stages: Sequence[Judged]) -> dict[str, tuple[Errors, float]]:
 
 
 def report(stages: Sequence[Judged]) -> None:
-    """Print all figures, halves apart."""
+    """Print all scores, with separate columns for the fitted and held-out runs."""
     print("\nThe judged half by release: live heap of 20 MiB and more; RSS in its band")
     print(f"\n{'':20}{'n':>5} {'median':>6} {'worst':>7}{'RSS':>8}")
     for line, (live, inside) in by_release(stages).items():
@@ -208,7 +212,7 @@ def report(stages: Sequence[Judged]) -> None:
 
 
 def _not_judged(stages: Sequence[Judged]) -> None:
-    """Say what was left out, why, and how far off it is."""
+    """Print the number and the errors of the excluded stages, grouped by reason."""
     rows = [s for s in stages if s.unknown and is_large(s)]
     for reason in sorted({s.unknown for s in rows}):
         errors = Errors.of(live_error(s) for s in rows if s.unknown == reason)
@@ -248,7 +252,7 @@ def _resident(
 
 
 def worst(stages: Sequence[Judged], count: int) -> None:
-    """Print the stages whose live heap is furthest off."""
+    """Print the `count` stages with the largest live heap errors."""
     print(f"\nWorst {count} of the live heap, MiB")
     ranked = sorted(filter(is_live_judged, stages), key=lambda s: -abs(live_error(s)))
     for stage in ranked[:count]:
@@ -262,10 +266,10 @@ def worst(stages: Sequence[Judged], count: int) -> None:
 
 
 def fit(runs: Sequence[MeasuredRun]) -> None:
-    """Print where each fitted constant does best on the fitted half.
+    """For each constant, print the factor that minimizes the error on the fitted runs.
 
-    One at a time, the others as they are: a factor of 1.00 means that the constant
-    stands where it should.
+    Each constant is scaled while the others stay unchanged. A factor of 1.00 means that
+    the current value is the best of those tried.
     """
     fitted = [run for run in runs if run.is_fitted]
     print(f"{'':28}{'best factor':>12}{'error':>9}{'now':>9}")
@@ -286,7 +290,7 @@ def fit(runs: Sequence[MeasuredRun]) -> None:
 
 
 def _loss(stages: Sequence[Judged]) -> float:
-    """Mean error of live heap and components, and of RSS at a tenth of the weight."""
+    """Return the mean live heap and component error, plus 0.1 x the mean RSS error."""
     errors = [live_error(s) for s in stages if is_live_judged(s)]
     for stage in stages:
         errors += component_errors(stage).values()
@@ -295,7 +299,7 @@ def _loss(stages: Sequence[Judged]) -> float:
 
 
 def plot(stages: Sequence[Judged], path: Path) -> None:
-    """Draw predicted against measured: live heap, and RSS with its band."""
+    """Plot predicted against measured live heap and RSS, with the RSS ranges."""
     from matplotlib.figure import Figure
 
     figure = Figure(figsize=(11, 5), layout="constrained")
@@ -335,7 +339,7 @@ def plot(stages: Sequence[Judged], path: Path) -> None:
 
 
 def main() -> None:
-    """Judge, and print what the command line asks for."""
+    """Score the model, and print the reports that the command line selects."""
     parser = argparse.ArgumentParser(description="Hold the Go model against etcds.")
     parser.add_argument("--worst", type=int, default=0, metavar="N")
     parser.add_argument("--plot", type=Path, metavar="FILE")

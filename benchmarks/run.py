@@ -2,9 +2,9 @@
 
     python benchmarks/run.py [--rounds N] [--targets A,B] [--output FILE] [name ...]
 
-Each round runs all targets of a workload, and their order rotates from round to round.
-A ratio compares a target with the best etcd of the same round. A warm-up round comes
-first, and is not counted.
+Each round runs a workload on all its targets (the servers to compare), and their order
+rotates from round to round. A ratio compares a target with the best etcd of the same
+round. A warm-up round comes first, and is not counted.
 """
 
 import argparse
@@ -55,7 +55,7 @@ WORKLOADS = {
     "log_reading": 1,
     "bundle_reading": 1,
 }
-"""Modules of `workloads` and their rounds: fewer where a round takes a minute."""
+"""The default number of rounds per module of `workloads`. Slow modules get fewer."""
 
 RESULTS = Path(__file__).with_name("results")
 _LIBRARIES = ("grpcio", "lmdb", "protobuf", "sortedcontainers", "uvloop", "crc32c")
@@ -63,19 +63,22 @@ _LIBRARIES = ("grpcio", "lmdb", "protobuf", "sortedcontainers", "uvloop", "crc32
 _HEADS = "median       min       max"
 
 Figures = dict[str, dict[str, Any]]
-"""For each name with its unit: min, median and max over the rounds; under `of_etcd`
-those of the ratios to the best etcd of the same round."""
+"""Maps each metric name, which includes the unit, to its min, median and max.
+
+The key `of_etcd` holds the same statistics for the metric's ratio to the best etcd of
+the same round.
+"""
 
 
 class Workload(Protocol):
-    """A module of `workloads`; with `NEEDS`, the programs that it cannot do without."""
+    """A module of `workloads`. Its optional `NEEDS` lists the programs it requires."""
 
     TARGETS: tuple[str, ...]
     measure: Callable[[str, Path], dict[str, float]]
 
 
 def main() -> None:
-    """Run what the command line names, show it, and write it down."""
+    """Run the selected workloads, then print and save the results."""
     parser = argparse.ArgumentParser(description="Run the benchmarks.")
     parser.add_argument("names", nargs="*", metavar="name", help=", ".join(WORKLOADS))
     parser.add_argument(
@@ -88,7 +91,8 @@ def main() -> None:
     unknown = set(arguments.names) - set(WORKLOADS)
     if unknown:
         parser.error(f"no such benchmark: {', '.join(sorted(unknown))}")
-    # As many connections as a load asks for; servers and clients inherit it.
+    # Raise the open file limit for loads with many connections. Servers and clients
+    # inherit the limit.
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     machine = _machine()
@@ -160,7 +164,7 @@ def _run(
 
 
 def _best(etcds: Sequence[dict[str, float]]) -> dict[str, float]:
-    """Return the highest of each rate, and the lowest of each other figure."""
+    """Return each metric's best value: the highest for a rate, otherwise the lowest."""
     return {
         name: (max if name.endswith("_per_s") else min)(each[name] for each in etcds)
         for name in etcds[0]
@@ -203,7 +207,7 @@ def _show(results: dict[str, Figures]) -> None:
 
 
 def _progress(text: str) -> None:
-    """Say on a terminal what is being done, on one line that is written over."""
+    """Overwrite the progress line, if stderr is a terminal."""
     if sys.stderr.isatty():
         print(f"\r\x1b[K{text}", end="", file=sys.stderr, flush=True)
 

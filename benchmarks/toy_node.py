@@ -1,4 +1,4 @@
-"""Measures the same work on a `ToyNode` and on a `Server`, in turns.
+"""Measures the same work alternately on a `ToyNode` and on a `Server`.
 
 python benchmarks/toy_node.py
 
@@ -30,7 +30,10 @@ def server_client():
 
 
 def check_property(start) -> None:
-    """Compaction changes no later read; each of 100 examples gets a new member."""
+    """Check that compaction changes no read at or after the compacted revision.
+
+    Each of the 100 examples gets a new member.
+    """
 
     @settings(deadline=None, derandomize=True, database=None, max_examples=100)
     @given(WRITES, st.integers(0, 100))
@@ -50,7 +53,7 @@ def check_property(start) -> None:
 
 @cache
 def drawn_histories():
-    """Return 100 default histories. The warm-up round draws them."""
+    """Return 100 examples of `histories()`, generated once in the warm-up round."""
     drawn = []
 
     @settings(deadline=None, derandomize=True, database=None, max_examples=100)
@@ -111,7 +114,7 @@ if __name__ == "__main__":
     for name, pair in WORK.items():
         _, *rounds = (
             [*map(cpu_seconds, pair)] for _ in range(1 + ROUNDS)
-        )  # 1: imports
+        )  # discard the first round, which includes the imports
         times = [
             f"{statistics.median(each):.2f} s" for each in zip(*rounds, strict=True)
         ]

@@ -2,7 +2,7 @@
 
 python benchmarks/trace_estimate.py ETCD_BINARY [SEED [LOAD...]]
 
-The seed draws the sizes of the loads. Each runs on a new miniet and a new etcd.
+The seed determines the load sizes. Each load runs on a new miniet and a new etcd.
 """
 
 import json
@@ -179,7 +179,7 @@ def wait_for_version(url):
 
 
 def measure_etcd(binary, load, seed):
-    """Return etcd's version, and by how much its peak RSS exceeded its first."""
+    """Return etcd's version, and its peak RSS minus its RSS before the load."""
     url, peer_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     flags = [f"--{name}-client-urls={url}" for name in ("listen", "advertise")]
     command = [binary, *flags, f"--listen-peer-urls={peer_url}"]

@@ -1,10 +1,11 @@
-"""Measures what the embedded server and tracing cost beside the alternative.
+"""Compares the embedded server's cost with etcd's, and tracing's with tracemalloc's.
 
 python benchmarks/uses.py [ETCD_BINARY]
 python benchmarks/uses.py --against OTHER_PYTHON
 
-Without a binary, it measures only tracing. To compare releases, run this file with the
-Python of each. --against compares `miniet trace` with that of another installation.
+Without ETCD_BINARY, the script measures only tracing. To compare miniet releases, run
+this file with the Python of each installation. --against compares this installation's
+`miniet trace` with the one installed for OTHER_PYTHON.
 """
 
 import argparse
@@ -32,7 +33,7 @@ MANUAL = Path(__file__).parents[1] / "docs/testing.md"
 
 
 def recipe_seconds(*options: str) -> dict[str, float]:
-    """Return the time of each recipe that passes, with its fixtures."""
+    """Time each passing example in docs/testing.md, including its fixtures."""
     recipes = re.findall(r"(?ms)^```python\n(.*?)^```", MANUAL.read_text())
     with TemporaryDirectory() as directory:
         for number, recipe in enumerate(recipes):
@@ -160,7 +161,11 @@ COMMAND_LOADS = {
 
 
 def run_command(python: str, load) -> tuple[float, dict[str, float]]:
-    """Return the CPU time of `miniet trace` alone, and each heap row's maximum MiB."""
+    """Run `miniet trace` under a load.
+
+    Return its CPU time, which excludes the client's, and the maximum in MiB from each
+    heap row of its report.
+    """
     before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     words = [python, "-m", "miniet", "trace", "--listen-client-urls=http://127.0.0.1:0"]
     with subprocess.Popen(

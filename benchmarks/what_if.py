@@ -1,4 +1,4 @@
-"""The what-if form of `miniet view`: how fast it responds, and how right it is.
+"""Measures the latency and accuracy of the what-if form of `miniet view`.
 
     python benchmarks/what_if.py [latency | accuracy]
 
