@@ -1,7 +1,7 @@
-"""What clients and operators do to a server, and the ways in which that goes wrong.
+"""Client and operator workloads for the leak tests, including ones that fail.
 
-Each activity takes a `Rig`, and a `count` that scales it. It uses new keys, leases and
-names each time, and ends all that it begins.
+Each activity takes a `Rig`, and a `count` that scales the workload. It uses new keys,
+leases and names on every call, and leaves no operation running.
 """
 
 import asyncio
@@ -32,12 +32,15 @@ from tests.support.small_steps import small_steps
 
 ALL = {"key": b"k", "range_end": b"l"}
 LARGE = bytes(150_000)
-"""More than a client accepts before it reads."""
+"""A value too large to send in full to a client that is not reading."""
 
 
 @contextmanager
 def failing_once(owner, name, *, after=0, when=lambda *_: True):
-    """Let one call of a function fail as on a full disk; the block must reach it."""
+    """Make one call of `owner.name` fail with ENOSPC, as on a full disk.
+
+    The test fails if the `with` block does not trigger that call.
+    """
     original, calls = getattr(owner, name), []
 
     def fail(*arguments, **options):
@@ -87,7 +90,7 @@ def rejected_requests(rig, count):
 
 
 def compactions(rig, count):
-    """Two overlap, and keys outlive them."""
+    """Run two overlapping compactions while live keys exist."""
     revision = rig.client.put_all((key, b"") for key in rig.write(count))
     rig.client.compact(revision - 1, physical=False)
     rig.client.compact(revision)
@@ -96,13 +99,17 @@ def compactions(rig, count):
 
 
 def leases(rig, count):
-    """Half are revoked, and the others expire. Some keys leave their lease before."""
+    """Grant leases, revoke half of them, and leave the others to expire.
+
+    Before that, some keys are detached from their lease or moved to another lease.
+    """
     ids = rig.client.grant_all(600, [rig.new_number() for _ in range(count)])
     rig.client.attach_all((each, [(rig.new_key(), b"")]) for each in ids)
     for new_lease in (0, ids[0], ids[-1], rig.lease):
         rig.client.put(key := rig.new_key(), lease=rig.lease)
         rig.client.put(key, lease=new_lease)
-    # Each renewal after a checkpoint schedules one more, until its lease ends.
+    # Each renewal after a checkpoint schedules another checkpoint, and these pile up
+    # until the lease ends. So with checkpoints, skip the long-lived lease.
     lasting = [] if rig.etcd.config.enable_lease_checkpoint else [rig.lease]
     for lease in (ids[0], ids[-1], *lasting, rig.new_number()):
         rig.renewals.send(rpc_pb2.LeaseKeepAliveRequest(ID=lease))
@@ -110,11 +117,14 @@ def leases(rig, count):
         rig.api.call("LeaseTimeToLive", ID=lease, keys=True)
     rig.client.keep_alive(ids[0])
     rig.client.revoke_all(ids[::2])
-    rig.leader.advance(301)  # a checkpoint
+    rig.leader.advance(301)  # triggers a lease checkpoint
 
 
 def watchers(rig, count):
-    """Synced, unsynced, future, compacted and invalid ones, on a lasting stream."""
+    """Create synced, unsynced, future, compacted and invalid watchers.
+
+    Their stream stays open after the activity.
+    """
     stream = rig.watches
 
     def receive(field):
@@ -142,7 +152,10 @@ def watchers(rig, count):
 
 
 def slow_watchers(rig, count):
-    """They become victims. One client then reads on, and the other disconnects."""
+    """Stop reading two watch streams until their watchers become victims (blocked).
+
+    The client then resumes reading one stream, and disconnects with the other unread.
+    """
     key = rig.new_key()
     creates = [watcher_of(key), *[watcher_of(key + b"2")] * 45]
     for create in creates:
@@ -190,7 +203,10 @@ def abandoned_calls(rig, count):
 
 
 def backups(rig, count):
-    """One is complete. Another holds up a defragmentation until its client leaves."""
+    """Download one backup completely, and abandon a second one.
+
+    The second backup blocks a defragmentation until its client disconnects.
+    """
     rig.client.put(rig.write(count)[0], LARGE * 8)
     rig.api.snapshot()
     with SlowClient(rig.etcd.endpoint) as client:
@@ -239,7 +255,7 @@ def http_requests(rig, count):
 
 
 def broken_connections(rig, count):
-    """Clients leave before they have sent a whole request."""
+    """Disconnect before a complete request has been sent."""
     post = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 999999\r\n\r\n"
     for begun in (b"", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", post + LARGE):
         with socket.create_connection((rig.etcd.host, rig.etcd.port)) as connection:
@@ -247,7 +263,7 @@ def broken_connections(rig, count):
 
 
 def logins(rig, count):
-    """One token expires, and another loses its user."""
+    """Log in as two users. Leave one token to expire, and delete the other's user."""
     name = f"user{rig.new_number()}"
     rig.api.call("UserAdd", name=name, password="secret")
     rig.api.call("RoleAdd", name=name)
@@ -264,9 +280,9 @@ def logins(rig, count):
 
 
 def restart(rig, count):
-    """The server stops during a compaction, and finds the files that a crash leaves.
+    """Stop the server during a compaction, add crash leftovers, and start it again.
 
-    They are those of a received snapshot and of a killed defragmentation.
+    The leftovers are the files of a received snapshot and of a killed defragmentation.
     """
     rig.client.compact(rig.client.put(rig.write(count)[0]), physical=False)
     rig.etcd.stop()
@@ -295,7 +311,7 @@ async def _receive_unused_snapshot(backend, index):
 
 
 def catch_up_from_the_log(rig, count):
-    """Meanwhile, the follower's own requests time out."""
+    """Partition the follower, let its requests time out, and then let it catch up."""
     engine = rig.etcd._server._member.engine
     with rig.partition():
         rig.leader.load({rig.new_key(): LARGE})
@@ -312,9 +328,10 @@ def catch_up_from_a_snapshot(rig, count):
 
     before, lease = received_count(), rig.client.lease(60)
     rig.client.put(rig.write(count)[0], LARGE * 2, lease=lease)
-    rig.leader.advance(31)  # after the previous snapshot, it kept its log for 30 s
+    # The leader does not truncate its log for 30 s after it has sent a snapshot.
+    rig.leader.advance(31)
     with SlowClient(rig.etcd.endpoint) as client:
-        next(backup := client.snapshot())  # it keeps the replaced file open
+        next(backup := client.snapshot())  # keeps the old database file open
         with rig.partition():
             rig.leader.client().revoke(lease)
             rig.truncate()
@@ -323,7 +340,10 @@ def catch_up_from_a_snapshot(rig, count):
 
 
 def failed_snapshots(rig, count):
-    """The transfer fails at each of its stages, and raft ignores one that arrives."""
+    """Make a snapshot transfer fail once at each stage.
+
+    Also drop the first snapshot that arrives, as if raft had ignored it.
+    """
     step, ignored = ClusterMember._step, []
 
     def ignore_once(member, message):

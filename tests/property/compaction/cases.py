@@ -33,13 +33,13 @@ from tests.support.strategies import BURSTS, HISTORY, LIVES, MANY_KEYS
 
 
 class Files:
-    """The LMDB backends of the latest runs; an older one is closed and removed."""
+    """Keeps the LMDB backends of the latest runs open, and deletes older ones."""
 
     def __init__(self):
         self._new, self._crashed = deque(), deque()
 
     def open(self, crashing=None):
-        """Return an empty backend, or one with what `crashing` has committed."""
+        """Return an empty backend, or a copy of the committed data of `crashing`."""
         latest = self._new if crashing is None else self._crashed
         if len(latest) == 3:
             latest.popleft().close()
@@ -77,7 +77,7 @@ class Case:
         return f"Case({fields}, ETCD_3_{minor}, {self.on_lmdb})"
 
     def written(self):
-        """Return a store with the history, not compacted yet."""
+        """Return a `Run` whose store has the history and is not compacted yet."""
         TRACE.begin(f"the rules of {self.release.line}" + ", on LMDB" * self.on_lmdb)
         backend = FILES.open() if self.on_lmdb else None
         run = Run(self, new_store(backend, release=self.release), Model())
@@ -87,7 +87,7 @@ class Case:
         return run
 
     def compacting(self):
-        """Return the store just after it has accepted the compaction."""
+        """Return a `Run` whose store has just accepted the compaction."""
         run = self.written()
         run.compact(run.revision)
         return run
@@ -121,7 +121,7 @@ class Run:
     def steps(self):
         """Run the compaction; yield before its first step and after each step."""
         yield
-        # Each step visits at least one key or record, so it must end by then.
+        # Each step visits at least one key or record, which bounds the step count.
         for _ in range(2 * len(self.model.changes()) + 2):
             TRACE.note(f"Run a compaction step (batch limit {self.case.batch_limit}).")
             with small_steps(1):
@@ -138,14 +138,14 @@ class Run:
         return self
 
     def crashed(self):
-        """Return a second store, started on what the first has committed."""
+        """Simulate a crash: return a new `Run` that has only the committed data."""
         TRACE.note("Start a second store on what a crash would leave now.")
         backend = self.store.backend
         backend = FILES.open(backend) if self.case.on_lmdb else backend.crashed()
         return replace(self, store=new_store(backend, release=self.case.release))
 
     def crashes(self):
-        """Yield a restarted store for a crash at each point of the compaction."""
+        """For each point in the compaction, yield a `Run` that crashed there."""
         for _ in self.steps():
             yield self.crashed()
         self.store.backend.commit()
@@ -153,7 +153,7 @@ class Run:
 
     @property
     def rule(self):
-        """The arguments of the functions in `retained`."""
+        """The arguments for the functions in `tests.support.retained`."""
         return self.model, self.revision, self.store.keeps_deletes
 
     def read_store(self, revision):
@@ -169,7 +169,7 @@ class Run:
             assert self.read_store(at) == self.read_model(at)
 
     def contents(self):
-        """Return everything that a compaction leaves, in comparable form."""
+        """Return the state that a compaction affects, as a dict for comparisons."""
         store = self.store
         return {
             "index": {
@@ -189,7 +189,8 @@ class Run:
                 store.compact_revision,
                 store.finished_compact_revision,
             ),
-            # As in etcd, 0 may also name the last compaction, if that was at 0.
+            # Skip the hash after a compaction at revision 0. As in etcd, the argument 0
+            # may then select that compaction instead of the current revision.
             "hash": store.compact_revision and store.hash_by_revision(0),
         }
 

@@ -1,8 +1,9 @@
-"""All that the servers of this process hold: objects, files, mappings and threads.
+"""Measures the objects, files, mappings and threads of the servers in this process.
 
-tracemalloc's totals vary by a few KiB, which hides a small leak. So this follows the
-references from each server instead, and charges every object to the attribute that
-holds it, such as `Lessor._leases`. One more element in any container shows.
+tracemalloc's totals vary by a few KiB, which hides a small leak. This module follows
+the references from each server instead, and charges every object to its owner: the
+attribute that holds it, such as `Lessor._leases`. That detects a single extra element
+in any container.
 """
 
 import asyncio
@@ -25,13 +26,13 @@ from miniet.backend import open_tree_file
 from miniet.memory.attribution import component_of
 
 _SHARED = type, ModuleType, CodeType, logging.Logger, threading.Thread
-"""Their references lead to the rest of the process."""
+"""Types that are not traversed, because they refer to the rest of the process."""
 _CONTAINERS = dict, set, list, deque
 _OUTSIDE = "tests.", "miniet.client.", "grpc", "_pytest", "unittest"
 _HEADER_CACHE = "miniet.wire.headers"
-"""It fills and empties with the timeouts that a client sends."""
+"""Ignored, because the cache's size varies with the timeout headers of clients."""
 
-# Prefixes of an owner's name, for the bytes that have their own rules.
+# Prefixes for an owner's name. They mark bytes that the tests check differently.
 CACHE = "bounded cache "
 TABLE = "table of "
 """A container's own memory, with its spare capacity."""
@@ -39,11 +40,11 @@ VALUE = "large value in "
 _VALUE_BYTES = 100_000
 
 POOLS = "threads", "other descriptors"
-"""These `handles` vary, so only a steady growth is wrong."""
+"""Counts from `handles` that fluctuate, so only steady growth indicates a leak."""
 
 
 def held_bytes(servers):
-    """Return the bytes under each attribute and global of the server's packages."""
+    """Return the bytes reachable from each attribute and global of the server code."""
     sizes, queue = Counter(), deque(_roots(servers))
     seen = {id(getattr(each, "__dict__", None)) for each in [*sys.modules.values()]}
     while queue:
@@ -62,7 +63,10 @@ def held_bytes(servers):
 
 @cache
 def _is_ignored(kind):
-    """Only the reference to a number counts, because Python shares the small ones."""
+    """Return whether objects of this type are neither measured nor traversed.
+
+    Numbers are ignored because Python shares small ones. Their references still count.
+    """
     is_outside = str(kind.__module__).startswith((*_OUTSIDE, _HEADER_CACHE))
     return is_outside or issubclass(kind, (int, float, *_SHARED))
 
@@ -89,7 +93,7 @@ def _references(owner, item):
         owner = "the event loop"
     elif kind is CoroutineType:
         owner = f"{item.__qualname__}()"
-    if isinstance(item, dict):  # the collector skips keys that are strings
+    if isinstance(item, dict):  # gc.get_referents skips string keys
         return [(owner, each) for each in (*dict.keys(item), *gc.get_referents(item))]
     if (slots := _slots(kind)) is None:
         return [(owner, each) for each in gc.get_referents(item)]
@@ -103,7 +107,7 @@ def _references(owner, item):
 
 @cache
 def _slots(kind):
-    """Return the slots of one of miniet's own records; None for any other type."""
+    """Return the slot names of a plain miniet class, or None for any other type."""
     is_own = str(kind.__module__).startswith("miniet.")
     if not is_own or issubclass(kind, (*_CONTAINERS, tuple, Exception, Message)):
         return None
@@ -112,7 +116,10 @@ def _slots(kind):
 
 
 def _size(item):
-    """Add what `sys.getsizeof` does not see, or sees only in large steps."""
+    """Return `sys.getsizeof`, plus the content length of a message or buffer.
+
+    `sys.getsizeof` alone misses that content, or reflects it only in large increments.
+    """
     if isinstance(item, Message):
         return sys.getsizeof(item) + item.ByteSize()
     is_buffer = type(item) is bytearray or (type(item) is mmap and not item.closed)

@@ -9,7 +9,7 @@ from tests.support.engine_rig import EngineRig
 from tests.support.stores import ETCD_3_6
 
 PATIENCE_S = 15
-"""For a server in this process, on a busy machine."""
+"""How long to wait for an in-process server, allowing for a busy machine."""
 
 
 def model_after(history):

@@ -1,4 +1,4 @@
-"""A long operation that its client gives up leaves nothing that blocks a compaction."""
+"""A long operation that its client abandons must not block later compactions."""
 
 import asyncio
 import gc
@@ -67,12 +67,12 @@ OPERATIONS = {
     "Snapshot": lambda at: ("Maintenance/Snapshot", rpc_pb2.SnapshotRequest()),
     "Defragment": lambda at: call(Defragment()),
 }
-"""The method and the request of each, for a server at revision `at`."""
+"""For each operation, a function from the current revision to (method, request)."""
 
 
 @pytest.fixture(autouse=True)
 def _without_garbage_collection():
-    """A collection would close what the server has forgotten to."""
+    """Disable the garbage collector, which would close leaked resources."""
     gc.disable()
     yield
     gc.enable()
@@ -94,7 +94,7 @@ class Rig:
         return {name: found[name] for name in found if name not in POOLS}
 
     async def ask(self, method, request):
-        """Make a call to its end; for a watch, to its last event."""
+        """Make a call and wait until it ends, or until a watch has all its events."""
         path, event_count = f"/etcdserverpb.{method}", 0
         if not isinstance(self.methods[path], StreamMethod):
             return await self.client.call(CALLER, path, request)
@@ -106,7 +106,7 @@ class Rig:
                 await asyncio.sleep(0)
 
     async def write(self):
-        with suppress(Exception):  # it exists, unless the operation has revoked it
+        with suppress(Exception):  # the lease may still exist from an earlier call
             await self.ask(*call(Grant(1)))
         puts = tuple(Put(key, bytes(2000), lease=1) for key in self.keys)
         for _ in range(2):
@@ -114,7 +114,7 @@ class Rig:
         return response.header.revision
 
     async def check_compaction(self):
-        """Everything can be deleted, compacted and defragmented."""
+        """Delete all keys, compact and defragment, and check that nothing leaks."""
         async with asyncio.timeout(PATIENCE_S):
             await self.ask(*call(DeleteRange(*ALL)))
             revision = (await self.ask(*call(Put(b"0")))).header.revision
@@ -136,7 +136,8 @@ def test_operation_canceled_at_any_step_does_not_block_a_compaction(name):
     async def main():
         async with miniet.AsyncServer(**SETTINGS) as server:
             rig = Rig(server, 6)
-            # Some operations wait for a thread, so the later turns are only sampled.
+            # Cancel after more and more event loop iterations. Operations that wait for
+            # a thread take many iterations, so the larger counts are only sampled.
             for turns in (n + n**3 // 2000 for n in count()):
                 TRACE.begin(f"a server around it; {name} is canceled in turn {turns}")
                 request = OPERATIONS[name](await rig.write())
@@ -156,9 +157,7 @@ def test_operation_canceled_at_any_step_does_not_block_a_compaction(name):
 @pytest.mark.extended
 @pytest.mark.parametrize("name", OPERATIONS)
 @pytest.mark.parametrize("ending", ["cancel", "deadline", "disconnect"])
-def test_operation_that_a_grpc_client_gives_up_does_not_block_a_compaction(
-    name, ending
-):
+def test_operation_abandoned_by_a_grpc_client_does_not_block_a_compaction(name, ending):
     async def give_up(server, method, request, after_s):
         async with grpc.aio.insecure_channel(server.endpoint) as channel:
             await channel.channel_ready()

@@ -1,4 +1,4 @@
-"""The plain properties of compaction, on a `Store`.
+"""The basic properties of compaction, tested on a `Store`.
 
 Hypothesis draws a `case`: some transactions, and a revision to compact at.
 `case.compacting()` writes them, requests the compaction, and returns a `run` with
@@ -13,7 +13,8 @@ run for a crash after each step. `run.contents()` returns the index and the back
 `run.check_reads()` compares the store's reads with the model's.
 
 `@effort` sets the number of cases; `@example` adds a boundary case to the drawn ones.
-Those, and the `CASES` of the other files, run on `MemoryBackend`, a stricter fake.
+The boundary cases, and the `CASES` of the other files, run on `MemoryBackend`, an
+in-memory fake that is stricter than LMDB.
 """
 
 import pytest
@@ -66,9 +67,9 @@ def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
 @example(cases.DELETES_AND_PUTS_AGAIN)
 @example(cases.THEN_DELETES_AGAIN)
 def test_generations_shrink_exactly_by_the_rule(case):
-    """A key keeps every later change, and the put that a read at the revision sees.
+    """Each key keeps the put visible at the compact revision, and all later changes.
 
-    With `keeps_deletes`, it also keeps a deletion at exactly that revision.
+    With `keeps_deletes`, a tombstone at exactly the compact revision is kept too.
     """
     run = case.compacting().finished()
     retained = retained_by_key(run.model, run.revision, run.store.keeps_deletes)

@@ -1,4 +1,4 @@
-"""Who may compact, and what waiting locks and elections see of it."""
+"""Permission to compact, and a compaction's effect on waiting locks and elections."""
 
 import asyncio
 import threading
@@ -48,7 +48,7 @@ def test_only_root_compacts_and_authentication_survives_it(etcd_factory):
 def test_waiting_contender_wins_or_gets_an_error_after_a_compaction(
     etcd, monkeypatch, method, is_too_late
 ):
-    """If it is too late, the compaction comes between its read and its watch."""
+    """With `is_too_late`, compact between the contender's read and its watch."""
     TRACE.begin(f"a server, and a {method} call that waits during a compaction")
     changes, has_read, may_watch = Contest.changes, threading.Event(), threading.Event()
 

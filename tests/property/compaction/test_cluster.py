@@ -50,8 +50,9 @@ from tests.support.stores import (
 def test_member_that_falls_behind_keeps_every_property(
     history, setup, role, spans, log_entries
 ):
-    """Its watchers stay open, also when the leader sends it the database."""
-    # Watchers from the start, and from the future: the generator's may come too late.
+    """The member's watchers stay open, even if it catches up from a snapshot."""
+    # Open two watchers first, one of them at a future revision. The generated history
+    # may open its own watchers too late.
     first = [OpenWatcher(-1, b"a", b"\0"), OpenWatcher(-2, b"b", b"\0", 9, True)]
     target = partial(ClusterTarget, setup, role, spans, log_entries)
     history = [*first, *history, Defragment(), *read_back(history), Defragment()]
@@ -76,7 +77,7 @@ def test_failure_lists_the_requests_of_each_outage():
 
 
 def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():
-    """As on etcd: the member cannot know that the revisions it missed had no event."""
+    """As in etcd, the member cannot know whether the watcher has missed an event."""
     history = [
         OpenWatcher(0, b"b", start_revision=4),
         *[Put(b"a")] * 9,
@@ -138,7 +139,10 @@ def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp
 @example([(2, ALL)] * 3, True)
 @example([(1, ALL), (2, ALL), (2, ALL)], False)
 def test_corruption_checks_accuse_only_a_corrupt_member(progress, is_corrupt):
-    """Each member has applied some of two compactions, and run some of their steps."""
+    """Run the checks while the members are at different stages of two compactions.
+
+    `progress` has one (compactions applied, compaction steps run) tuple per member.
+    """
     TRACE.begin(f"two peers; compactions and steps: {progress}; corrupt: {is_corrupt}")
     drivers, accused = {}, []
     for number, (count, steps) in enumerate(sorted(progress, reverse=True), 1):

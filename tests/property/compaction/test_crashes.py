@@ -23,7 +23,7 @@ from tests.support.stores import ETCD_3_4, stored_revisions
 
 @pytest.mark.parametrize("interruptions", [kills, disk_errors, stops])
 def test_interrupted_defragmentation_can_be_repeated(interruptions):
-    """Stop it at any step, restart, write and compact, defragment and restart again."""
+    """Interrupt it at any step, restart, write, compact, defragment, and restart."""
     require_repeatable(DEFRAGMENTATION, interruptions)
 
 
@@ -35,7 +35,7 @@ def test_interrupted_compaction_can_be_repeated(interruptions):
 @pytest.mark.parametrize(("options", "left"), [({}, 32), ({"commit": False}, 33)])
 def test_deleted_batch_stays_deleted_after_a_crash_if_committed(options, left):
     run = LONG_HISTORY.compacting()
-    run.store.step_compaction()  # the index
+    run.store.step_compaction()  # the first step compacts the index
     run.store.step_compaction(1, **options)
     assert len(stored_revisions(run.crashed().store)) == left
 
@@ -61,7 +61,7 @@ def test_revision_never_decreases_after_a_crash(case):
 def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
     history, last, back, setup
 ):
-    """etcd issue 15919: the resumed compaction stored the hash of what was left."""
+    """etcd issue 15919: a resumed compaction hashed only the remaining records."""
     history = [*without(history, (Watch,)), Put(b"a", b"1"), last]
     history += [Compact(model_after(history).revision - back), Restart(kill=True)]
     history += read_back(history)

@@ -42,7 +42,7 @@ def test_defragmentation_keeps_every_bucket(buckets, step_items):
 @given(st.integers(0, 100))
 @example(1)
 @example(100)
-def test_defragmentation_removes_any_share_of_free_pages(deleted_percent):
+def test_defragmentation_removes_free_pages_however_many_there_are(deleted_percent):
     keys = [number.to_bytes(2) for number in range(100)]
     with open_backend() as backend:
         page_bytes = backend.statistics().page_size_bytes
@@ -56,7 +56,8 @@ def test_defragmentation_removes_any_share_of_free_pages(deleted_percent):
 
         backend.defragment()
 
-        # The copy's own commits free a few pages, but fewer than one record takes.
+        # The commits during the copy leave a few free pages, but fewer than the 20
+        # pages of one record.
         free_pages = (backend.path.stat().st_size - used_bytes) // page_bytes
         assert free_pages < 20, (
             f"with {deleted_percent}% of the records deleted, the defragmented file "

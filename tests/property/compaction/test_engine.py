@@ -1,4 +1,4 @@
-"""The engine's part: responses, commits, alarms and remembered hashes."""
+"""Compaction in the engine: responses, commits, alarms and cached hashes."""
 
 import asyncio
 
@@ -56,7 +56,7 @@ def test_each_physical_compaction_responds_when_its_own_deletions_are_durable(ch
     assert all(waiting.values())
 
 
-def test_batches_leave_the_commit_to_the_periodic_one():
+def test_intermediate_compaction_batches_do_not_commit():
     rig = engine_with_writes(8)
     rig.compact(9)
     commit_count = rig.backend.commit_count

@@ -52,7 +52,10 @@ MOVES = st.lists(
 
 @st.composite
 def lease_changes(draw):
-    """Move keys between leases and restart; a revocation then shows who owns them."""
+    """Generate requests that move keys between leases, and then restart.
+
+    The requests end by revoking each lease, which shows the keys attached to it.
+    """
     restart = Restart(kill=draw(st.booleans()))
     end = [Revoke(8), Range(b"a", b"c"), Revoke(9), Range(b"a", b"c")]
     return [Grant(8), Grant(9), *draw(MOVES), restart, *end]
@@ -67,7 +70,7 @@ def test_engine_keeps_every_property(history, ending, setup):
 
 
 class Settled(Remote):
-    """Also checks that the server finishes its compactions by itself."""
+    """A `Remote` that also checks that compactions finish without further requests."""
 
     def __init__(self, server):
         super().__init__(EmbeddedHost(server))
@@ -119,7 +122,7 @@ def test_server_keeps_every_property(history, release):
 
 
 SEARCHED_COUNT = 10
-"""The command's first histories, which include one of each kind."""
+"""How many histories of `miniet check compaction` it takes to cover each kind."""
 
 
 def searched(seed, count=SEARCHED_COUNT):
@@ -129,14 +132,14 @@ def searched(seed, count=SEARCHED_COUNT):
 @pytest.mark.extended
 @effort(1, shrink=False)
 @given(st.integers(min_value=0), st.sampled_from(["3.6", "3.5", "3.7"]))
-def test_server_passes_the_histories_of_the_command(seed, release):
-    """Only these are wide, measure the freed space, or keep a watcher idle."""
+def test_server_passes_the_histories_of_check_compaction(seed, release):
+    """Only these histories have many keys, measure freed space or idle a watcher."""
     for history in searched(seed):
         require_on_server(history, release)
 
 
 @pytest.mark.extended
-def test_later_histories_of_the_command_have_no_new_kind_of_request():
+def test_later_histories_of_check_compaction_add_no_new_kind_of_request():
     def kinds(count):
         found = set()
         for history in searched(0, count):
@@ -151,7 +154,7 @@ def test_later_histories_of_the_command_have_no_new_kind_of_request():
 @effort(6, shrink=False)
 @given(histories(min_steps=10, restarts=False), st.integers(0, 3))
 def test_every_view_of_a_server_agrees_with_the_model(tmp_path_factory, history, back):
-    """Also in a snapshot that was taken during the last compaction."""
+    """Also check a server restored from a snapshot taken during the last compaction."""
     history = [request for request in history if type(request) in KINDS]
     history += [Grant(9), Put(b"a", b"1", 9), Put(b"b"), Put(b"b"), DeleteRange(b"b")]
     model, path = model_after(history), tmp_path_factory.mktemp("views") / "snapshot"

@@ -21,7 +21,7 @@ SITUATIONS = {
     "index compacted in several steps",
     "count from the key logs",
     "count by scan",
-    # What happens at the same time.
+    # Operations that overlap with a compaction.
     "repeated compaction",
     "overlapping compactions",
     "write during a compaction",

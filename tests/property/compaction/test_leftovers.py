@@ -1,7 +1,8 @@
-"""When any work has ended, well or badly, a server holds no more than before.
+"""After a workload has succeeded or failed, a server holds no more than before.
 
-Each test runs `activities`, lets the `Rig` free what an operator can free, and then
-compares the `footprint`. There are three ways to fail:
+Each test runs `activities`, cleans up as an operator would (delete, compact,
+defragment), and then compares the measurements of `footprint`. There are three ways to
+fail:
 
     a bound     the raft log, the database or the number of files exceeds its limit
     a leak      something grows each time, however little
@@ -59,9 +60,12 @@ SEGMENT_BYTES = 64 * 1024
 PEAK_BYTES = 6 * 1024
 """How much more one attribute may hold after a large load than after a small one."""
 FIRST_USE_BYTES = 64 * 1024
-"""The same, compared with an unused server, which has not loaded all its modules."""
+"""How much more one attribute may hold after a large load than on an unused server.
+
+An unused server has not imported all its modules yet.
+"""
 ROUNDS = 12
-"""What grows this many times in a row is a leak."""
+"""A size that grows in this many consecutive rounds counts as a leak."""
 KEPT_TABLES = tuple(
     TABLE + name
     for name in (
@@ -73,13 +77,13 @@ KEPT_TABLES = tuple(
         "the event loop",
     )
 )
-"""These keep their capacity after deletions, until insertions rebuild them."""
+"""Containers that keep their capacity after deletions, until insertions resize them."""
 REMOVED_MEMBERS = "Membership.removed", "bucket members_removed", "Snapshot.data"
 """A cluster remembers the ID of each member that it has removed."""
 
 
 class Rig:
-    """Servers, and a client whose connection, streams and lease outlast all work."""
+    """Servers, and a client that keeps its connection, streams and lease throughout."""
 
     def __init__(self, directory, servers):
         self.directory, self.servers = directory, servers
@@ -103,7 +107,11 @@ class Rig:
         self.watches.created(key=b"a", prev_kv=True)
 
     def fill_caches(self):
-        """A member remembers its last calls, hashes, and entries without a revision."""
+        """Fill the member's bounded caches, so that they do not look like leaks.
+
+        They hold recent calls, compaction hashes, and raft entries that created no
+        revision.
+        """
         for _ in range(256):
             self.api.delete(b"k")
             self.client.status()
@@ -124,7 +132,7 @@ class Rig:
 
     @contextmanager
     def partition(self):
-        """Drop the raft messages of the clients' member, and then let it catch up."""
+        """Partition the client's member during the block, and then let it catch up."""
         self.cut_off = self.client.status().header.member_id
         yield
         self.cut_off = None
@@ -143,7 +151,7 @@ class Rig:
             self.leader.load({"a": ""})
 
     def run(self, activities, size):
-        """Run activities, free what they leave, check the bounds, and measure."""
+        """Run the activities, clean up, check the bounds, and return the footprint."""
         for activity in activities:
             activity(self, size)
         self.etcd.delete("k", prefix=True)
@@ -200,7 +208,7 @@ def one_member(directory, **settings):
 
 
 def with_users(directory):
-    """It is also an older release, and compacts by itself."""
+    """Start one member with authentication, auto-compaction and an older release."""
     return one_member(
         directory,
         users={"root": "secret"},
@@ -263,14 +271,18 @@ WORK = {
             do.member_that_never_starts,
         ],
     ),
-    # Apart from the others: these rebuild a member's state, which would hide a leak.
+    # These run separately, because they rebuild a member's state. That would hide a
+    # leak from the other activities.
     "snapshots": (three_members, [do.failed_snapshots, do.leader_changes]),
 }
 
 
 @pytest.fixture
 def directory(tmp_path, monkeypatch):
-    """For all files. Small ones are treated as large, and old ones are purged soon."""
+    """The directory for all files of the test, including temporary files.
+
+    The server treats even small files as large, and purges old files more often.
+    """
     monkeypatch.setattr("miniet.backend.files._LARGE_FILE_BYTES", 0)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(driver, "_PURGE_PERIOD_S", driver._PURGE_PERIOD_S / 600)
@@ -280,7 +292,7 @@ def directory(tmp_path, monkeypatch):
 
 
 def above(limit, growth, but=()):
-    """Return what has grown by more than `limit`, except names that start as `but`."""
+    """Return the entries of `growth` above `limit`, skipping name prefixes in `but`."""
     return {
         n: size for n, size in growth.items() if size > limit and not n.startswith(but)
     }

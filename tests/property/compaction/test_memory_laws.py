@@ -1,4 +1,4 @@
-"""The laws of memory: what each structure keeps, and what frees it, for any history.
+"""Memory laws: properties that state what each structure keeps, and what frees it.
 
     pytest tests/property/compaction/test_memory_laws.py
 
@@ -34,7 +34,7 @@ class Padded(str):
 
 
 KIB, MIB = 1024, 1024 * 1024
-# Keys and values are large, so that a single one too many breaks a law.
+# Keys and values are large, so that leaking even one of them breaks a law.
 KEYS = st.sampled_from([Padded(digit.zfill(8 * KIB)) for digit in "1234"])
 VALUES = st.just(Padded("1".zfill(64 * KIB)))
 HISTORIES = histories(min_steps=5, keys=KEYS, values=VALUES, restarts=False)
@@ -82,7 +82,7 @@ def test_raft_log_stays_within_its_settings(history, count, catchup):
 
         check_history(history, etcd, after=check_length)
 
-        # The truncated entries have left the heap.
+        # The memory of the truncated entries has been freed.
         log = raft_log(etcd)
         kept_bytes = log.entry_payload_bytes + log.snapshot_payload_bytes
         assert heap(etcd)["raft log"] <= kept_bytes + 4 * KIB
@@ -98,14 +98,15 @@ def test_raft_log_is_truncated_every_100_entries_from_etcd_3_6_on(history, relea
 
         log = raft_log(etcd)
         if release in ("3.4", "3.5"):
-            assert log.first_index == 1  # they wait for `snapshot_count` entries
+            # These releases truncate only after `snapshot_count` entries.
+            assert log.first_index == 1
         else:
             assert log.entry_count <= 100 + 5
 
 
 @law
 @given(HISTORIES, st.integers(1, 10))
-def test_raft_log_stays_within_the_byte_limit_that_only_miniet_has(history, count):
+def test_raft_log_stays_within_max_raft_log_bytes(history, count):
     with miniet.Server(max_raft_log_bytes=2 * MIB) as etcd:
         check_history(history, etcd)
 
@@ -119,9 +120,11 @@ def test_raft_log_stays_within_the_byte_limit_that_only_miniet_has(history, coun
 
 @law
 @given(HISTORIES, st.integers(1, 50), st.booleans())
-@example([], 500, False)  # a revision takes only 17 bytes, so a leak needs many to show
+@example([], 500, False)  # at 17 bytes each, only many leaked revisions show
 @example([], 500, True)
-def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
+def test_key_index_size_depends_only_on_the_retained_revisions(
+    history, rewrites, delete
+):
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         check_history(history, etcd)
@@ -132,10 +135,11 @@ def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
 
         etcd.compact(revision)
 
-        # Each key of that revision keeps one revision, and each later change another.
+        # The index keeps one revision per key that was live at the compact revision,
+        # and one per later change.
         assert etcd.statistics().store.index_revision_count == len(keys) + later_count
-        # With many deleted keys, add their slots: a Python dict keeps its capacity.
-        # The constant includes the hashes of the last ten compactions.
+        # The 6 KiB include the hashes of the last ten compactions. If your test deletes
+        # many keys, allow for their slots too: a Python dict keeps its capacity.
         assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 6 * KIB
 
 
@@ -188,7 +192,7 @@ def test_ended_leases_leave_nothing_behind(history, keys, revoke):
 
         if revoke:
             client.revoke_all(client.leases())
-            etcd.advance(1)  # the heap is checked twice per second
+            etcd.advance(1)  # the lease expiry heap is checked twice per second
         else:
             etcd.advance(24 * 60 * 60)  # a day later, every lease has expired
 
@@ -208,7 +212,7 @@ def test_closed_watches_leave_nothing_behind(history, key, prefix):
 
         with (
             client.watch(key, prefix=prefix),
-            client.watch(key, prefix=prefix),  # shares its entry with the first
+            client.watch(key, prefix=prefix),  # a second watcher on the same range
             client.watch("", prefix=True),
         ):
             check_history(history, etcd)  # nobody reads the events
@@ -222,7 +226,8 @@ def test_closed_watches_leave_nothing_behind(history, key, prefix):
 # ---- a restart
 
 SMALL_HISTORIES = histories(min_steps=5, restarts=False)
-# Each has a key, and one of two leases or none. A history rarely has long runs of puts.
+# Each put is (key, lease number), where 0 means no lease. These puts are added because
+# a generated history rarely has many consecutive puts.
 PUTS = st.lists(st.tuples(st.sampled_from("abx"), st.integers(0, 2)), min_size=10)
 
 
@@ -252,7 +257,8 @@ def test_restart_changes_no_structure(history, puts, release):
 
 @law
 @given(SMALL_HISTORIES, st.integers(1, 20), st.integers(0, 50), RELEASES)
-@example([], 150, 400, "3.6")  # its snapshots of every 100 entries stay in memory
+# The snapshots that etcd 3.6 takes every 100 entries are not written to disk.
+@example([], 150, 400, "3.6")
 def test_restart_replays_at_most_the_snapshot_count(history, count, puts, release):
     settings = {"emulate": release, "snapshot_count": count, "unsafe_no_fsync": True}
     with TemporaryDirectory() as path, miniet.Server(path, **settings) as etcd:
@@ -272,8 +278,9 @@ def test_restart_replays_at_most_the_snapshot_count(history, count, puts, releas
 def structures(etcd):
     """Return the keyIndex, the backend's records and the leases with their keys.
 
-    It omits what etcd itself changes: a restart commits the open write transaction,
-    renews every lease, and drops the heap elements of revoked leases.
+    The result omits state that a restart also changes in etcd. A restart commits the
+    open write transaction, renews every lease, and drops the heap elements of revoked
+    leases.
     """
     found = etcd.inspect(limit=1000)
     keys = [each.key for each in found.index.keys]
@@ -288,8 +295,8 @@ def structures(etcd):
 
 
 def raft_log(etcd):
-    """Return the counts of the raft log in memory."""
-    etcd.client().get("any")  # a read waits for a truncation that is due
+    """Return the statistics of the in-memory raft log."""
+    etcd.client().get("any")  # a read waits for any pending log truncation
     return etcd.statistics().raft.storage
 
 
@@ -301,7 +308,7 @@ def heap(etcd):
 
 
 def space_for(data):
-    """Return the most bytes that a file needs for these key-value pairs."""
+    """Return an upper bound, in bytes, on the file size for these key-value pairs."""
     records = [len(key) + len(value) + 100 for key, value in data.items()]
     # A large record has pages of its own, and may leave the last one nearly empty.
     large_count = sum(size > PAGESIZE / 2 for size in records)

@@ -1,4 +1,4 @@
-"""Random histories on the toy node, where a property can look at the structures.
+"""Random histories on the toy node, whose data structures a test can inspect.
 
 This file uses only miniet's public API, so you can copy it.
 """

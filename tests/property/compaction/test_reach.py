@@ -1,4 +1,4 @@
-"""`REACH` lists all that a compaction concerns, and the tests that reach each."""
+"""`REACH` maps everything that a compaction affects to the tests that cover it."""
 
 import asyncio
 import re
@@ -22,7 +22,7 @@ LEFTOVERS = "ended_work_leaves_nothing_behind"
 REPEATED = "interrupted_defragmentation_can_be_repeated"
 BUCKETS = "defragmentation_keeps_every_bucket"
 REACH = {
-    # Each RPC that reads revisions, or requests, refuses or follows a compaction.
+    # Each RPC that reads revisions, or can request, block or observe a compaction.
     "KV/Range": [ENGINE, SERVER, VIEWS, LONG_READS],
     "KV/RangeStream": [VIEWS, "range_stream_never_mixes_revisions"],
     "KV/Put": [ENGINE, SERVER],
@@ -82,7 +82,7 @@ UNCONCERNED = re.compile(
     r"(Auth|Cluster|Health)/|Lease/LeaseKeepAlive|Maintenance/(MoveLeader|Downgrade)"
     r"|Memory/SetTracing|Lock/Unlock|Election/(Proclaim|Leader|Resign)"
 )
-"""RPCs that name no revision, or only call those above at the current one."""
+"""RPCs that take no revision, or only call the RPCs above at the current revision."""
 
 
 def test_reach_names_every_rpc_and_only_tests_that_exist():

@@ -1,4 +1,4 @@
-"""What a compaction leaves in the index and the backend, and in which steps."""
+"""The contents of the index and the backend, during and after a compaction."""
 
 from dataclasses import replace
 from itertools import pairwise
@@ -33,7 +33,9 @@ def test_retained_records_and_counts_are_those_of_the_model(case):
 @effort(25)
 @given(CASES, st.integers(1, 4))
 @example(ENDS_IN_A_DELETION, 1)
-def test_index_is_compacted_alike_at_once_key_by_key_and_in_steps(case, limit):
+def test_whole_per_key_and_stepwise_index_compaction_keep_the_same_revisions(
+    case, limit
+):
     runs = [replace(case, release=ETCD_3_4).written() for _ in range(3)]
     at_once, by_key, in_steps = (run.store.index for run in runs)
     revision, keeps = runs[0].revision, (set(), set(), set())
@@ -49,7 +51,8 @@ def test_index_is_compacted_alike_at_once_key_by_key_and_in_steps(case, limit):
 
 
 def test_large_values_end_a_batch_early_but_not_the_compaction():
-    # With the smallest step, a batch reads 8 KiB. One size fills that exactly.
+    # At the smallest step size, a batch reads 8 KiB. One of these value sizes makes a
+    # record of exactly 8 KiB.
     for size in range(8192 - 32, 8192):
         history = [[Put(b"a", bytes(size))]] * 4
         run = Case(history, batch_limit=20).compacting()
@@ -78,7 +81,7 @@ def test_hash_is_the_same_whether_or_not_a_release_keeps_deletions(case):
     stores = [run.finished().store for run in runs]
     for at in (0, *range(runs[0].revision + 1, runs[0].model.revision + 1)):
         old, new = (store.hash_by_revision(at).hash for store in stores)
-        assert old == new or runs[0].revision == 0  # see `contents`
+        assert old == new or runs[0].revision == 0  # see `Run.contents`
 
 
 def test_compaction_never_runs_inside_a_write_transaction():

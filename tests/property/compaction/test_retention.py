@@ -21,15 +21,15 @@ from tests.support.settling import settle
 from tests.support.stores import ETCD_3_6
 
 TICKS = st.lists(st.sampled_from([1, 0, 0, 2]), min_size=1, max_size=7)
-"""Puts before each tick; the list repeats."""
+"""The number of puts before each tick. The list is repeated as needed."""
 
 
 def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_reset):
-    """Yield the revision at each tick, and the revision of a proposed compaction."""
+    """For each tick, yield (current revision, proposed compact revision or None)."""
     clock = ManualClock(1000.0)
     rig = EngineRig(clock=clock, compactor=make_compactor(clock), release=ETCD_3_6)
     TRACE.begin(f"an engine that leads from tick {leads_from}; a tick is {tick_s} s")
-    if is_reset:  # its earlier life must not matter
+    if is_reset:  # activity before the reset must not affect the result
         rig.started()
         for _ in range(ticks):
             rig.put(b"a")
@@ -67,13 +67,17 @@ def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_re
 def test_periodic_compaction_keeps_exactly_its_period(
     period_s, puts, leads_from, is_reset
 ):
-    """It runs after one period, and then once per period, but at least every hour."""
+    """The first compaction runs after one period.
+
+    Later compactions run once per period, but at least once per hour.
+    """
     interval, leads_from = 20, 0 if is_reset else leads_from  # in ticks
     tick_s = min(period_s, 3600) / interval
     period = round(period_s / tick_s)
     make = partial(PeriodicCompactor, period_s=period_s)
     ticks = period + 2 * interval + 1
-    first = max(period, leads_from + leads_from % 2)  # it looks at every second tick
+    # The compactor checks only on every second tick.
+    first = max(period, leads_from + leads_from % 2)
     revisions, due = [], range(first, ticks, interval)
     for tick, (revision, compacted) in enumerate(
         automatic_compactions(make, tick_s, puts, ticks, leads_from, is_reset)
@@ -89,7 +93,7 @@ def test_periodic_compaction_keeps_exactly_its_period(
 def test_compaction_by_revision_keeps_exactly_its_count(
     retention, puts, leads_from, is_reset
 ):
-    """It runs every five minutes, if there is something to compact."""
+    """The compactor runs every five minutes, if there is something to compact."""
     make, last = partial(RevisionCompactor, retention=retention), 0
     for tick, (revision, compacted) in enumerate(
         automatic_compactions(make, 150, puts, 9, leads_from, is_reset)
@@ -111,7 +115,8 @@ def test_server_compacts_by_its_flags(etcd_factory, mode, retention, kept):
     for _ in range(18):
         revision = etcd.client().put("a")
         etcd.advance(600)
-    # The last put is ten minutes old, so a period ends one put later than a count.
+    # The last put is already ten minutes old, so periodic mode retains one put fewer
+    # than revision mode.
     assert etcd.statistics().store.compact_revision == (
         revision - kept + (mode == "periodic")
     )

@@ -57,7 +57,7 @@ class Compaction(RuleBasedStateMachine):
         self.node.compact(self.oldest)
         if defragment:
             self.node.defragment()
-        assert self.node.raft_log[:-1] == entries  # it only gains the compaction
+        assert self.node.raft_log[:-1] == entries  # the compaction only adds an entry
         with pytest.raises(CompactedError):
             self.node.get("a", revision=self.oldest - 1)
         with pytest.raises(CompactedError):
@@ -70,7 +70,7 @@ class Compaction(RuleBasedStateMachine):
             query = {"prefix": True, "revision": revision}
             assert node.range("", **query) == twin.range("", **query)
         assert events_from(node, oldest) == events_from(twin, oldest)
-        for key in twin.key_index:  # the index also has each version and creation
+        for key in twin.key_index:  # also compare versions and create revisions
             assert node.key_index.get(key, oldest) == twin.key_index.get(key, oldest)
 
     @invariant()

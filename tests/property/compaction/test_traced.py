@@ -1,4 +1,7 @@
-"""What tracemalloc sees: memory that a compaction must free, counted or not."""
+"""Uses tracemalloc to check that a compaction frees memory.
+
+This also covers memory that the server's own statistics do not count.
+"""
 
 import gc
 from dataclasses import replace
@@ -22,19 +25,19 @@ pytestmark = [pytest.mark.extended, pytest.mark.traced]
 
 SETTINGS = {
     "clock": "frozen",
-    # The raft log is not a compaction's to free.
+    # Keep the raft log short, because a compaction does not free it.
     "snapshot_count": 1,
     "snapshot_catchup_entries": 1,
     "compaction_batch_limit": 10,
     "compaction_sleep_interval_s": 0.0001,
 }
 NOISE_BYTES = dict.fromkeys(Component, 1024) | {Component.SERVER: 4096}
-"""By how much two measurements of an idle server differ, with its timers and tasks."""
+"""The variation between two measurements of an idle server, from timers and tasks."""
 LONG = 600
-"""The length of keys and values: two that are kept by mistake exceed the noise."""
+"""The length of keys and values, chosen so that leaking two exceeds `NOISE_BYTES`."""
 BURST = 400
 SLOT_BYTES = 64
-"""Per key of a burst: a dict keeps its table when its keys are deleted."""
+"""The allowance per key of a burst: a dict keeps its capacity after deletions."""
 
 
 class Load:
@@ -45,7 +48,10 @@ class Load:
         self.numbers = count(1)
 
     def cycle(self, seed):
-        """Play the history of a seed with new keys and leases; it deletes them all."""
+        """Play the history generated from `seed`, using new keys and leases.
+
+        The history ends by deleting them all.
+        """
         number = next(self.numbers)
         prefix = b"k%0*d/" % (LONG, number)
         generator = Generator(
@@ -59,7 +65,8 @@ class Load:
             generator.step(random.randrange)
         generator.read_back()
         base = self.etcd.statistics().store.current_revision - 1
-        # One watcher follows the cycle; the others catch up, or are compacted.
+        # This watcher is open for the whole cycle. The history's own watchers catch up,
+        # or are canceled as compacted.
         with self.etcd.client().watch(prefix, prefix=True):
             for request in generator.history:
                 request = with_revisions(request, lambda at: at and at + base)
@@ -75,7 +82,10 @@ class Load:
             assert eventually(lambda: not self.etcd.statistics().watch.unsynced_count)
 
     def settle(self, times=2):
-        """Leave one revision of a key that is never deleted, and no watcher."""
+        """Wait until all watch streams are closed, then put key `a` and compact.
+
+        That key is never deleted, so one revision of it remains.
+        """
         assert eventually(lambda: not self.etcd.statistics().watch.stream_count)
         for _ in range(times):
             self.send(Compact(self.send(Put(b"a")).revision, physical=True))
@@ -94,7 +104,10 @@ class Load:
         return self.etcd.capture().traced
 
     def growth(self, work, allowed_bytes=0):
-        """Return the components that `work` grows, with the line that grows most."""
+        """Return the components that grow during `work`.
+
+        Each maps to its growth in bytes and the source line that contributed the most.
+        """
         before = self.measure()
         work()
         after, grown = self.measure(), {}
@@ -119,7 +132,8 @@ def load(request):
     with miniet.Server(emulate=request.param, **SETTINGS) as etcd:
         etcd.set_tracing(True)
         load = Load(etcd)
-        for _ in range(256):  # the engine remembers that many entries without a change
+        # Fill the engine's record of the last 256 entries that changed no key.
+        for _ in range(256):
             load.send(DeleteRange(b"k"))
         for requests in bursts(5).values():
             load.burst(requests)
@@ -127,7 +141,7 @@ def load(request):
 
 
 def test_traced_bytes_of_each_component_level_off(load):
-    """A leak grows in every period. A cache that fills, or a table that grows, ends."""
+    """A leak grows in every period, while a cache or a hash table stops growing."""
 
     def period():
         for seed in range(4):
@@ -143,7 +157,10 @@ def test_traced_bytes_of_each_component_level_off(load):
 
 
 def bursts(size):
-    """Return writes that leave no key; None stands for a compaction between them."""
+    """Return lists of writes, by name, that leave no additional live key.
+
+    None in a list means "compact here".
+    """
     keys = [b"k%0200d" % number for number in range(size)]
     batches = [keys[start : start + 100] for start in range(0, size, 100)]
     puts = [Txn(success=tuple(map(Put, batch))) for batch in batches]
@@ -162,6 +179,6 @@ def bursts(size):
 
 @pytest.mark.parametrize("kind", bursts(1))
 def test_traced_bytes_return_to_their_level_after_a_burst(load, kind):
-    """Memory that stays at its peak levels off too, but was not freed."""
+    """Catch memory that stays at its peak: it levels off, but is never freed."""
     table_bytes = SLOT_BYTES * BURST if "keys" in kind else 0
     assert not load.growth(lambda: load.burst(bursts(BURST)[kind]), table_bytes)

@@ -1,4 +1,4 @@
-"""A watcher gets every event, or is told that it was compacted."""
+"""A watcher gets every event, or is canceled because its revision was compacted."""
 
 from dataclasses import replace
 
@@ -125,7 +125,7 @@ def test_lagging_watcher_is_canceled_only_if_it_could_miss_an_event(release, off
 def test_previous_value_depends_only_on_the_compact_revision_at_send_time(
     count, back, read_early, is_finished
 ):
-    """Not on what another client has read before the compaction."""
+    """Events that another client read before the compaction make no difference."""
     rig = Rig(release=ETCD_3_6)
     TRACE.begin(f"{count} puts, and two clients that watch with prev_kv")
     fast, slow = clients = rig.client(), rig.client()
@@ -147,7 +147,7 @@ def test_previous_value_depends_only_on_the_compact_revision_at_send_time(
 
 
 def one_per_key(changes):
-    """Cut a transaction so that it changes no key twice, as etcd's API requires."""
+    """Drop changes so that the txn changes no key twice, as etcd's API requires."""
     if all(isinstance(change, Put) for change in changes):
         return list({change.key: change for change in changes}.values())
     return [change for change in changes if isinstance(change, DeleteRange)]
