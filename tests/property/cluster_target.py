@@ -1,4 +1,4 @@
-"""Three engines as the target of a history; one of them keeps falling behind."""
+"""Runs a history on three engines, one of which repeatedly falls behind."""
 
 from dataclasses import replace
 from itertools import cycle
@@ -14,15 +14,18 @@ from tests.support.engine_cluster import EngineCluster, member
 
 
 class ClusterTarget(EngineTarget):
-    """The client uses one member, and the leader while that member is cut off.
+    """A cluster in which the client's member is repeatedly partitioned.
 
-    Its open watchers stay on that member, which catches up when they are read. A
-    defragmentation also compares all members.
+    During a partition, the client sends its requests to the leader. Open watchers stay
+    on the client's member, which is reconnected when the client reads from them. A
+    `Defragment` request also compares the data of all members.
 
     Args:
-        role: of that member: `follower` or `learner`.
-        spans: for how many requests in turn it is connected and cut off.
-        log_entries: what a raft log keeps; with few, it is sent the database.
+        role: the role of the client's member, `follower` or `learner`.
+        spans: the lengths, in requests, of the periods in which that member is
+            alternately connected and partitioned.
+        log_entries: how many entries each raft log keeps. With a small number, the
+            member has to catch up from a snapshot.
     """
 
     def __init__(self, setup, role, spans, log_entries):
@@ -31,11 +34,14 @@ class ClusterTarget(EngineTarget):
         self.is_cut_off = cycle(
             [n % 2 == 1 for n, span in enumerate(spans) for _ in range(span)]
         )
-        self.outages = []  # for each, the requests that the member has missed
+        self.outages = []  # one list of missed requests per partition
         super().__init__(setup)
 
     def describe_outages(self, history):
-        """Play a history, and return what the member missed before a violation."""
+        """Play a history up to its first violation, and describe the partitions.
+
+        Return report lines that list the requests that the client's member missed.
+        """
         next(self.violations(history), None)
         lines = [f"The client uses a {self.role}, or the leader while that is cut off."]
         if self.may_get_snapshots:
@@ -80,7 +86,8 @@ class ClusterTarget(EngineTarget):
         if self.cluster.cut_off:
             self.cluster.cut_off = set()
             self._apply()
-            self.cluster.clock.advance(SNAPSHOT_HOLD_S)  # the leader truncates again
+            # Let the leader resume truncating its raft log.
+            self.cluster.clock.advance(SNAPSHOT_HOLD_S)
         self.rig = self.cluster.rigs[self.own_id]
 
     def open_stream(self):
@@ -111,7 +118,11 @@ class ClusterTarget(EngineTarget):
         )
 
     def _remembered_hashes(self):
-        """Which ones a member has depends on what it has missed; `play` checks them."""
+        """Return the revisions for which the member has cached a compaction hash.
+
+        They depend on which requests the member missed, so this method does not predict
+        them. `play` checks the hashes.
+        """
         return self.rig.engine.store.hashed_revisions
 
     def step(self, count):
@@ -126,7 +137,7 @@ class ClusterTarget(EngineTarget):
         return super()._send(request)
 
     def _check_all_members(self):
-        """Check that every member ends with the same data, and with no more."""
+        """Check that all members end with the same data, and retain nothing extra."""
         self._connect()
         for rig in self.cluster.rigs.values():
             self.rig = rig
@@ -137,7 +148,7 @@ class ClusterTarget(EngineTarget):
 
 
 class _CatchingUp(EngineStream):
-    """Its member is connected again before the client waits for anything."""
+    """A watch stream that reconnects its member before it waits for a response."""
 
     def __init__(self, engine, connect):
         super().__init__(engine)

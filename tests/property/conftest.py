@@ -1,4 +1,4 @@
-"""Time limits of the property tests, and short reports for those of compaction."""
+"""Time limits for the property tests, and short failure reports for `compaction/`."""
 
 from unittest.mock import patch
 
@@ -15,7 +15,7 @@ pytest.register_assert_rewrite(
     "tests.property.store_machine",
 )
 
-# Hypothesis bounds what it tries; this is only against an endless loop.
+# Hypothesis limits its own work. This timeout only catches an endless loop.
 _LIMIT_S = 3600.0
 _SHRINKING = "hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS"
 _LAW_SHRINKING_S = 40  # a traced server takes half a second per attempt
@@ -46,7 +46,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function):
         return (yield)
     TRACE.entries.clear()
     try:
-        # Hypothesis would ask for a bug report when the time for shrinking is over.
+        # Silence Hypothesis, which asks for a bug report when shrinking times out.
         with patch(_SHRINKING, limit_s), with_reporter(lambda text: None):
             return (yield)
     except Counterexample as found:

@@ -10,7 +10,10 @@ _PASSES_MAX = 10_000
 
 
 class EngineStream:
-    """Its client reads as far as `pump` lets it. Its watchers get progress ticks."""
+    """A watch stream and its client, which `pump` advances.
+
+    All its watchers are created with `progress_notify`.
+    """
 
     def __init__(self, engine):
         self.engine, self.is_reading, self.is_open = engine, True, True
@@ -45,7 +48,7 @@ class EngineStream:
         self.pump(passes)
 
     def pump(self, passes):
-        """Run the server's passes over its watchers, until nothing moves any more."""
+        """Run up to `passes` rounds of event delivery, and stop early when idle."""
         watch = self.engine.watch
         for _ in range(passes):
             count = len(self.received)

@@ -1,7 +1,7 @@
-"""A whole engine as the target of a history, with its background work under control.
+"""Runs a history on a whole engine, while the test schedules the background work.
 
-Besides the responses, it checks what no client can see: what the index and the backend
-hold when a compaction is finished.
+Besides the responses, the target checks internal state: the contents of the index and
+the backend after each compaction.
 """
 
 from contextlib import contextmanager
@@ -65,9 +65,9 @@ class Setup:
     resumed_pace: compaction steps after a restart.
     last_steps: compaction steps before a restart, each after a periodic commit. With
         `ALL`, a kill loses only the step that ends the compaction.
-    stream_capacity: the responses that can wait for a client that does not read.
-    watch_batch: the revisions in one response to a watcher that catches up.
-    watch_pace: passes over the watchers after each request.
+    stream_capacity: how many responses are buffered for a client that does not read.
+    watch_batch: the maximum revisions per response to an unsynced watcher.
+    watch_pace: rounds of event delivery after each request.
     """
 
     release: str = "3.6"
@@ -98,7 +98,10 @@ SETUPS = st.builds(
 
 
 class EngineTarget:
-    """An exception or a failed internal check is reported as a crash."""
+    """Sends a history's requests to an engine.
+
+    An exception or a failed internal check is reported as a crash.
+    """
 
     may_get_snapshots = False
 
@@ -118,7 +121,10 @@ class EngineTarget:
         return EngineRig(**config).started()
 
     def violations(self, history):
-        """Play a history; the deletions that etcd 3.4 loses are lost on purpose."""
+        """Play a history, and yield its violations.
+
+        Skip the delete events that etcd 3.4 loses, because miniet emulates that bug.
+        """
         for found in play(
             history,
             self,
@@ -174,7 +180,8 @@ class EngineTarget:
             case api.HashKV():
                 return self._hash(request.revision)
             case api.Defragment():
-                return self.rig.backend.commit()  # see the LMDB machine for the rest
+                # `LmdbMachine` tests real defragmentation.
+                return self.rig.backend.commit()
             case api.Restart():
                 for _ in range(self.setup.last_steps):
                     self.rig.backend.commit()
@@ -247,7 +254,7 @@ class EngineTarget:
         return api.WatchAnswer(events, stream.received[-1].compact_revision)
 
     def step(self, count):
-        """Run compaction steps; check everything if the last compaction ends."""
+        """Run up to `count` compaction steps; check the store if no work remains."""
         store = self.rig.engine.store
         for _ in range(count if store.compaction_pending else 0):
             before = store.compaction_deleted_total
@@ -275,7 +282,7 @@ class EngineTarget:
 
 
 class Guarded:
-    """Calls the methods of a stream as the target calls the engine."""
+    """A proxy that calls each method of a stream inside the `running` context."""
 
     def __init__(self, stream, running):
         self._stream, self._running = stream, running
@@ -285,7 +292,10 @@ class Guarded:
 
 
 def check_retained(store, model):
-    """Check that a store without a running compaction holds no more than it must."""
+    """Check that the store retains exactly the expected records and counts.
+
+    No compaction may be running.
+    """
     rule = model, model.compact_revision, store.keeps_deletes
     stored, retained = stored_revisions(store), retained_names(*rule)
     assert stored == retained, (

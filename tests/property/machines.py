@@ -1,16 +1,17 @@
-"""How much the property tests do."""
+"""Scales the number of examples in a property test to the Hypothesis profile."""
 
 from hypothesis import Phase, settings
 
-_USUAL = 100  # hypothesis' own number, which the default profile leaves alone
+_USUAL = 100  # Hypothesis's default `max_examples`, which the default profile keeps
 
 
 def effort(examples: int, steps: int = 50, *, shrink: bool = True) -> settings:
-    """Return settings of a test or a machine.
+    """Return the Hypothesis settings for a test or a state machine.
 
     Args:
-        examples: in the default profile; the others do that many times more.
-        steps: rules per example, for a machine.
+        examples: the number of examples in the default profile. Other profiles scale it
+            in proportion to their `max_examples`.
+        steps: rules per example, for a state machine.
         shrink: False for a test that shrinks its own failures.
     """
     share = settings().max_examples / _USUAL

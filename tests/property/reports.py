@@ -1,4 +1,4 @@
-"""Failures of the tests in `compaction/`, in the form of `miniet check compaction`.
+"""Formats the failures of the tests in `compaction/` like `miniet check compaction`.
 
 A test that plays a history calls `require`. A test that drives a `Store` notes what it
 does in `TRACE`; `conftest.py` prints the trace of Hypothesis's smallest example.
@@ -18,30 +18,34 @@ from miniet.testing.properties import Property
 from miniet.testing.shrinking import Shrinker
 
 SHRINKING_S = 10
-"""For each failing test; one bug fails many."""
+"""The time limit for shrinking a failure; short, because one bug fails many tests."""
 _COLUMNS_MAX = 160
 _ROOT = Path(__file__).parents[2]
 _EXAMPLE = re.compile(r"(Falsifying|Failing) [\w ]+: \w")
 _REDUNDANT = re.compile(
     r"(Falsifying|Failing) [\w ]+:$|state = \w+\(\)$|state\.\w+\(|\s*You can reproduce"
 )
-"""A state machine's steps, which the trace shows, and the blob for a replay."""
+"""Matches the Hypothesis output that a report omits.
+
+That is the replay blob, and a state machine's steps, which the trace already shows.
+"""
 
 
 class Counterexample(AssertionError):
-    """Its message is the whole report."""
+    """A failure whose message is the complete report."""
 
 
 def require(history, violations, setup, explain=lambda history: []):
-    """Fail with the shortest history for which `violations` still yields one.
+    """If `violations(history)` yields a violation, shrink the history and fail.
 
-    `explain` returns further lines about that history.
+    `explain` returns additional report lines about the shrunk history.
     """
 
     def attempt(candidate):
         return next(violations(candidate), None)
 
-    # Hypothesis runs a failing example again, and a server's timing may then differ.
+    # Reuse the first report. Hypothesis reruns a failing example, which might then pass
+    # because the server's timing differs.
     if report := TRACE.reports.get(example := repr((history, setup))):
         raise Counterexample(report)
     if found := attempt(history):
@@ -57,11 +61,11 @@ def require(history, violations, setup, explain=lambda history: []):
 
 
 class Trace:
-    """What the current example has done to a store."""
+    """A log of the operations that the current example has run on a store."""
 
     def __init__(self):
         self.entries = []
-        self.reports = {}  # of the current test's failed examples
+        self.reports = {}  # failure reports of the current test, by example
 
     def begin(self, setup):
         self.entries = [(None, f"# A store with {setup}.")]
@@ -75,7 +79,7 @@ class Trace:
 
     @contextmanager
     def reading(self, request, remark=None):
-        """Add a read only if its check fails: the others change nothing."""
+        """Log a read only if its check fails, since reads do not change the store."""
         try:
             yield
         except Exception:
@@ -85,11 +89,11 @@ class Trace:
             raise
 
     def note(self, text):
-        """Add what only a test can do, such as one step of a compaction."""
+        """Log an action that has no client command, such as one compaction step."""
         self.entries.append((None, f"# {text}"))
 
     def lines(self):
-        """Return the commands, with long runs folded."""
+        """Return the logged commands, abbreviating long runs of similar ones."""
         lines = []
         for _, group in groupby(self.entries, _subject):
             first, *rest = (_line(*entry) for entry in group)
@@ -122,12 +126,12 @@ def _cut(text, columns=_COLUMNS_MAX):
 
 
 def traced_report(test_name, error):
-    """Return the report for an error at the end of `TRACE`."""
+    """Return the failure report for an error raised after the operations in `TRACE`."""
     sentence = test_name.removeprefix("test_").replace("_", " ").capitalize()
     frames = traceback.extract_tb(error.__traceback__)
     frames = [each for each in frames if each.filename != __file__]
     check = [each for each in frames if "tests/property/" in each.filename][-1]
-    # pytest's lines with a plus sign explain subexpressions with whole objects.
+    # Drop pytest's "+ where ..." lines, which print whole objects.
     details = [
         each for each in str(error).splitlines()[1:] if each[:2] not in ("", " +")
     ]

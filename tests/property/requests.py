@@ -1,4 +1,4 @@
-"""Everything that changes a member's state, asked of an engine and of the model."""
+"""Helpers that apply the same write requests to an engine and to the model."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ SOME_LEASE = st.sampled_from([*LEASE_IDS, 5])
 
 
 class Member(Protocol):
-    """An engine that can be asked."""
+    """An engine with a method that proposes requests to it."""
 
     engine: Engine
 
@@ -60,7 +60,7 @@ WRITES = st.one_of(
 
 
 def ask(member: Member, write: Write) -> list[Any]:
-    """Put a request in; the list gets its answer when there is one."""
+    """Propose a write. Return a list to which its response will be appended."""
     match write:
         case Grant():
             grant = rpc_pb2.LeaseGrantRequest(ID=write.lease_id, TTL=write.ttl_s)
@@ -77,7 +77,7 @@ def ask(member: Member, write: Write) -> list[Any]:
 
 
 def carried_out(model: Model, write: Write) -> Any:
-    """Carry a request out on the model; returns what its answer has to be."""
+    """Apply a write to the model, and return the expected response."""
     calls: dict[type, Callable[[], Any]] = {
         Put: lambda: model.put(cast(Put, write)),
         DeleteRange: lambda: model.delete_range(cast(DeleteRange, write)),
@@ -95,7 +95,7 @@ def carried_out(model: Model, write: Write) -> Any:
 
 
 def passes_the_api(write: Write) -> bool:
-    """Tell whether a server would ask its engine at all."""
+    """Return whether the write passes the server's validation and reaches raft."""
     if not isinstance(write, Txn):
         return True
     request = message(write)
@@ -108,7 +108,7 @@ def passes_the_api(write: Write) -> bool:
 
 
 def state_of(member: Member) -> dict[str, Any]:
-    """Return all that clients can see now, and at every revision left."""
+    """Return the state that clients can see, at every uncompacted revision."""
     store, lessor = member.engine.store, member.engine.lessor
     first = max(store.compact_revision, 1)
     return {
@@ -152,10 +152,10 @@ def state_of_model(model: Model) -> dict[str, Any]:
 def reconcile(
     model: Model, member: Member, writes: list[Write], asked: list[list[Any]]
 ) -> None:
-    """Bring the model to what a member that came back holds of its last requests.
+    """Apply to the model the writes that survived a power failure, and compare.
 
-    Those answered before the power went must have been carried out; of the others
-    a beginning may have been.
+    `asked` holds the responses to `writes`. Every acknowledged write must have
+    survived. Of the unacknowledged writes, any prefix may have survived.
     """
     answered = [answers for answers in asked if answers]
     assert asked[: len(answered)] == answered, "answered out of order"

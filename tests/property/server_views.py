@@ -1,4 +1,4 @@
-"""The other ways to ask a server about its revisions; each is checked on a model."""
+"""Checks a server's read RPCs, JSON gateway and metrics against the model."""
 
 import json
 import re
@@ -23,7 +23,7 @@ _JSON_KEYS = {name: b64encode(value).decode() for name, value in _KEYS.items()}
 
 
 def open_page(server, path, document=None):
-    """Return the response of the server's HTTP port, also if it is an error."""
+    """Send an HTTP request and return the response, even if its status is an error."""
     data = None if document is None else json.dumps(document).encode()
     try:
         return build_opener(ProxyHandler({})).open(
@@ -34,7 +34,10 @@ def open_page(server, path, document=None):
 
 
 def post(server, path, document):
-    """Return the gateway's first JSON document, other than a watcher's creation."""
+    """POST to the JSON gateway, and return the first document of the response.
+
+    A watch's `created` response is skipped.
+    """
     with open_page(server, f"/v3/{path}", document) as response:
         found = (json.loads(line) for line in response)
         return next(each for each in found if "created" not in each.get("result", ()))
@@ -112,6 +115,6 @@ def check_reports(server, model, deleted_count):
 
 
 def restored(server, path):
-    """Return a new server, not started, from a snapshot that `server` sends."""
+    """Save a snapshot of `server`, and return an unstarted server that restores it."""
     path.write_bytes(b"".join(each.blob for each in server.client().snapshot()))
     return miniet.Server(snapshot=path, emulate="3.7")

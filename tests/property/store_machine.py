@@ -55,7 +55,7 @@ from tests.support.strategies import (
 )
 from tests.support.watch_rig import Rig
 
-# In a write transaction ranges read the present; the rest is the engine's.
+# Inside a write txn, read only the current revision. The engine handles other cases.
 READS = ranges().map(lambda request: replace(request, revision=0))
 PLAIN_DELETES = DELETES.map(lambda request: replace(request, prev_kv=False))
 CHANGES = st.lists(st.one_of(LEASED_PUTS, LEASED_PUTS, PLAIN_DELETES), max_size=5)
@@ -63,12 +63,12 @@ STEPS = st.lists(st.one_of(LEASED_PUTS, LEASED_PUTS, PLAIN_DELETES, READS), max_
 SHAPES = st.one_of(LIVES, BURSTS, MANY_KEYS)
 TRANSACTIONS = st.one_of(st.lists(STEPS, min_size=1, max_size=3), SHAPES)
 BACK = st.sampled_from([0, 0, 0, -1, 1, 2, 5, 9, 33])
-"""How far a compaction's revision is before the current one."""
+"""How many revisions before the current revision to compact."""
 BATCH_LIMITS = st.sampled_from([1, 2, 3, 7, 1000])
 STEP_COUNTS = st.sampled_from([1, 0, 2, 4, 1000, 1000])
 
 REACHED = Counter()
-"""How often the machines were in each situation that `reach` names."""
+"""How often each situation passed to `reach` has occurred."""
 
 
 def reach(situation, condition=True):
@@ -85,7 +85,7 @@ class StoreMachine(RuleBasedStateMachine):
         super().__init__()
         self.cleanup = ExitStack()
         self.model = Model()
-        self.committed = self.model.copy()  # what a crash leaves
+        self.committed = self.model.copy()  # the state that survives a crash
 
     def teardown(self):
         self.cleanup.close()
@@ -99,7 +99,7 @@ class StoreMachine(RuleBasedStateMachine):
         count=STEP_COUNTS,
     )
     def begin(self, release, step_items, history, back, is_read, count):
-        """Start with a history that is worth compacting, and a watcher behind it."""
+        """Write an initial history, add a lagging watcher, and start a compaction."""
         self.cleanup.enter_context(small_steps(step_items))
         self.release, self.step_items = release, step_items
         TRACE.begin(f"the rules of {release.line} and steps of {step_items} items")
@@ -189,7 +189,7 @@ class StoreMachine(RuleBasedStateMachine):
     @precondition(lambda self: len(self.open_reads) < 2)
     @rule()
     def open_read(self):
-        """Begin a long read; its results must stay those of this moment."""
+        """Begin a long read, which must keep seeing the store as it is now."""
         TRACE.note("Begin a long read.")
         self.open_reads.append((self.store.pin().__enter__(), self.model.copy()))
 
@@ -204,7 +204,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(key=KEYS, end=ENDS, offset=st.sampled_from([0, 0, -1, 1, 3, 40]))
     def watch(self, key, end, offset):
-        """Start near the compaction revision, and read nothing yet."""
+        """Create a watcher near the compact revision, but do not read its events."""
         start = max(self.model.compact_revision + offset, 1)
         TRACE.note(f"Watch from {key} to {end} at revision {start}; read later.")
         self.client.create(key, end, start_revision=start)
@@ -220,20 +220,20 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(transactions=TRANSACTIONS, back=BACK, limit=BATCH_LIMITS, count=STEP_COUNTS)
     def write_and_compact(self, transactions, back, limit, count):
-        """Without new revisions, most requests for a compaction would be rejected."""
+        """Write before compacting, or most compactions would be rejected."""
         self.write(transactions)
         self.compact(back, limit, count)
 
     @rule(transactions=LIVES, limit=BATCH_LIMITS)
     def compact_at_a_deletion(self, transactions, limit):
-        """The boundary at which etcd has lost revisions and events."""
+        """Compact exactly at a deletion, where etcd bugs lost revisions and events."""
         while self.open_reads:
             self.close_read(newest=True)
         self.write_and_compact(transactions, 0, limit, 1000)
 
     @rule(transactions=LIVES, limit=BATCH_LIMITS, newest=st.booleans())
     def compact_between_two_reads(self, transactions, limit, newest):
-        """Only the older read delays it, whichever ends first."""
+        """Only the older read delays the compaction, whichever read ends first."""
         while self.open_reads:
             self.close_read(newest=True)
         self.open_read()
@@ -245,7 +245,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(back=BACK, batch_limit=BATCH_LIMITS, count=STEP_COUNTS)
     def compact(self, back, batch_limit, count):
-        """Request a compaction, then run some steps of the oldest one."""
+        """Request a compaction, then run steps of the oldest unfinished compaction."""
         revision = self.model.revision - back
         TRACE.compact(revision)
         before = outcome(lambda: self.store.hash_by_revision(revision).hash)
@@ -259,7 +259,8 @@ class StoreMachine(RuleBasedStateMachine):
             watch = self.client.rig.watch
             reach("watcher behind a compaction", watch.has_unsynced)
             self.unfinished.append(revision)
-            if self.model.pairs(revision):  # else see `miniet.mvcc.hash`
+            # Without live keys, a compaction changes the hash; see `miniet.mvcc.hash`.
+            if self.model.pairs(revision):
                 self.hashes[revision] = before
         self.run_compaction(batch_limit, count)
 
@@ -307,7 +308,7 @@ class StoreMachine(RuleBasedStateMachine):
         return not is_blocked
 
     def index_contents(self):
-        """Return each key's revision count, type of packing, and closed generations."""
+        """Map each key to (revision count, buffer type, closed generation count)."""
         return {
             each.key: (
                 each.revision_count,
@@ -407,7 +408,7 @@ class StoreMachine(RuleBasedStateMachine):
 
 
 class MemoryMachine(StoreMachine):
-    """On a backend in memory, whose disk can fail at any write."""
+    """Runs on an in-memory backend, which can simulate a disk error at any write."""
 
     def first_backend(self):
         return MemoryBackend()
@@ -442,7 +443,7 @@ class MemoryMachine(StoreMachine):
 
 
 class LmdbMachine(StoreMachine):
-    """On the real backend, which can also be defragmented."""
+    """Runs on the real LMDB backend, and adds a rule for defragmentation."""
 
     def first_backend(self):
         directory = Path(self.cleanup.enter_context(TemporaryDirectory()))

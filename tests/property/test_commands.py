@@ -56,7 +56,7 @@ def test_escaped_text_is_printable_and_stable(text):
     assert escape(escape(text)) == escape(text)
 
 
-def test_escape_keeps_other_scripts():
+def test_escape_keeps_non_ascii_text():
     assert escape("内存 é\x1b[2J\n") == "内存 é\\x1b[2J\\n"
 
 
@@ -75,7 +75,7 @@ def test_script_stops_at_the_first_failure():
 @pytest.mark.parametrize(
     "name", ["ENDPOINTS", "DISCOVERY_SRV", "CACERT", "USER", "COMMAND_TIMEOUT"]
 )
-def test_conflicting_variable_is_hidden(name):
+def test_conflicting_environment_variable_is_unset(name):
     variable = f"ETCDCTL_{name}"
     ctl = Etcdctl("db:1", ("--cacert=ca", "--user=root"), {variable: "other"})
     words = ctl("defrag", "--command-timeout=5m").arguments

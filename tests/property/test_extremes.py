@@ -1,7 +1,7 @@
-"""Numbers at the ends of their types, in every field: refused or carried out.
+"""A request with extreme numbers in any field is either rejected or applied.
 
-What raises while its entry is applied ends the member, and ends it again at each
-start, for the entry is in the log.
+An exception while applying an entry would crash the member. It would also crash every
+restart, because the entry stays in the raft log.
 """
 
 from collections.abc import Callable
@@ -41,7 +41,10 @@ _DEPTH_MAX = 2
 
 
 def _fill(draw: st.DrawFn, message: Message, depth: int = 0) -> None:
-    """Set some fields of a message, few of them numbers: most numbers are refused."""
+    """Set random fields of a message.
+
+    At most three are numeric, because most extreme numbers get the request rejected.
+    """
     fields = message.DESCRIPTOR.fields
     names = [field.name for field in fields if field.cpp_type in _NUMBERS]
     chosen = draw(st.sets(st.sampled_from(names), max_size=3)) if names else ()
@@ -91,7 +94,7 @@ _WRITES: tuple[tuple[RequestKind, type[Message], Callable[[Any], object]], ...] 
     (RequestKind.LEASE_REVOKE, rpc_pb2.LeaseRevokeRequest, lambda m: None),
     (RequestKind.ALARM, rpc_pb2.AlarmRequest, lambda m: None),
 )
-"""What the log carries, and what a server checks before."""
+"""(request kind, message class, the server's check before it proposes the request)."""
 
 
 @st.composite
@@ -135,7 +138,7 @@ def test_no_write_stops_the_member(
 @pytest.mark.extended
 @effort(400)
 @given(_messages(rpc_pb2.RangeRequest))
-def test_no_range_fails(message: rpc_pb2.RangeRequest) -> None:
+def test_no_range_raises_an_internal_error(message: rpc_pb2.RangeRequest) -> None:
     rig = _reader()
     with suppress(RequestError):
         query = range_query(message)
@@ -146,7 +149,7 @@ def test_no_range_fails(message: rpc_pb2.RangeRequest) -> None:
 @pytest.mark.extended
 @effort(150)
 @given(_messages(rpc_pb2.TxnRequest))
-def test_no_reading_txn_fails(message: rpc_pb2.TxnRequest) -> None:
+def test_no_read_only_txn_raises_an_internal_error(message: rpc_pb2.TxnRequest) -> None:
     rig = _reader()
     with suppress(RequestError):
         request = txn_request(message)

@@ -1,4 +1,4 @@
-"""`KeyIndex` and `TreeIndex` against the model: any changes, compacted at any point."""
+"""Compares `KeyIndex` and `TreeIndex` with the model, under writes and compactions."""
 
 import pytest
 from hypothesis import strategies as st
@@ -47,12 +47,12 @@ def parsed(keep: set[bytes]) -> set[tuple[int, int]]:
 
 
 def spared(pairs: list[Change]) -> set[tuple[int, int]]:
-    """What a compaction where `pairs` are alive keeps below itself."""
+    """Return the revisions of the live `pairs`, which a compaction must keep."""
     return set(revisions(pairs))
 
 
 class KeyIndexMachine(RuleBasedStateMachine):
-    """One key, from its first put until a compaction finds it gone."""
+    """Follows one key from its first put until a compaction removes it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -65,7 +65,10 @@ class KeyIndexMachine(RuleBasedStateMachine):
 
     @rule(others=st.integers(0, 2), again=st.booleans())
     def put(self, others: int, again: bool) -> None:
-        """`others`: changes of other keys before it; `again`: put twice at once."""
+        """Put the key, after `others` puts of another key in the same txn.
+
+        With `again`, the txn puts the key twice.
+        """
         before = tuple(Put(b"other") for _ in range(others))
         self.model.txn(Txn(success=(*before, Put(KEY), *[Put(KEY)] * again)))
         for change in self.history()[-1 - again :]:
@@ -147,14 +150,14 @@ class KeyIndexMachine(RuleBasedStateMachine):
 
 
 class TreeIndexMachine(RuleBasedStateMachine):
-    """Some keys; a compaction may take its steps between the writes."""
+    """An index of several keys, with compaction steps interleaved between writes."""
 
     def __init__(self) -> None:
         super().__init__()
         self.model = Model()
         self.index = TreeIndex()
         self.compacted = 0
-        # The walk under way: its revision, where it goes on, what it spared.
+        # The running compaction: (revision, key to resume at, revisions kept so far).
         self.running: tuple[int, bytes, set[bytes]] | None = None
 
     @rule(transactions=HISTORY)
@@ -174,7 +177,7 @@ class TreeIndexMachine(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 6), limit=st.integers(0, 3), steps=st.integers(1, 4))
     def compact(self, back: int, limit: int, steps: int) -> None:
-        """Do some steps of the compaction under way, or of a new one."""
+        """Run some steps of the current compaction, starting one if necessary."""
         if self.running is None:
             at = max(self.model.revision - back, self.compacted)
             self.running = (at, b"", set())
@@ -197,7 +200,7 @@ class TreeIndexMachine(RuleBasedStateMachine):
 
     @rule()
     def restart(self) -> None:
-        """Build it anew from what is left, as a start does from the backend."""
+        """Rebuild the index from the retained changes, as a restart does."""
         if self.running is not None:
             return
         self.index = TreeIndex()

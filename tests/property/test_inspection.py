@@ -51,7 +51,7 @@ class History:
         self.model = Model(is_primary=True)
         self.keeps_deletes = release_of(etcd.config.emulate).keeps_deletes_at_compaction
         self.log = []
-        """For each entry: its writes as (key, range end), and its revision."""
+        """For each raft entry: its writes as (key, range end), and its revision."""
 
     def run(self, command):
         client, model, before = self.client, self.model, self.model.revision
@@ -104,7 +104,8 @@ def check_log(log, history, selection):
     def is_written(key, end):
         if selection.key is None or not end:
             return is_selected(key, selection)
-        # If a range has a key with the prefix, it has its own start or the prefix.
+        # A range overlaps a prefix only if the range's start has the prefix, or the
+        # range contains the prefix itself.
         firsts = [each for each in (key, selection.key) if is_selected(each, selection)]
         return any(in_range(each, key, end) for each in firsts)
 

@@ -1,4 +1,4 @@
-"""`Lessor` against the model: any sequence of calls, with a clock that is moved."""
+"""Compares `Lessor` with the model, for any sequence of calls and clock advances."""
 
 from collections.abc import Callable
 from functools import partial
@@ -27,12 +27,15 @@ class LessorMachine(RuleBasedStateMachine):
         self.bench = Bench(primary=False, checkpoints=True, persist=True)
         self.lessor = self.bench.lessor
         self.model = Model(now_s=self.bench.clock.monotonic_s())
-        # When a lease is offered for its revocation, first or again.
+        # By lease ID: the time from which `take_expired` should next return the lease.
         self.offer_s: dict[int, float] = {}
         self.lease_count_max = self.key_count_max = 0
 
     def both(self, of_model: Callable[[], Any], of_lessor: Callable[[], Any]) -> Any:
-        """Make a call of both; they must agree, and a refused one change nothing."""
+        """Call the model and the lessor, and check that their results agree.
+
+        A rejected call must not change the lessor's statistics.
+        """
         before = self.lessor.statistics()
         expected, answer = outcome(of_model), outcome(of_lessor)
         assert answer == expected
@@ -74,7 +77,10 @@ class LessorMachine(RuleBasedStateMachine):
 
     @rule(key=keys, lease_id=st.one_of(st.just(0), lease_ids), detach=st.booleans())
     def put(self, key: bytes, lease_id: int, detach: bool) -> None:
-        """The store detaches a key from its old lease first, or leaves it to attach."""
+        """Put a key. With `detach`, first detach the key from its old lease.
+
+        Otherwise `Lessor.attach` has to move the key itself.
+        """
         if lease_id and lease_id not in self.model.leases:
             attach = partial(self.lessor.attach, lease_id, key)
             assert outcome(attach) == Reason.LEASE_NOT_FOUND

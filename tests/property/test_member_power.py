@@ -1,4 +1,4 @@
-"""A member on real files, log and backend together: the power goes at any write."""
+"""A member with a real WAL and backend survives a power failure at any write."""
 
 import shutil
 import tempfile
@@ -48,7 +48,7 @@ CALLS = st.sampled_from([None, None, *range(12), 16, 20, 25, 30])
 
 
 class PoweredMember(DrivenMember):
-    """A member whose every commit is told to the disk."""
+    """A member that reports each backend commit to the simulated `Disk`."""
 
     def __init__(self, disk: Disk) -> None:
         self.built = build_member(
@@ -87,7 +87,7 @@ class MemberMachine(RuleBasedStateMachine):
         self.base = Path(tempfile.mkdtemp(prefix="miniet-test-"))
         self.failures = 0
         self.model = Model()
-        # The requests before the last failure, and what was answered.
+        # The writes not yet checked against the model, and their responses.
         self.writes: list[Write] = []
         self.asked: list[list[Any]] = []
         self.member: PoweredMember | None = None
@@ -101,7 +101,10 @@ class MemberMachine(RuleBasedStateMachine):
         shutil.rmtree(self.base)
 
     def call(self, calls_left: int | None, seed: int, act: Callable[[], None]) -> None:
-        """Do something; the power goes before one of its calls, or after it."""
+        """Run `act`, and lose power after `calls_left` disk calls.
+
+        If `act` makes fewer calls, the power fails when it ends. None means no failure.
+        """
         try:
             with small_segments(SEGMENT_BYTES), self.disk.watched():
                 if self.member is None:
@@ -114,7 +117,7 @@ class MemberMachine(RuleBasedStateMachine):
             self.lose_power(seed)
 
     def start(self) -> None:
-        """Start on what is there, and hold it to what was answered."""
+        """Start the member, and check that it has every acknowledged write."""
         self.member = PoweredMember(self.disk)
         check_invariants(self.member.backend)
         check_invariants(self.member.engine.store)
@@ -148,7 +151,7 @@ class MemberMachine(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 4), calls_left=CALLS, seed=SEEDS)
     def compact(self, back: int, calls_left: int | None, seed: int) -> None:
-        """A compaction is accepted before the power goes: by then it is committed."""
+        """Compact. The power can fail only after the request has been committed."""
 
         def act() -> None:
             assert self.member is not None

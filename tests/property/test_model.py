@@ -1,4 +1,4 @@
-"""The model itself: the worked examples that real servers were seen to agree with."""
+"""Tests the model itself, on examples that were confirmed on real servers."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ def delete(model: Model, key: bytes, range_end: bytes = b"") -> int:
 
 
 def fill(model: Model, *steps: bytes) -> Model:
-    """Put each key; `-` before it deletes it."""
+    """Put each key, or delete it if it has the prefix `-`."""
     for step in steps:
         if step[:1] == b"-":
             delete(model, step[1:])
@@ -37,7 +37,11 @@ def fill(model: Model, *steps: bytes) -> Model:
 
 
 def lives_of_k() -> Model:
-    """Put at 3.0, put 5.0, deleted 8.0, put 10.0, put 12.1, deleted 15.0."""
+    """Return a model in which key `k` has two generations.
+
+    It is put at revisions 3.0 and 5.0, deleted at 8.0, put at 10.0 and 12.1, and
+    deleted at 15.0.
+    """
     model = fill(Model(), b"x", b"k", b"x", b"k", b"x", b"x", b"-k", b"x", b"k", b"x")
     model.txn(Txn(success=(Put(b"x"), Put(b"k"))))
     return fill(model, b"x", b"x", b"-k", b"x")
@@ -85,7 +89,9 @@ def test_reader_sees_the_newest_change_up_to_its_revision(
         (16, ""),
     ],
 )
-def test_compaction_leaves_of_one_key_what_the_table_says(at: int, left: str) -> None:
+def test_compaction_retains_the_expected_revisions_of_one_key(
+    at: int, left: str
+) -> None:
     model = lives_of_k()
     model.histories = {b"k": model.histories[b"k"]}
     assert " ".join(retained_names(model, at)) == left
@@ -101,13 +107,16 @@ def test_compaction_leaves_of_one_key_what_the_table_says(at: int, left: str) ->
         (12, "6 7 11 13"),
     ],
 )
-def test_compaction_leaves_what_a_real_server_left(at: int, left: str) -> None:
+def test_compaction_retains_the_same_revisions_as_a_real_server(
+    at: int, left: str
+) -> None:
     assert " ".join(retained_names(history_of_a_real_server(), at)) == left
 
 
-def test_counts_are_those_of_the_generations_left() -> None:
+def test_counts_match_the_retained_generations() -> None:
     counts = retained_counts(lives_of_k(), 5)
-    # k: {5.0, 8.0t} {10.0, 12.1, 15.0t} {}, and x, alive since revision 2.
+    # Key k has three generations, where t marks a tombstone: {5.0, 8.0t}, {10.0, 12.1,
+    # 15.0t} and {}. Key x has one, and is live since revision 2.
     assert counts.index_key_count == 2
     assert counts.generation_count == 3 + 1
     assert counts.key_count == 1
@@ -144,7 +153,7 @@ def test_nested_comparison_does_not_see_the_writes_before_it() -> None:
         (Compare(b"x", b"z", target=CompareTarget.VALUE, operand=b"v"), False),
     ],
 )
-def test_comparison_holds_for_every_pair_or_for_nothing_as_zero(
+def test_comparison_covers_all_keys_and_treats_missing_numbers_as_zero(
     compare: Compare, holds: bool
 ) -> None:
     assert fill(Model(), b"a", b"b").txn(Txn((compare,))).succeeded is holds
@@ -184,7 +193,7 @@ def test_compact_revision_can_be_read_and_not_compacted_again() -> None:
         assert error.value.reason is refused
 
 
-def test_count_is_of_all_keys_whatever_limit_and_filters() -> None:
+def test_count_ignores_the_limit_and_filters() -> None:
     model = fill(Model(), b"a", b"b", b"c")
     everything = Range(b"\x00", b"\x00")
     limited = model.range(replace(everything, limit=2))
@@ -203,7 +212,7 @@ def test_target_without_order_sorts_only_the_first_keys() -> None:
     assert [p.key for p in model.range(query).pairs] == [b"d", b"c"]
 
 
-def test_put_without_a_lease_frees_the_key_and_revoke_deletes_the_rest() -> None:
+def test_put_without_a_lease_detaches_the_key_and_revoke_deletes_the_rest() -> None:
     model = Model()
     assert model.grant(7, 0) == 2
     for key in (b"b", b"a", b"c"):
@@ -218,7 +227,7 @@ def test_put_without_a_lease_frees_the_key_and_revoke_deletes_the_rest() -> None
     assert [pair.key for pair in model.pairs(model.revision)] == [b"c"]
 
 
-def test_lease_runs_on_the_primary_only_and_anew_from_each_promotion() -> None:
+def test_lease_timer_runs_only_on_the_primary_and_restarts_on_promotion() -> None:
     model = Model()
     model.grant(7, 10)
     model.now_s = 100.0
@@ -236,7 +245,7 @@ def test_lease_runs_on_the_primary_only_and_anew_from_each_promotion() -> None:
     assert not model.expired()
 
 
-def test_watcher_hears_what_it_asked_for_from_its_start_on() -> None:
+def test_watcher_gets_matching_events_from_its_start_revision() -> None:
     model = fill(Model(), b"a", b"b", b"-a", b"a")
     heard = model.events(Watch(b"a", b"b", start_revision=3))
     assert [(c.revision, c.is_deletion) for c in heard] == [(4, True), (5, False)]

@@ -1,4 +1,4 @@
-"""The real `KeyIndex` behaves as the plain one that `docs/internals.md` prints."""
+"""The real `KeyIndex` behaves like the simplified version in `docs/internals.md`."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,8 +15,11 @@ STEPS = st.lists(
     ),
     max_size=25,
 )
-"""A change comes that many revisions after the last (0: in the same transaction); a
-compaction is that many revisions before it."""
+"""Lists of (operation, distance in revisions from the previous change).
+
+A put or tombstone comes `distance` revisions later; 0 means in the same transaction. A
+compaction is at the revision `distance` before the previous change.
+"""
 
 
 PlainKeyIndex = class_of_tour("PlainKeyIndex")
@@ -24,7 +27,7 @@ PlainKeyIndex = class_of_tour("PlainKeyIndex")
 
 @effort(150)
 @given(STEPS)
-def test_key_index_agrees_with_the_tour(steps):
+def test_key_index_matches_the_simplified_version_in_the_docs(steps):
     main, sub, compacted = 2, 0, 0
     real, plain = KeyIndex(b"k", main, sub, main, 1), PlainKeyIndex()
     plain.put(main, sub)
@@ -37,7 +40,8 @@ def test_key_index_agrees_with_the_tour(steps):
             assert keep == ({revision_key(*seen)} if seen else set())
         elif step != "tombstone" or plain.generations[-1]:
             change = "put" if step == "burst" else step
-            for _ in range(32 if step == "burst" else 1):  # past the switch of packing
+            # A burst is long enough to switch the key's storage to a bytearray.
+            for _ in range(32 if step == "burst" else 1):
                 gap = distance or int(main == compacted)
                 main, sub = (main + gap, 0) if gap else (main, sub + 1)
                 getattr(real, change)(main, sub)

@@ -1,4 +1,4 @@
-"""The real watchers behave as the plain one that `docs/internals.md` prints."""
+"""The real watchers behave like the simplified version in `docs/internals.md`."""
 
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -19,7 +19,11 @@ STEPS = st.lists(
     min_size=10,
     max_size=40,
 )
-"""The number: how many puts, how far back a watch or compaction is, or who reads."""
+"""Lists of (operation, number).
+
+The number sets how many puts to make, how many revisions back to watch or compact, or
+which client reads.
+"""
 
 NOTICE_WAITS_FOR_ROOM = [
     *(("put", 3), ("read", 0), ("retry", 0), ("compact", 0), ("catch up", 0)),
@@ -44,7 +48,7 @@ def state_of(rig, client):
 @effort(80)
 @given(STEPS, st.integers(1, 3), st.integers(1, 4))
 @example(NOTICE_WAITS_FOR_ROOM, 1, 1)
-def test_watchers_agree_with_the_tour(steps, room, batch_max):
+def test_watchers_match_the_simplified_version_in_the_docs(steps, room, batch_max):
     rig = Rig(
         release=ETCD_3_6, buffer_responses_max=room, watch_batch_revisions_max=batch_max
     )
@@ -58,7 +62,7 @@ def test_watchers_agree_with_the_tour(steps, room, batch_max):
         elif step == "watch":
             client, start = rig.client(), max(now + 1 - number, 2)
             client.create(b"k", start_revision=start)
-            client.read()  # the response to the request
+            client.read()  # the `created` response
             plains[client] = PlainWatcher(start, now, room, batch_max)
         elif step == "read":
             client = list(plains)[number % len(plains)]
@@ -68,7 +72,7 @@ def test_watchers_agree_with_the_tour(steps, room, batch_max):
             rig.watch.step_victims()
             for plain in plains.values():
                 plain.retry(now)
-        elif step == "catch up":  # a real pass serves only some watchers, so run all
+        elif step == "catch up":  # one pass serves only some watchers, so repeat it
             settle(rig.watch.step_unsynced, "the unsynced watchers")
             for plain in list(plains.values()) * now:
                 plain.catch_up(now, compacted)

@@ -1,4 +1,4 @@
-"""Whatever happens to the nodes of a cluster, raft keeps its promises."""
+"""Raft's safety properties hold under random node and network faults."""
 
 import pytest
 
@@ -10,19 +10,19 @@ EVENTS = 3000
 
 @pytest.mark.parametrize("founders", [3, 5])
 @pytest.mark.parametrize("seed", range(8))
-def test_cluster_keeps_its_promises(seed: int, founders: int) -> None:
+def test_raft_safety_holds_under_random_faults(seed: int, founders: int) -> None:
     Cluster(seed, founders).run(EVENTS)
 
 
 class PromisesEarly(Node):
-    """Its driver sends answers before it has written what they promise."""
+    """A buggy node that sends responses before it has persisted its state."""
 
     @property
     def sends_first(self) -> bool:
         return True
 
 
-def test_driver_that_promises_too_early_is_found() -> None:
+def test_responding_before_persisting_is_detected() -> None:
     def run_many() -> None:
         for seed in range(200):
             Cluster(seed, 3, PromisesEarly).run(EVENTS)

@@ -1,4 +1,4 @@
-"""How a failure of a test in `compaction/` reads."""
+"""The format of the failure reports of the tests in `compaction/`."""
 
 import pytest
 

@@ -1,8 +1,8 @@
-"""Applied requests against the model: a whole engine, its log and its backend.
+"""Compares a whole engine, including its log and backend, with the model.
 
 Everything that changes state goes through the log here: puts, deletions, txns with
-comparisons and nested txns, compactions, leases and their expiry. The engine is
-stopped, or loses its power in the middle of a turn, at any point in between.
+comparisons and nested txns, compactions, leases and their expiry. The engine can be
+restarted between requests, or lose power at any stage of raft's Ready loop.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ ELECTION_TIMEOUT_S = 1.0
 
 
 def turn_by_parts(rig: EngineRig) -> Iterator[None]:
-    """Do turns for ever, and stop wherever the power may go."""
+    """Run raft's Ready loop, and yield at each point where the power may fail."""
     for ready in rounds(rig.engine.ready, "raft's Ready loop"):
         yield
         rig.log.write(ready)
@@ -65,7 +65,7 @@ class RequestMachine(RuleBasedStateMachine):
         self.model.promote(ELECTION_TIMEOUT_S)
 
     def start(self, rig: EngineRig) -> None:
-        """Start on what is left; time runs anew for all that is found in the log."""
+        """Start `rig`, and reset the model's lease timers, as a restart does."""
         self.rig = rig.started()
         self.model.demote()
         self.model.now_s = rig.clock.monotonic_s()
@@ -105,13 +105,14 @@ class RequestMachine(RuleBasedStateMachine):
 
     @rule(seconds=st.sampled_from([0.2, 1.0, 2.5, 9.0]))
     def wait(self, seconds: float) -> None:
-        """Let time pass; what expires meanwhile is revoked."""
+        """Advance the clock, and revoke the leases that expire."""
         self.rig.clock.advance(seconds)
         self.model.now_s = self.rig.clock.monotonic_s()
         before = self.model.revision
         self.rig.engine.step_leases()
         self.rig.run()
-        # Which of two that expire together goes first is left open.
+        # Leases that expire together may be revoked in any order, so make the model
+        # follow the engine's order.
         deleted_at = {
             event.key: event.mod_revision
             for event in self.rig.engine.store.read_events(before + 1, 10**9)
@@ -138,7 +139,7 @@ class RequestMachine(RuleBasedStateMachine):
         commit_at=st.integers(0, 14),
     )
     def power_failure(self, writes: list[Write], parts: int, commit_at: int) -> None:
-        """The power goes while requests are on their way; what was answered holds."""
+        """Lose power with requests in flight. Acknowledged writes must survive."""
         writes = list(filter(passes_the_api, writes))
         asked = [ask(self.rig, write) for write in writes]
         for number, _ in zip(range(parts), turn_by_parts(self.rig), strict=False):

@@ -1,4 +1,4 @@
-"""Stepped reads and deletes against the model, on a real backend.
+"""Compares multi-step reads and deletes with the model, on a real backend.
 
 Each seed is one schedule: after every step, another read, write, compaction,
 defragmentation, commit or crash may get its turn.
@@ -117,7 +117,7 @@ class Schedule:
         record = txn_request(message(request))
         return txn.execute_steps(record, self.store, self.lessor, self.release, view)
 
-    # ---- reads: the expected result is that of the moment they begin
+    # ---- reads: each must see the store as it was when the read began
 
     def pinned(self, begin):
         with self.store.pin() as view:
@@ -139,7 +139,8 @@ class Schedule:
         assert plain((yield from self.execute(request, view))) == expected
 
     def hash(self, view):
-        if self.model.pairs(self.model.revision):  # else see `miniet.mvcc.hash`
+        # Without live keys, a compaction changes the hash; see `miniet.mvcc.hash`.
+        if self.model.pairs(self.model.revision):
             expected = self.store.hash_by_revision(0)
             assert (yield from self.store.hash_steps(0)) == expected
 

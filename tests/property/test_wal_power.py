@@ -1,4 +1,4 @@
-"""The log on real files, with the power gone between any two writes."""
+"""A WAL on real files survives a power failure between any two writes."""
 
 import shutil
 import tempfile
@@ -17,14 +17,15 @@ from tests.unit.wal.logs import METADATA, NODE, entries
 
 SEGMENT_BYTES = 2048
 SEEDS = st.integers(0, 2**32 - 1)
-# Call 0 of a flush is the write, call 1 the sync, unless the segment is cut.
+# The system call before which the power fails. In a flush, call 0 is the write and call
+# 1 is the sync, unless the flush starts a new segment.
 CALLS = st.sampled_from([None, None, 0, 1, 1, 1, 1, 2, 3, 4, 5, 6, 7, 8, 10, 12])
 
 Record = Entry | HardState
 
 
 def read_back(records: list[Record]) -> tuple[HardState, list[Entry]]:
-    """Return what a log of these records says."""
+    """Return the hard state and the entries that replaying these records gives."""
     state, log = HardState(), list[Entry]()
     for record in records:
         if isinstance(record, HardState):
@@ -36,10 +37,10 @@ def read_back(records: list[Record]) -> tuple[HardState, list[Entry]]:
 
 
 class WalMachine(RuleBasedStateMachine):
-    """Appends, flushes with and without a sync, cuts; then the power goes.
+    """Appends, flushes with or without a sync, cuts segments, and loses power.
 
-    records: everything appended, in order. A log that comes back must say what a
-    beginning of them says, with all that was synced in it: `synced_count`.
+    records: every appended record, in order. A recovered WAL must match a prefix of
+        this list that includes the first `synced_count` records.
     """
 
     def __init__(self) -> None:
@@ -61,7 +62,10 @@ class WalMachine(RuleBasedStateMachine):
         shutil.rmtree(self.base)
 
     def call(self, calls_left: int | None, seed: int, act: Callable[[], None]) -> None:
-        """Do something; the power goes before one of its system calls, or after it."""
+        """Run `act`, and lose power after `calls_left` system calls.
+
+        If `act` makes fewer calls, the power fails when it ends. None means no failure.
+        """
         try:
             with self.disk.watched():
                 if self.wal is None:
@@ -74,7 +78,7 @@ class WalMachine(RuleBasedStateMachine):
             self.lose_power(seed)
 
     def open(self) -> None:
-        """Open what is there as a start does, and hold it to what was written."""
+        """Open the WAL as at startup, and check it against the appended records."""
         directory = self.disk.root / "wal"
         if not directory.exists():
             assert not self.synced_count
@@ -130,7 +134,7 @@ class WalMachine(RuleBasedStateMachine):
         calls_left: int | None,
         seed: int,
     ) -> None:
-        """Append entries, some of them over earlier ones, and flush."""
+        """Append entries, which may overwrite earlier ones, and optionally flush."""
 
         def act() -> None:
             assert self.wal is not None
@@ -150,7 +154,7 @@ class WalMachine(RuleBasedStateMachine):
 
     @rule(calls_left=CALLS, seed=SEEDS)
     def open_again(self, calls_left: int | None, seed: int) -> None:
-        """Stop as a server does, start again; the power may go in either."""
+        """Close the WAL cleanly and reopen it. The power may fail during either."""
 
         def act() -> None:
             assert self.wal is not None

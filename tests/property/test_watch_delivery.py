@@ -1,9 +1,9 @@
 """Random writes, compactions, watchers and slow readers against the model.
 
-A watcher must hear of all changes ever made those that it asked for, in order,
-nothing missing, nothing twice, or be told that a compaction took them away. The
-client checks order, headers, ids and progress notices of each response as it comes;
-here is what must hold when all is quiet, and under load.
+A watcher must receive every matching change exactly once and in order, or be canceled
+by a compaction. The test client checks the order, headers, IDs and progress
+notifications of each response as it arrives. This file adds the checks for when
+delivery has finished, and for delivery under load.
 """
 
 import pytest
@@ -41,7 +41,7 @@ OPTIONS = st.fixed_dictionaries(
 
 
 class WatchDelivery(RuleBasedStateMachine):
-    """Small limits, so that every one of them is met all the time."""
+    """Uses small limits, so that each of them is reached often."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -57,7 +57,7 @@ class WatchDelivery(RuleBasedStateMachine):
         self.compactions = self.rig.model.compactions
 
     def client(self, place: int) -> Client:
-        """One of three clients, or a new one in the place of a closed one."""
+        """Return one of up to three clients, first adding one if there are fewer."""
         if len(self.clients) < 3:
             self.clients.append(self.rig.client())
         return self.clients[place % len(self.clients)]
@@ -91,7 +91,10 @@ class WatchDelivery(RuleBasedStateMachine):
     def create(
         self, place: int, key: bytes, end: bytes, start: int, options: dict[str, int]
     ) -> None:
-        """`start` counts from the current revision; -12 stands for 0, from now on."""
+        """Create a watcher, with `start` relative to the current revision.
+
+        The value -12 stands for start revision 0, which means "from now on".
+        """
         client = self.client(place)
         if not client.stream.accepts_requests:
             return
@@ -139,7 +142,7 @@ class WatchDelivery(RuleBasedStateMachine):
     def receive_snapshot(
         self, changes: list[dict[bytes, bytes | None]], reset_first: bool
     ) -> None:
-        """Changes that reach this member without a word to its watchers."""
+        """Apply changes without notifying the watchers, as a raft snapshot does."""
         if reset_first:
             self.rig.watch.reset()
         self.rig.store.on_changes = None
@@ -151,7 +154,7 @@ class WatchDelivery(RuleBasedStateMachine):
 
     @rule()
     def quiet(self) -> None:
-        """Everybody reads until nothing more comes."""
+        """Drain all streams, and check that each watcher has all its events."""
         settle(lambda: any(each.drain() for each in self.clients), "the watch streams")
         assert not self.rig.watch.has_unsynced
         assert not self.rig.watch.has_victims
@@ -161,7 +164,7 @@ class WatchDelivery(RuleBasedStateMachine):
             client.check_complete()
 
     def check_previous(self, client: Client) -> None:
-        """A previous pair is the right one; without a compaction it is there."""
+        """Check each event's `prev_kv`. It may be missing only after a compaction."""
         for heard in client.heard.values():
             for change in heard.changes:
                 before = self.rig.value_before(change)
@@ -191,12 +194,12 @@ RANGES = st.sampled_from([(b"a", b""), (b"b", b""), (b"a", b"c"), (b"a", b"\x00"
     writes=st.lists(st.tuples(KEYS, st.booleans()), min_size=2, max_size=8),
     repeats=st.sampled_from([1, 40]),
 )
-def test_stream_that_keeps_up_gets_each_revision_alone_and_in_order(
+def test_stream_that_keeps_up_gets_one_revision_per_response_in_order(
     watched, writes, repeats
 ):
-    """As in etcd, however many writes are applied together.
+    """As in etcd, this holds even if many writes are applied together.
 
-    So no response is larger than etcd's, whatever previous values are added.
+    So no response is larger than etcd's would be, even with `prev_kv`.
     """
     rig = EngineRig().started()
     engine, stream = rig.engine, rig.engine.watch.new_stream(lambda: None)

@@ -1,8 +1,8 @@
-"""Work that is interrupted and then repeated leaves a store that equals the model.
+"""Tests one law: after work is interrupted and repeated, the store equals the model.
 
     works.py          the kinds of work; add new ones here
     interruptions.py  kills, disk errors, stops, canceled calls and broken connections
-    law.py            what follows an interruption, and the failure report
+    law.py            the checks after an interruption, and the failure report
     rig.py            a member with its model, and the actions that the report lists
     member.py         the real driver, services and files, in virtual time
     differences.py    how a store differs from the model, in words

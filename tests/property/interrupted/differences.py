@@ -1,4 +1,4 @@
-"""How a member's state differs from the model, in words."""
+"""Describes how a member's state differs from the model."""
 
 from miniet.mvcc.kv import KeyValue
 from miniet.mvcc.revision import parse_revision_key

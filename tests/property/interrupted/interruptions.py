@@ -24,7 +24,10 @@ _NEED_NO_SPACE = ("os.unlink", "os.remove", "os.rmdir", "os.open")
 
 @dataclass
 class Interruption:
-    """`happen(rig)` takes a new rig through the interruption, to a running member."""
+    """One interruption, described by `text`.
+
+    `happen(rig)` applies it to a new rig, and leaves the member running.
+    """
 
     text: str
     happen: Callable
@@ -32,7 +35,8 @@ class Interruption:
 
 def kills(stage):
     """Kill the process after each change to a file."""
-    allowed = {}  # by step; the last look is the strictest
+    # The acceptable models by step; the last value stored is the strictest.
+    allowed = {}
     requests = {}
 
     async def record(rig):
@@ -47,7 +51,8 @@ def kills(stage):
             rig.member.on_commit = points.look
             loop = asyncio.get_running_loop()
             delay = loop.delay
-            loop.delay = lambda owner: points.look() or delay(owner)  # a thread's work
+            # Also look for file changes whenever work is handed to a thread.
+            loop.delay = lambda owner: points.look() or delay(owner)
             await stage.work.run(rig)
         return list(points), dict(allowed)
 
@@ -158,7 +163,11 @@ def disconnects(stage):
 
 @contextmanager
 def _on_step(rig, callback):
-    """Report the member's file operations by name, and its yields and threads as ""."""
+    """Call `callback` at each step of the member's work.
+
+    Its argument is the name of a file operation, or "" when the member yields or hands
+    work to a thread.
+    """
 
     def step(call=""):
         if OWNER.get() is rig.member:
@@ -193,7 +202,7 @@ def _steps(stage):
 
 
 def _sample(stage):
-    """Return the numbers and places of a few steps that are spread over the work."""
+    """Return (step number, code location) for a few evenly spaced steps of the work."""
     places = [where or "between two steps" for _, where in _steps(stage)]
     return list(enumerate(places))[:: len(places) // _SAMPLES_MAX + 1]
 

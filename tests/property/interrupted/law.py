@@ -1,8 +1,9 @@
-"""The law: interrupt work at any step, write and compact, repeat it, and restart.
+"""Checks the law that interrupted work can be repeated.
 
-After each of these, the store equals the model, and the member has no kind of file that
-it lacks without the interruption. HashKV is the same as without it, and no read
-transaction stays open. Each `Work` checks that it has achieved its own effect.
+The test interrupts the work at any step, writes and compacts, repeats the work, and
+restarts the member. After each phase, the store must equal the model, and no read
+transaction may stay open. Compared with an uninterrupted run, HashKV must be the same
+and there must be no new kind of file. Each `Work` also checks its own effect.
 """
 
 import asyncio
@@ -57,7 +58,7 @@ class Stage:
 
     def __init__(self, root, work):
         self.root, self.work = root, work
-        self.hashes = {}  # of the run without interruption
+        self.hashes = {}  # the HashKV results of the uninterrupted run
         self._models = [Model(release=Config().release)]
         if not work.is_first:
             self._models = self.run(self._fill)
@@ -95,7 +96,7 @@ class Stage:
             raise Failure(rig, rig.member.error or cause) from error
         finally:
             for member in (rig.member, rig.leader):
-                with suppress(Exception):  # it must not replace the violation
+                with suppress(Exception):  # an error here must not hide the violation
                     await member.stop()
 
 
@@ -105,7 +106,7 @@ def require_repeatable(work, interruptions):
         TemporaryDirectory(_DIRECTORY_BYTES) as directory,
         small_segments(_SEGMENT_BYTES),
         small_steps(4, pause_s=0.02),  # long enough for periodic commits in between
-        # The log of all the runs would bury the report on one of them.
+        # Silence logging: the output of all runs would bury the failure report.
         patch.object(logging.getLogger("miniet"), "handlers", [logging.NullHandler()]),
         patch.object(logging.getLogger("miniet"), "propagate", False),
     ):
@@ -154,7 +155,11 @@ def _search(stage, interruptions):
 
 
 async def _repeat(rig, work, usual=None):
-    """Return the kinds of files that the member had; only `usual` ones are expected."""
+    """Write, compact, repeat the work and restart, checking the member in between.
+
+    Return the kinds of files seen. If `usual` is given, record files of any other kind
+    as leftovers.
+    """
     seen = set()
 
     async def check():

@@ -35,7 +35,9 @@ SETTINGS = {
 
 
 class Member:
-    """Starts and stops as `Node` does; `Wires` can connect it like a `Machine`.
+    """A member that starts and stops like the server's `Node`.
+
+    `Wires` can connect it to its peers, in place of a simulated `Machine`.
 
     error: the fatal error since the last startup, if any.
     on_commit: called after each commit of the backend.
@@ -133,7 +135,7 @@ class Member:
 
 
 class _SlowLog:
-    """Hides the real duration of a sync, which would change the order of steps."""
+    """A log proxy that reports a fixed sync duration, to keep the step order fixed."""
 
     last_sync_s = 1.0
 

@@ -12,7 +12,7 @@ from tests.simulation.loop import wait_until
 from tests.support.invariants import check_invariants
 
 PATIENCE_S = 30
-"""In virtual time."""
+"""The timeout for each wait, in virtual time."""
 _METHODS = {
     api.Put: "KV/Put",
     api.DeleteRange: "KV/DeleteRange",
@@ -24,7 +24,7 @@ _METHODS = {
 
 
 class Violation(Exception):
-    """Its message describes the problem without a traceback."""
+    """A failed check. Its message is complete, so the report omits the traceback."""
 
 
 class Rig:

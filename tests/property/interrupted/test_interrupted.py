@@ -1,4 +1,7 @@
-"""The law of `law.py`, for requests, the log, snapshots and each kind of startup."""
+"""Interrupts and repeats requests, log rotation, snapshot transfers and startups.
+
+`law.py` describes the checks.
+"""
 
 import pytest
 

@@ -1,10 +1,11 @@
-"""A leader's work achieves its effect after a fault in any round of raft messages.
+"""A leader completes its work despite a fault in any round of raft messages.
 
 Only the first leader does periodic work, and it regains leadership after the fault.
-Otherwise its successor would hide any state that the interruption has left in it.
+Otherwise a new leader would do the work, and hide any bad state in the first leader.
 
-Each kind of work prepares, then returns a function that the test calls after
-each tick. That function describes what is still undone, and retries as a client would.
+Each work function sets up its work and returns a callback, which the test calls after
+each tick. The callback describes what is still unfinished, and retries as a client
+would.
 """
 
 from itertools import count
@@ -31,7 +32,10 @@ TIMEOUT_S = 10
 
 
 class Cluster(EngineCluster):
-    """Three engines. `rig` is the member under test; `lost` are types of messages."""
+    """Three engines. `rig` is the member under test.
+
+    Messages whose type is in `lost` are dropped.
+    """
 
     def __init__(self, compactor):
         self._compactor, self.lost = compactor, ()
@@ -252,7 +256,7 @@ def test_interrupted_work_of_a_leader_finishes_and_can_be_repeated(work):
 
 
 def _interrupt(cluster, work, undone, fault):
-    """Return the actions and the problem, or None if the law holds."""
+    """Inject the fault. Return a failure report, or None if the leader recovers."""
     story = [fault.__doc__]
     try:
         fault(cluster)

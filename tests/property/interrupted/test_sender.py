@@ -1,4 +1,4 @@
-"""A snapshot transfer over a socket that fails is reported, and can be repeated.
+"""A failed snapshot transfer over a socket is reported, and can be repeated.
 
 Each fault is a context manager that yields the database to send.
 """

@@ -24,7 +24,9 @@ async def _nothing(rig):
 
 @dataclass(frozen=True)
 class Work:
-    """`run` is interrupted. `prepare` gives it something to do, on a running member.
+    """An operation to interrupt.
+
+    `run` performs the operation. `prepare` sets up its input, on a running member.
 
     is_startup: `prepare` stops the member, and `run` starts it.
     is_first: the interrupted run begins with an empty directory.

@@ -24,10 +24,12 @@ def txn(operations):
 
 @dataclass(frozen=True)
 class History:
-    """The parameters of a history; drawing each request would cost most of the time.
+    """The parameters from which a history is generated.
+
+    Drawing each request with Hypothesis would take most of the test's time.
 
     step_items: the step size. A step also ends after 2 KiB per item.
-    large_bytes: the size of every sixth value, on average.
+    large_bytes: the size of a large value. About one value in six is large.
     """
 
     seed: int = 0
@@ -38,7 +40,7 @@ class History:
 
     @property
     def keys(self):
-        """Sorted keys. Some follow each other directly, and some exceed 127 bytes."""
+        """The sorted keys. Some are adjacent (`k` and `k` + NUL) or over 127 bytes."""
         suffixes = (b"", b"\x00", b"/a", b"/" + b"x" * 130, b"\xff")
         return [b"%05d" % (n // 5) + suffixes[n % 5] for n in range(self.key_count)]
 
@@ -83,7 +85,7 @@ class _Writer:
         yield txn(map(self.put, self.rng.sample(self.keys, len(self.keys))))
 
     def put_run(self):
-        """A tombstone, then about eight puts: none, some or all with a lease."""
+        """Yield a deletion, then about eight puts. None, some or all have a lease."""
         key = self.rng.choice(self.keys)
         yield from (self.put(key), DeleteRange(key))
         leases = self.rng.choice([(0,), (0, *LEASE_IDS), LEASE_IDS])
@@ -99,7 +101,7 @@ class _Writer:
             yield from (DeleteRange(self.hot_key), self.put(self.hot_key))
 
     def delete_range(self):
-        """Delete many keys between two puts, which shift the sub revisions."""
+        """Delete many keys in one txn, between two puts that shift sub revisions."""
         first, *inner, last = self.keys
         start = self.rng.choice([inner[0], self.rng.choice(inner)])
         yield txn([self.put(first), DeleteRange(start, last), self.put(last)])
@@ -111,6 +113,6 @@ class _Writer:
     def compact(self):
         yield self.put(self.hot_key)
         oldest, newest = max(self.model.compact_revision + 1, 2), self.model.revision
-        # The revision before that put is often a deletion.
+        # Prefer `newest - 1`, because that revision is often a deletion.
         revision = self.rng.choice([newest - 1, self.rng.randint(oldest, newest)])
         yield Compact(max(revision, oldest))

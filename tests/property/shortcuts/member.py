@@ -25,7 +25,7 @@ from tests.support.small_steps import small_steps
 
 
 def message(change):
-    """Return a change of the model as protobuf's own `KeyValue`."""
+    """Convert a change in the model to a protobuf `KeyValue`."""
     return kv_pb2.KeyValue(
         key=change.key,
         create_revision=change.create_revision,
@@ -62,7 +62,7 @@ def open_backend(**settings):
 
 @contextmanager
 def open_member(history, **settings):
-    """Yield a member without keys, which has the step size of `history`."""
+    """Yield an empty member that uses the step size of `history`."""
     with small_steps(history.step_items), open_backend(**settings) as backend:
         yield Member(history, backend)
 
@@ -137,7 +137,10 @@ class Member:
             yield from txn.prepare_end_steps()
 
     def restart(self, *, bulk):
-        """Load the backend: in `bulk` as at startup, else as after a raft snapshot."""
+        """Reload the store from the backend.
+
+        With `bulk`, load it as at startup. Otherwise load it as after a raft snapshot.
+        """
         finish(self.store.restore_steps(bulk=bulk, leases=self.lessor.restore_steps()))
         self.model.demote()
 
@@ -170,6 +173,7 @@ class Member:
             if pair.lease:
                 keys_of[pair.lease].append(pair.key)
         assert {each.id: each.sorted_keys() for each in self.lessor.leases()} == keys_of
-        # These compare all counters, versions and creation revisions with the above.
+        # These check the counters, versions and create revisions against the records
+        # and the index.
         check_invariants(store)
         check_invariants(self.lessor)

@@ -39,7 +39,7 @@ KEY_BYTES = 8
 
 
 def numbered(start, count, size):
-    """Return distinct records in key order, each of `size` bytes with its key."""
+    """Return distinct records in key order. Key and value total `size` bytes."""
     keys = [b"%08d" % number for number in range(start, start + count)]
     return [(key, key.ljust(size - KEY_BYTES)) for key in keys]
 
@@ -59,7 +59,7 @@ def contents(backend):
 def test_appends_match_a_list(counts, size, is_committing):
     """Shortcuts:
 
-    backend/batch_tx (_BULK_COUNT): one call to LMDB.
+    backend/batch_tx (_BULK_COUNT): all records are appended in one LMDB call.
     backend/batch_tx (_KEPT_BYTES_MAX): appends are buffered, or wait for a commit.
     """
     with open_backend() as backend:
@@ -75,7 +75,8 @@ def test_appends_match_a_list(counts, size, is_committing):
             total, statistics = len(expected) - 1, backend.statistics()
             assert statistics.uncommitted_operation_count == total
             assert statistics.uncommitted_bytes == total * size
-            # A commit is counted once a call has waited for it.
+            # A background commit is counted only after an append has had to wait for
+            # it.
             is_committing &= count < _BULK_COUNT and total * size <= _KEPT_BYTES_MAX
             assert statistics.commit_count == (0 if is_committing else 1)
         tx.delete(KEY_BUCKET, expected.pop()[0])
@@ -205,9 +206,10 @@ def check_snapshot(backend, expected):
 def test_copies_of_the_file_have_the_same_records(history):
     """Shortcuts:
 
-    backend/defragment (a step): the copy takes several transactions.
-    backend/lmdb_pages (half a page; 64 KiB): overflow pages; sizes in two fields.
-    backend/extents (half a page; 64 KiB): the same, to locate a value.
+    backend/defragment (step size): the copy takes several transactions.
+    backend/lmdb_pages (half a page; 64 KiB): a value uses overflow pages; its size
+        spans two fields.
+    backend/extents (half a page; 64 KiB): such a value is located in the file.
     backend/pages (half a page; a page): overflow and branch pages are checked.
     backend/bolt (BLOB_SIZE_BYTES): pages are split across blobs.
     """
@@ -232,9 +234,10 @@ def test_copies_of_the_file_have_the_same_records(history):
 def test_records_at_page_boundaries_are_copied(count, size):
     """Shortcuts:
 
-    backend/bolt (_LEAF_FILL_BYTES): another leaf.
-    backend/bolt (_BRANCH_FILL_BYTES): another branch page or level.
-    backend/bolt (PAGE_SIZE_BYTES): overflow pages are written unjoined.
+    backend/bolt (_LEAF_FILL_BYTES): a new leaf page begins.
+    backend/bolt (_BRANCH_FILL_BYTES): a new branch page or tree level begins.
+    backend/bolt (PAGE_SIZE_BYTES): overflow pages are written without joining their
+        parts.
     backend/bolt_pages (a page): overflow pages are read.
     backend/bolt_import (_BATCH_BYTES): the import takes several transactions.
     """
@@ -255,7 +258,7 @@ def test_long_names_are_exported_like_short_ones(lengths):
 
     backend/long_names (512 bytes): a name is stored under its hash.
     """
-    # The names differ only at their ends, which a shortened key leaves out.
+    # The names differ only in their last bytes, which a truncated key would lose.
     names = [(b"%d" % n).rjust(length, b"n") for n, length in enumerate(lengths)]
     expected = {bucket: [] for bucket in BUCKETS}
     kinds = {AUTH_USERS_BUCKET: auth_pb2.User, AUTH_ROLES_BUCKET: auth_pb2.Role}

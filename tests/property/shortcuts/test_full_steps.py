@@ -1,4 +1,4 @@
-"""The same properties with the server's step size and limits, and enough data."""
+"""Repeats the shortcut tests with the real step size and limits, on more data."""
 
 from dataclasses import replace
 
@@ -27,7 +27,7 @@ PROPERTIES = {
     "live": (test_watch.test_live_watchers_match_the_model, {}),
     "catch_up": (test_watch.test_watchers_that_catch_up_together_match_the_model, {}),
 }
-"""Each property, with its arguments after the history."""
+"""Each test, followed by the arguments that it takes after `history`."""
 
 
 @pytest.mark.parametrize("history", [MANY_KEYS, LARGE_VALUES], ids=["keys", "values"])

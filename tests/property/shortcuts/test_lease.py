@@ -1,4 +1,4 @@
-"""More leases than one step, one batch or the revocation rate allows."""
+"""Lease counts that exceed the step size, a batch size or the revocation rate."""
 
 from contextlib import contextmanager
 from math import inf
@@ -38,7 +38,10 @@ def member_with_leases(history, count):
 
 
 def promote(member):
-    """Promote both; postpone the model's leases as etcd's `lessor.Promote` does."""
+    """Promote the lessor and the model.
+
+    Spread out the expiry times in the model, as etcd's `lessor.Promote` does.
+    """
     member.lessor.promote(EXTEND_S)
     member.model.promote(EXTEND_S)
     leases = sorted(member.model.leases.values(), key=lambda lease: lease.expiry_s)
@@ -81,7 +84,10 @@ def check_leases(member):
 
 
 def take_all(take, batch_size):
-    """Join the batches of `take`; only the last one may be short."""
+    """Call `take` until it returns nothing, and concatenate the batches.
+
+    Every batch but the last must have exactly `batch_size` items.
+    """
     batches = list(iter(take, []))
     assert all(len(batch) == batch_size for batch in batches[:-1])
     assert all(len(batch) <= batch_size for batch in batches)
@@ -96,9 +102,9 @@ def test_role_changes_match_the_model(history, count):
     """Shortcuts:
 
     lease/promotion (REVOKE_RATE): expiries are postponed.
-    lease/lessor (a step): leases are sorted by merging.
-    lease/lessor (a step): a demotion leaves timers for later.
-    lease/lessor (a step): leases are loaded in batches.
+    lease/lessor (step size): leases are sorted by merging.
+    lease/lessor (step size): a demotion stops the remaining timers in later steps.
+    lease/lessor (step size): leases are loaded in batches.
     """
     with member_with_leases(history, count) as member:
         lessor = member.lessor
@@ -106,7 +112,7 @@ def test_role_changes_match_the_model(history, count):
         check_leases(member)
         revoke_some(member)
         advance(member, 10)
-        lessor.demote()  # stops only one step's timers
+        lessor.demote()  # stops only as many timers as fit in one step
         promote(member)
         check_leases(member)
         assert lessor.statistics().heap_element_count == len(member.model.leases)

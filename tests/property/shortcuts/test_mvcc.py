@@ -30,7 +30,7 @@ from tests.property.shortcuts.member import message, open_member, record
 from tests.support.model_bridge import query
 
 LONG_HISTORY = COPIED_BYTES_MAX // REVISION_BYTES + 2
-"""The number of revisions from which a key has them in a `bytearray`."""
+"""A key with at least this many revisions stores them in a `bytearray`."""
 
 
 def check_range(member, request):
@@ -46,7 +46,8 @@ def check_range(member, request):
         expected.more,
         expected.revision,
     ), request
-    # In the compiled build, `isinstance` takes any sequence for `BarePairs`.
+    # Compare the exact type: in the compiled build, `isinstance(x, BarePairs)` is true
+    # for any sequence.
     if type(result.kvs) is BarePairs:  # the server sends the chunks as they are
         encoded = rpc_pb2.RangeResponse(kvs=messages).SerializeToString()
         assert b"".join(result.kvs.chunks) == encoded, request
@@ -59,12 +60,12 @@ def check_range(member, request):
 def test_writes_and_compactions_match_the_model(history):
     """Shortcuts:
 
-    mvcc/txn (a step): range deletion in batches.
-    mvcc/store (a step): a lease's keys are deleted in batches.
-    lease/lease (a step): a lease's keys are sorted by merging.
+    mvcc/txn (step size): range deletion in batches.
+    mvcc/store (step size): a lease's keys are deleted in batches.
+    lease/lease (step size): a lease's keys are sorted by merging.
     lease/lease (1 key): the set of keys is allocated and freed.
-    mvcc/compaction (_KEYS_PER_ITEM steps): index compaction resumes.
-    mvcc/compaction (the batch limit): record deletion resumes.
+    mvcc/compaction (_KEYS_PER_ITEM steps): the index is compacted in several steps.
+    mvcc/compaction (the batch limit): records are deleted in several batches.
     mvcc/tree_index (2 revisions): keys without history skip compaction.
     """
     with open_member(history) as member:
@@ -96,7 +97,7 @@ def test_restored_store_matches_the_model(history):
     """Shortcuts:
 
     mvcc/restore (_BULK_COUNT_MIN): puts are decoded and indexed in bulk.
-    mvcc/restore (a step): records are loaded in batches.
+    mvcc/restore (step size): records are loaded in batches.
     mvcc/tree_index (at startup): all keys are sorted at the end.
     """
 
@@ -120,11 +121,12 @@ def test_restored_store_matches_the_model(history):
 @given(count=st.integers(2, 2 * LONG_HISTORY), kept=st.integers(0, LONG_HISTORY + 2))
 @example(count=LONG_HISTORY - 1, kept=0)
 @example(count=LONG_HISTORY, kept=1)
-@example(count=130, kept=LONG_HISTORY + 1)  # also two-byte versions and revisions
+# Versions and revisions above 127 also need two-byte varints.
+@example(count=130, kept=LONG_HISTORY + 1)
 def test_key_with_many_revisions_matches_the_model(count, kept):
     """Shortcuts:
 
-    mvcc/packed (COPIED_BYTES_MAX): revisions grow in place.
+    mvcc/packed (COPIED_BYTES_MAX): revisions are appended in place.
     mvcc/packed (2 revisions): revisions are bisected.
     """
     puts = [Put(b"k", b"%d" % n, (0, *LEASE_IDS)[n % 4]) for n in range(count)]
@@ -154,12 +156,12 @@ def test_key_with_many_revisions_matches_the_model(count, kept):
 def test_ranges_match_the_model(history):
     """Shortcuts:
 
-    mvcc/tree_index (the limit, or a step): a scan resumes, in either direction.
-    mvcc/range_query (the limit): the scan ends early; a separate count.
-    mvcc/range_query (a step): values are copied in batches.
-    mvcc/range_query (a step): keys_only results stay encoded.
-    mvcc/range_query (a step): sorted runs are truncated and merged.
-    mvcc/txn (a step): a comparison reads in batches.
+    mvcc/tree_index (the limit, or the step size): a scan resumes, in either direction.
+    mvcc/range_query (the limit): the scan ends early, and keys are counted separately.
+    mvcc/range_query (step size): values are copied in batches.
+    mvcc/range_query (step size): keys_only results stay encoded.
+    mvcc/range_query (step size): sorted runs are truncated and merged.
+    mvcc/txn (step size): a comparison reads in batches.
     mvcc/key_index (2 generations): generations are bisected.
     """
     with open_member(history) as member:
@@ -198,12 +200,13 @@ def test_ranges_match_the_model(history):
 @given(HISTORIES)
 @example(History(step_items=4))  # the logs of created and deleted keys overflow
 @example(History(seed=1, key_count=9, step_items=2))
-@example(History(key_count=40))  # they do not, and narrow ranges are scanned
+@example(History(key_count=40))  # the logs do not overflow; narrow ranges are scanned
 def test_counts_match_the_model(history):
     """Shortcuts:
 
-    mvcc/counting (_LOGGED_PER_ITEM): bisection and logs, or a scan.
-    mvcc/key_log (a step or more): a full log drops its older half.
+    mvcc/counting (_LOGGED_PER_ITEM): keys are counted from the logs of created and
+        deleted keys, or by a scan.
+    mvcc/key_log (step size or more): a full log drops its older half.
     """
 
     def check_counts(revisions):
@@ -248,12 +251,13 @@ def plain_hash(member, revision, *, compacting=False):
 @effort(3)
 @given(HISTORIES)
 @example(History(key_count=_IN_PLACE_RECORDS_MAX + 1))
-@example(History(step_items=1, large_bytes=9000))  # a compaction's byte limit
+# Reaches the byte limit of a compaction batch.
+@example(History(step_items=1, large_bytes=9000))
 def test_hashes_match_the_model(history):
     """Shortcuts:
 
-    mvcc/hash (_IN_PLACE_RECORDS_MAX): records are hashed as one copy.
-    mvcc/records (a step): a scan of records resumes.
+    mvcc/hash (_IN_PLACE_RECORDS_MAX): records are joined before hashing.
+    mvcc/records (step size): a scan of records resumes.
     mvcc/compaction (_HASH_SPEEDUP steps): a batch of large values is split.
     """
     with open_member(history) as member:

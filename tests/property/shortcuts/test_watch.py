@@ -1,4 +1,4 @@
-"""Shared, limited and stepped delivery: each watcher gets the model's exact events."""
+"""Each watcher gets exactly the model's events, however they are batched or shared."""
 
 from dataclasses import replace
 from itertools import groupby
@@ -66,7 +66,7 @@ class Watchers:
         self.watches, self.received = {}, {}
 
     def add(self, watch, *, stream=0, fragment=False):
-        """Create a watcher and return its ID; a start revision of 0 is the next one."""
+        """Create a watcher and return its ID. Start revision 0 means "from now on"."""
         watch_id = len(self.received) + 1
         request = WatchCreate(**vars(watch), watch_id=watch_id, fragment=fragment)
         self.streams[stream].create(request)
@@ -141,11 +141,12 @@ def test_live_watchers_match_the_model(history, limits):
     """Stream 0 keeps up, and stream 1 is slow. Watchers come and go.
 
     Shortcuts:
-        watch/matching (2 events): a shared batch, or matching in steps.
-        watch/watcher_group (2 watchers of a key): one watcher, or a set.
-        watch/outbox (128 responses): victims.
-        watch/step_costs (16 steps): many small batches are counted late.
-        watch/watch_stream (a step): events are encoded in batches.
+        watch/matching (2 events): watchers share one batch, or events are matched to
+            watchers in steps.
+        watch/watcher_group (2 watchers of a key): the watchers are stored in a set.
+        watch/outbox (128 responses): the watchers of a full stream become victims.
+        watch/step_costs (16 steps): many small batches are counted in later steps.
+        watch/watch_stream (step size): events are encoded in batches.
         watch/event_batch (128 bytes): the key follows varints of several bytes.
     """
     with open_member(history) as member:
@@ -177,7 +178,7 @@ def test_live_watchers_match_the_model(history, limits):
 @example(History(step_items=1), {"watch_batch_revisions_max": 20})
 @example(History(step_items=8), {})
 def test_watchers_that_catch_up_together_match_the_model(history, limits):
-    """Writes between the steps of a pass extend batches that are already shared.
+    """Write during a catch-up pass, which extends batches that watchers share.
 
     Shortcuts:
         watch/catch_up (2 equal watchers): a shared batch, copied on write.
@@ -242,7 +243,10 @@ def test_pass_ends_with_the_revision_that_reaches_a_limit(
 
 
 LATE_COUNT_MAX = _LATE_WORK_MAX // 250 - WATCHERS_PER_ITEM
-"""The most latecomers for which a transaction of 250 events is read again."""
+"""The most watchers that can be created during a txn of 250 events and stay synced.
+
+The txn's events are read again for them.
+"""
 
 
 @effort(3)
@@ -252,7 +256,8 @@ LATE_COUNT_MAX = _LATE_WORK_MAX // 250 - WATCHERS_PER_ITEM
 def test_watchers_created_during_a_transaction_get_all_of_it(event_count, late_count):
     """Shortcuts:
 
-    watch/matching (_LATE_WORK_MAX): latecomers read again, or become unsynced.
+    watch/matching (_LATE_WORK_MAX): the txn's events are read again for the new
+        watchers, or those watchers become unsynced.
     """
     history = History(key_count=event_count)
     first, *others = history.keys
@@ -282,7 +287,7 @@ def test_watchers_created_during_a_transaction_get_all_of_it(event_count, late_c
 def test_control_responses_beyond_the_limit_are_not_lost(count):
     """Shortcuts:
 
-    watch/registry (_CONTROLS_MAX): the stream accepts no requests.
+    watch/registry (_CONTROLS_MAX): the stream stops accepting requests.
     """
     with open_member(History()) as member:
         watchers = Watchers(member, buffer_responses_max=1)
@@ -298,10 +303,10 @@ def test_control_responses_beyond_the_limit_are_not_lost(count):
 @effort(2)
 @given(room=st.integers(1, 3), count=st.integers(1, 6))
 @example(room=2, count=5)
-def test_compaction_notices_wait_for_room(room, count):
+def test_compaction_notices_wait_for_space_in_the_stream_buffer(room, count):
     """Shortcuts:
 
-    watch/watcher_places (128 responses): compacted watchers are parked.
+    watch/watcher_places (128 responses): compacted watchers wait for buffer space.
     """
     with open_member(History(step_items=2)) as member:
         member.apply(Put(b"k", b"v", LEASE_IDS[0]), DeleteRange(b"k"), Compact(3))
@@ -324,7 +329,7 @@ def test_compaction_notices_wait_for_room(room, count):
 @example(step_items=3, excess=0)
 @example(step_items=3, excess=1)
 def test_very_large_batches_match_the_model(step_items, excess):
-    """Such a batch is counted late, and emptied once it is sent.
+    """A very large batch is counted in later steps, and emptied after it is sent.
 
     Shortcuts:
         watch/undelivered (_EVENTS_PER_ITEM steps): a batch is counted and freed in
@@ -355,14 +360,15 @@ def test_very_large_batches_match_the_model(step_items, excess):
 @given(
     sizes=st.lists(st.integers(0, 200), min_size=3, max_size=8), back=st.integers(0, 3)
 )
-@example(sizes=[BYTES_MAX // 2, 1, BYTES_MAX // 2, 2], back=3)  # the cache starts over
-@example(sizes=[1, BYTES_MAX, 2], back=1)  # a value does not fit
+# The cache overflows and is cleared.
+@example(sizes=[BYTES_MAX // 2, 1, BYTES_MAX // 2, 2], back=3)
+@example(sizes=[1, BYTES_MAX, 2], back=1)  # one value is too large for the cache
 def test_cached_previous_values_match_the_model(sizes, back):
     """Stream 0 fills the cache; stream 1 reads the same events after a compaction.
 
     Shortcuts:
         watch/registry (2 watchers): prev_kv is cached.
-        watch/previous_pairs (BYTES_MAX): the cache starts over, or skips a value.
+        watch/previous_pairs (BYTES_MAX): the cache is cleared, or skips a value.
     """
     with open_member(History()) as member:
         model, watchers = member.model, Watchers(member)
