@@ -1,4 +1,4 @@
-"""etcd's API over gRPC: requests as they are, answers and refusals as they come.
+"""A thin gRPC client for etcd's API that exposes raw requests, responses and errors.
 
 with ApiClient("127.0.0.1:2379") as client:
     client.put(b"a", b"1")  # the revision
@@ -23,7 +23,7 @@ ANSWER_SECONDS_MAX = 20.0
 _OPTIONS = [
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
-    # Else channels to one address share a connection, and its wait after a failure.
+    # Otherwise channels to one address share a connection and its reconnect backoff.
     ("grpc.use_local_subchannel_pool", 1),
 ]
 
@@ -38,7 +38,7 @@ _UNARY = {
     for method in service.methods
     if not method.client_streaming and not method.server_streaming
 }
-"""Name of a method -> (path, type of its request, type of its answer)."""
+"""Method name -> (path, request class, response class)."""
 
 
 def path_of(name: str) -> str:
@@ -47,30 +47,30 @@ def path_of(name: str) -> str:
 
 
 def request_class(name: str) -> type[Message]:
-    """Return the class of a call's requests."""
+    """Return the request class of a unary method."""
     found: type[Message] = _UNARY[name][1]
     return found
 
 
 def response_class(name: str) -> type[Message]:
-    """Return the class of a call's answers."""
+    """Return the response class of a unary method."""
     found: type[Message] = _UNARY[name][2]
     return found
 
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """How a call failed: the name of the gRPC code, and the text."""
+    """A call's gRPC status: the name of its code, and its message."""
 
     code: str
     text: str
 
 
 class CallRefused(Exception):
-    """The server answered a call with an error, or could not be reached."""
+    """The server returned an error, or could not be reached."""
 
     def __init__(self, error: Any) -> None:
-        # Else it is an RpcError of grpcio's, which is the call, too.
+        # `error` is a `Refusal`, or a grpcio RpcError, which has the call's status.
         self.refusal = (
             error
             if isinstance(error, Refusal)
@@ -85,7 +85,7 @@ class ApiClient:
     Every call raises `CallRefused` if the server refuses it.
 
     Args:
-        server: its address, or a channel to it, which is closed with the client.
+        server: an address, or a gRPC channel. Closing the client closes the channel.
     """
 
     def __init__(self, server: str | grpc.Channel) -> None:
@@ -95,7 +95,7 @@ class ApiClient:
             else server
         )
         self.metadata: tuple[tuple[str, str], ...] = ()
-        """Sent with every call; `log_in` puts a token there."""
+        """gRPC metadata for calls. `log_in` stores the auth token here."""
 
     def __enter__(self) -> Self:
         return self
@@ -112,10 +112,10 @@ class ApiClient:
         """End the connection and every call on it."""
         self.channel.close()
 
-    # Any call
+    # Generic calls
 
     def unary(self, path: str, response_type: type[Message]) -> Any:
-        """Return the raw call of a path, for requests that are messages or bytes."""
+        """Return grpcio's callable for a unary path. It accepts a message or bytes."""
         return self.channel.unary_unary(
             path,
             request_serializer=_encoded,
@@ -123,10 +123,10 @@ class ApiClient:
         )
 
     def send(self, name: str, request: Message | bytes, *, wait: bool = False) -> Any:
-        """Call by name and return the answer.
+        """Call the method `name`, and return its response.
 
         Args:
-            wait: for a connection, if there is none now.
+            wait: wait for a connection instead of failing if there is none.
         """
         path, _, response_type = _UNARY[name]
         try:
@@ -147,16 +147,16 @@ class ApiClient:
         return token
 
     def request(self, name: str, /, **fields: Any) -> Message:
-        """Make the request of a call."""
+        """Build the request message for the method `name`."""
         request: Message = _UNARY[name][1](**fields)
         return request
 
     def call(self, name: str, /, **fields: Any) -> Any:
-        """Call by name with the request of these fields."""
+        """Call the method `name` with a request built from `fields`."""
         return self.send(name, self.request(name, **fields))
 
     def refusal(self, name: str, /, **fields: Any) -> Refusal:
-        """Make a call that must fail, and return how it did."""
+        """Make a call that must fail, and return its error."""
         try:
             answer = self.call(name, **fields)
         except CallRefused as error:
@@ -164,7 +164,7 @@ class ApiClient:
         raise AssertionError(f"{name} should fail, but it succeeded: {answer}")
 
     def attempt(self, path: str, request: Message | bytes) -> Refusal | None:
-        """Send a request to any path; return how it was refused, None: it was not."""
+        """Send a request to any path. Return the error, or None on success."""
         try:
             self.channel.unary_unary(path)(
                 _encoded(request), timeout=ANSWER_SECONDS_MAX
@@ -174,7 +174,7 @@ class ApiClient:
         return None
 
     def begin(self, name: str, /, **fields: Any) -> Any:
-        """Start a call and return its future, the answer in `result()`."""
+        """Start a call, and return a future for its response."""
         path, _, response_type = _UNARY[name]
         call = self.unary(path, response_type)
         return call.future(self.request(name, **fields), timeout=ANSWER_SECONDS_MAX)
@@ -182,7 +182,7 @@ class ApiClient:
     # Streams
 
     def stream(self, path: str, requests: Iterable[bytes]) -> Any:
-        """Open a stream of bytes; iterate it for the answers."""
+        """Open a bidirectional stream, and return an iterator of encoded responses."""
         call = self.channel.stream_stream(path)
         return call(iter(requests), timeout=ANSWER_SECONDS_MAX)
 
@@ -215,7 +215,7 @@ class ApiClient:
         )
 
     def snapshot(self) -> list[rpc_pb2.SnapshotResponse]:
-        """Take a snapshot of the backend, whole."""
+        """Download a snapshot of the backend, and return all its responses."""
         call = self.channel.unary_stream(
             "/etcdserverpb.Maintenance/Snapshot",
             request_serializer=_encoded,
@@ -225,7 +225,7 @@ class ApiClient:
         return list(call(request, timeout=ANSWER_SECONDS_MAX, metadata=self.metadata))
 
     def range_stream(self, **fields: Any) -> list[rpc_pb2.RangeStreamResponse]:
-        """Read a range in parts, all of them."""
+        """Call RangeStream, and return all its responses."""
         call = self.channel.unary_stream(
             "/etcdserverpb.KV/RangeStream",
             request_serializer=_encoded,
@@ -255,7 +255,7 @@ class ApiClient:
         return self.range(b"\0", b"\0")
 
     def get(self, key: bytes) -> bytes | None:
-        """Return the value of a key, None where there is no such key."""
+        """Return the value of a key, or None if the key does not exist."""
         pairs = self.range(key).kvs
         return pairs[0].value if pairs else None
 
@@ -264,11 +264,11 @@ class ApiClient:
         return self.call("DeleteRange", key=key, range_end=range_end)
 
     def compact(self, revision: int, *, physical: bool = False) -> None:
-        """Forget what happened before `revision`."""
+        """Discard the history before `revision`."""
         self.call("Compact", revision=revision, physical=physical)
 
     def grant(self, ttl_s: int, lease_id: int = 0) -> int:
-        """Make a lease and return its id; with 0 the server chooses one."""
+        """Grant a lease and return its ID. With ID 0, the server chooses the ID."""
         return int(self.call("LeaseGrant", TTL=ttl_s, ID=lease_id).ID)
 
     def leases(self) -> set[int]:
@@ -280,12 +280,12 @@ class ApiClient:
         return self.call("Status")
 
     def commit(self) -> None:
-        """Have the backend committed, which comes before it is hashed."""
+        """Force a backend commit by calling Hash, which commits first."""
         self.call("Hash")
 
 
 class StreamCall:
-    """A call of many messages both ways; a thread collects what comes."""
+    """A bidirectional streaming call. A background thread queues its responses."""
 
     def __init__(
         self,
@@ -311,20 +311,19 @@ class StreamCall:
         self._requests.put(request)
 
     def half_close(self) -> None:
-        """Say that no more requests will come."""
+        """Signal that the client will send no more requests."""
         self._requests.put(None)
 
     def cancel(self) -> None:
-        """End the call from this side."""
         self._call.cancel()
 
     def receive(self) -> Any:
-        """Return the next answer.
+        """Return the next response.
 
         Raises:
             CallRefused: the stream ended with an error.
-            EOFError: it ended without one.
-            queue.Empty: nothing came in time.
+            EOFError: the stream ended normally.
+            queue.Empty: no response arrived in time.
         """
         answer = self._answers.get(timeout=ANSWER_SECONDS_MAX)
         if isinstance(answer, Exception):
@@ -340,7 +339,7 @@ class StreamCall:
         else:
             self._answers.put(EOFError())
         finally:
-            self._requests.put(None)  # lets grpcio's thread that takes them end
+            self._requests.put(None)  # lets grpcio's request-sending thread exit
 
 
 class WatchCall(StreamCall):
@@ -353,22 +352,22 @@ class WatchCall(StreamCall):
         super().__init__(channel, path, rpc_pb2.WatchResponse, metadata)
 
     def create(self, **fields: Any) -> None:
-        """Ask for a watcher; its answer comes with `receive`."""
+        """Send a create request. Use `receive` to get the response."""
         create = rpc_pb2.WatchCreateRequest(**fields)
         self.send(rpc_pb2.WatchRequest(create_request=create))
 
     def created(self, **fields: Any) -> Any:
-        """Ask for a watcher and return the answer."""
+        """Send a create request, and return the next response."""
         self.create(**fields)
         return self.receive()
 
     def cancel_watcher(self, watch_id: int) -> None:
-        """Ask to end a watcher."""
+        """Send a cancel request for one watcher."""
         cancel = rpc_pb2.WatchCancelRequest(watch_id=watch_id)
         self.send(rpc_pb2.WatchRequest(cancel_request=cancel))
 
     def request_progress(self) -> None:
-        """Ask how far the stream is."""
+        """Request a progress notification."""
         progress = rpc_pb2.WatchProgressRequest()
         self.send(rpc_pb2.WatchRequest(progress_request=progress))
 
@@ -381,7 +380,7 @@ class WatchCall(StreamCall):
         return found
 
     def responses_until(self, revision: int) -> Iterator[Any]:
-        """Receive until an event of `revision` has come."""
+        """Yield responses until one has an event at or after `revision`."""
         while True:
             response = self.receive()
             yield response

@@ -1,4 +1,4 @@
-"""Short ways to write the parts of a txn."""
+"""Builders for the operations and comparisons of a txn."""
 
 from typing import Any
 
@@ -31,7 +31,10 @@ def nested(**fields: Any) -> rpc_pb2.RequestOp:
 def compare(
     target: str, key: bytes, result: str, operand: Any = None, range_end: bytes = b""
 ) -> rpc_pb2.Compare:
-    """A compare: `compare("VERSION", b"a", "EQUAL", 1)`; no operand: none is set."""
+    """Build a comparison, such as `compare("VERSION", b"a", "EQUAL", 1)`.
+
+    If `operand` is None, the operand field stays unset.
+    """
     request = rpc_pb2.Compare(
         target=target, key=key, result=result, range_end=range_end
     )

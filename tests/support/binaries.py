@@ -1,6 +1,6 @@
-"""Which etcds and their tools this machine has.
+"""Finds the installed etcd, etcdctl and etcdutl binaries.
 
-Programs of releases that no package brings are built once, by
+Releases that no system package provides are built once, by
 `tests/conformance/api/install_etcd`, and kept in `CACHE`.
 """
 
@@ -17,9 +17,9 @@ _VERSION_ARGUMENT = {"etcd": "--version", "etcdctl": "version", "etcdutl": "vers
 
 @cache
 def find_binary(name: str, release: str) -> str | None:
-    """Return the `name` of `release`, such as "3.4", with the latest patch here.
+    """Return the path of program `name` for a release such as "3.4", or None.
 
-    It is looked for in PATH and in `CACHE`; None where there is none.
+    Search PATH and `CACHE`, and choose the newest patch version.
     """
     directories = [*os.get_exec_path(), *map(str, CACHE.glob("*"))]
     found = (shutil.which(name, path=directory) for directory in directories)
@@ -30,22 +30,22 @@ def find_binary(name: str, release: str) -> str | None:
 
 
 def etcd_version(path: str) -> str:
-    """Ask an etcd binary for its version, such as "3.4.23"; "" where it is none."""
+    """Return an etcd binary's version, such as "3.4.23", or "" if it prints none."""
     return _version("etcd", path)
 
 
 @cache
 def _version(name: str, path: str) -> str:
     directory = Path(path).parent
-    if directory.parent == CACHE:  # spares a dozen processes in every worker
+    if directory.parent == CACHE:  # avoids a dozen subprocesses per pytest worker
         return directory.name
     run = subprocess.run(
         [path, _VERSION_ARGUMENT[name]],
-        env={"ETCDCTL_API": "3"},  # what 3.3 needs to know its own `version`
+        env={"ETCDCTL_API": "3"},  # etcdctl 3.3 needs this for its `version` command
         capture_output=True,
         text=True,
         check=False,
         timeout=30,
     )
-    # etcd Version: 3.4.23
+    # The first line looks like "etcd Version: 3.4.23".
     return run.stdout.partition("\n")[0].rpartition(" ")[2]

@@ -1,4 +1,4 @@
-"""A strict reader of bbolt files, written apart from the writer it checks."""
+"""A strict reader of bbolt files, independent of the writer that it checks."""
 
 import struct
 from collections.abc import Iterator
@@ -15,10 +15,11 @@ def fnv1a_64(data: bytes) -> int:
 
 
 class BoltFile:
-    """All buckets of a bbolt file in memory; raises AssertionError on any flaw.
+    """Reads all buckets of a bbolt file; raises AssertionError if it is malformed.
 
-    With `exact`, also on what bbolt itself may do but the writer does not: both meta
-    pages of one parity, bytes left over from other uses of a page.
+    `exact` also rejects layouts that bbolt may produce but miniet's writer does not,
+    such as two meta pages whose txids have the same parity, or stale bytes in a reused
+    page.
     """
 
     def __init__(self, data: bytes, *, exact: bool = True) -> None:

@@ -1,4 +1,4 @@
-"""What a load leaves behind, by the component to which it is booked."""
+"""Measures the memory that a workload retains, attributed to components."""
 
 import gc
 from collections.abc import Callable
@@ -11,15 +11,16 @@ from miniet.memory.traced import Traced
 
 
 def growth(load: Callable[[], object]) -> Traced:
-    """Carry out `load` and book what it allocated and is still there.
+    """Run `load`, and return the memory that it allocated and did not free.
 
-    What was there before is not traced. What `load` returns is kept until the end.
+    Earlier allocations are not traced. The return value of `load` stays alive until the
+    memory has been measured.
     """
     gc.collect()
     tracing.start()
     try:
         kept = load()
-        # This cache belongs to the process; earlier tests decide when it is resized.
+        # Clear this process-wide cache, because its size depends on earlier tests.
         protowire._upper.cache_clear()
         gc.collect()
         found, traces = tracing.read_sizes()
@@ -27,8 +28,8 @@ def growth(load: Callable[[], object]) -> Traced:
     finally:
         tracing.stop()
     found = tracing.with_details(found, traces)
-    # At any time, a thread of pytest-xdist can receive or rebuild a list of tests.
-    # Its bytes must come from the same snapshot as the total.
+    # Subtract the allocations of pytest-xdist, whose thread can receive or rebuild a
+    # list of tests at any time. Take them from the same snapshot as the total.
     snapshot = stacks.unpack(found.packed_snapshot, found.frame_count)
     runner_bytes = sum(
         each.size
@@ -39,5 +40,5 @@ def growth(load: Callable[[], object]) -> Traced:
 
 
 def share(found: Traced, component: Component) -> float:
-    """Return the part of all traced bytes that is booked to a component."""
+    """Return the fraction of all traced bytes that is attributed to a component."""
     return found.bytes_by_component[component] / found.total_bytes

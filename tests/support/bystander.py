@@ -1,4 +1,4 @@
-"""Who watches while a server is attacked: another client, and its memory's reader."""
+"""Monitors for a server under hostile load: a normal client and a memory sampler."""
 
 import re
 import threading
@@ -15,7 +15,7 @@ _SAMPLE_S = 0.005
 
 
 def anonymous_bytes(pid: int) -> int:
-    """Memory of a process's own, the pages of mapped files left out."""
+    """Return a process's anonymous RSS, which excludes the pages of mapped files."""
     status = Path(f"/proc/{pid}/status").read_text()
     found = re.search(r"^RssAnon:\s+(\d+) kB$", status, re.M)
     assert found is not None
@@ -23,7 +23,7 @@ def anonymous_bytes(pid: int) -> int:
 
 
 class _Watching:
-    """Does one thing over and over, on a thread, while the block lasts."""
+    """Runs `_run` in a background thread for the duration of a `with` block."""
 
     def __init__(self) -> None:
         self._stop = threading.Event()
@@ -47,7 +47,7 @@ class _Watching:
 
 
 class Bystander(_Watching):
-    """A client that puts one key after the other and is not to notice anything."""
+    """A client that puts a key in a loop, and records errors and its worst latency."""
 
     def __init__(self, endpoint: str) -> None:
         super().__init__()
@@ -58,7 +58,7 @@ class Bystander(_Watching):
         self.refusals: list[Refusal] = []
 
     def wait_puts(self, count: int) -> None:
-        """Wait until so many more puts were answered."""
+        """Wait until `count` more puts have succeeded."""
         wanted = self.put_count + count
         wait_until(
             lambda: self.put_count >= wanted,
@@ -81,7 +81,7 @@ class Bystander(_Watching):
 
 
 class MemoryReader(_Watching):
-    """Reads a process's memory again and again, and keeps the highest figure."""
+    """Samples a process's anonymous RSS, and records the peak."""
 
     def __init__(self, pid: int) -> None:
         super().__init__()

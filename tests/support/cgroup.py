@@ -1,4 +1,4 @@
-"""A memory cgroup of its own for a process, as a container has. Needs root."""
+"""Runs a process in its own memory cgroup, as a container does. Needs root."""
 
 import os
 import re
@@ -23,7 +23,7 @@ class Cgroup:
 
     @property
     def enter(self) -> list[str]:
-        """The words to put before a command, so that it runs in this cgroup."""
+        """The command prefix that runs a program in this cgroup."""
         script = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
         return ["/bin/sh", "-c", script, str(self.path)]
 
@@ -56,7 +56,7 @@ class Cgroup:
         return "\noom_kill 0\n" not in (self.path / events).read_text()
 
     def stat(self, name: str) -> int:
-        """Return a line of `memory.stat` that both versions have."""
+        """Return a value from `memory.stat`. `name` must exist in cgroup v1 and v2."""
         text = (self.path / "memory.stat").read_text()
         return sum(map(int, re.findall(rf"(?m)^{name} (\d+)", text)))
 
@@ -64,7 +64,7 @@ class Cgroup:
 def _parent() -> Cgroup:
     if own := re.search(r":memory:/(.*)", _OWN.read_text()):
         return Cgroup(_ROOT / "memory" / own[1], is_v1=True)
-    # In version 2, a group with processes cannot have limited children.
+    # Use the root: in v2, a cgroup with processes cannot have children with limits.
     return Cgroup(_ROOT, is_v1=False)
 
 

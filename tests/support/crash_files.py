@@ -1,18 +1,17 @@
-"""A directory whose power can go: what a disk may be left with, and no more.
+"""Simulates power failures for the files in a directory.
 
-`Disk` watches the calls by which Python programs write. When the power goes, before
-the n-th call, it makes another directory of what the first may then look like:
+`Disk` intercepts the `os` calls that write or sync, and fails before the n-th call. It
+then builds a new directory with contents that a real disk could have been left with:
 
-- What was synced is there. Of what was written since, each sector of 512 bytes is
-  left as it was at any one moment since the last sync of its file, and so is the
-  length of the file.
-- Names (files created, renamed, removed) are as at any one moment since the last
-  sync of their directory.
-- LMDB writes and syncs by itself, in C, so its file, `db`, is seen whole after each
-  commit; whoever commits twice says so with `call`. A power failure inside the
-  commit leaves any of the new pages, and the old meta pages.
+- Synced data survives. Each 512-byte sector independently reverts to any state that
+  it has had since its file was last synced. So does the file's length.
+- A directory's entries (files created, renamed or removed) revert to any state that
+  they have had since the directory was last synced.
+- LMDB writes and syncs in C, so its file, `db`, is only observed between commits. A
+  test must invoke `Disk.call` between two commits. A power failure during a commit
+  leaves the old meta pages and any subset of the new pages.
 
-Nothing really waits for the disk, so a hundred power failures take a second.
+No real sync is performed, so a hundred power failures take a second.
 """
 
 import os
@@ -40,12 +39,12 @@ SYNCING = ("fsync", "fdatasync")
 
 
 class PowerFailure(BaseException):
-    """The program is not there any more; nobody may catch it as an error."""
+    """Simulates the death of the process, so `except Exception` must not catch it."""
 
 
 @dataclass
 class Versions:
-    """A file's contents, or a directory's names, since its last sync; newest last."""
+    """The states of a file or directory since its last sync, oldest first."""
 
     seen: list[Any] = field(default_factory=list)
 
@@ -58,20 +57,20 @@ class Versions:
 
 
 class Disk:
-    """Watches one directory, all that is in it and all that is done to it.
+    """Records every change to a directory tree.
 
-    root: the directory; its content at the beginning counts as synced.
-    calls_left: calls until the power goes; None: it stays.
+    root: the directory. Its initial contents count as synced.
+    calls_left: how many more calls succeed before the power fails. None means never.
     """
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.calls_left: int | None = None
         self._nodes: dict[int, Versions] = {}
-        # Holds every file ever seen, so that no new one gets the number of an old.
+        # Keeps every file open, so that a new file cannot reuse an old inode number.
         self._held = ExitStack()
         self._databases: set[int] = set()
-        # Inode -> where `left` has put the file: it may have several names.
+        # Inode -> the path of the copy that `left` made, for recreating hard links.
         self._left: dict[int, Path] = {}
         self._is_watching = True
         self._look()
@@ -80,7 +79,7 @@ class Disk:
 
     @contextmanager
     def watched(self) -> Iterator[None]:
-        """Watch what is called inside; after a power failure nothing more counts."""
+        """Intercept `os` calls in the block. Recording stops at a power failure."""
         calls: dict[str, Any] = {
             **{name: self._writing(getattr(os, name)) for name in WRITING},
             **dict.fromkeys(SYNCING, self._sync),
@@ -89,11 +88,14 @@ class Disk:
             yield
 
     def call(self) -> None:
-        """Note that a call comes, such as a commit of LMDB; the power may go first."""
+        """Count an imminent disk call, such as an LMDB commit.
+
+        Raise `PowerFailure` if `calls_left` is used up.
+        """
         if not self._is_watching:
             return
         for inode in self._databases:
-            self._nodes[inode].sync()  # a commit that was seen before is through
+            self._nodes[inode].sync()  # a commit observed earlier is now durable
         self._look()
         if self.calls_left is not None:
             self.calls_left -= 1
@@ -102,18 +104,18 @@ class Disk:
                 raise PowerFailure
 
     def left(self, target: Path, rng: Random) -> Path:
-        """Fill `target` with what a power failure now may leave."""
+        """Create `target` with one possible result of a power failure at this point."""
         if self._is_watching:
             self.calls_left = None
             self.call()
-            self.call()  # the last commit is through, too
+            self.call()  # the second call marks the last commit as durable
         self._is_watching = False
         style = rng.choice((_oldest, _newest, _any, _any, _any))
         self._copy(self.root.stat().st_ino, target, rng, style)
         return target
 
     def close(self) -> None:
-        """Let go of the files; nothing is watched any more."""
+        """Stop recording, and close the files that were kept open."""
         self._is_watching = False
         self._held.close()
 
@@ -199,7 +201,7 @@ def _file(versions: list[bytes], rng: Random, style: Style) -> bytes:
 
 
 def _database(versions: list[bytes], rng: Random) -> bytes:
-    """Return the last commit, or what a failure inside it leaves of it."""
+    """Return the LMDB file after its last commit, or with that commit torn."""
     new = versions[-1]
     if len(versions) == 1 or rng.random() < 0.5:
         return new

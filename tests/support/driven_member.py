@@ -1,4 +1,4 @@
-"""A member on real files, driven turn by turn without a loop or a thread."""
+"""A member on real files that the test drives, without an event loop or threads."""
 
 import random
 from collections.abc import Iterator
@@ -18,9 +18,9 @@ from tests.support.settling import rounds, settle
 
 
 class DrivenMember:
-    """Does what the driver does, in its order.
+    """Performs the steps of the server's `Driver`, in the same order.
 
-    sync: wait for the disk where the driver does.
+    sync: whether to sync the WAL where the real driver would.
     """
 
     def __init__(self, member: BuiltMember, *, sync: bool = False) -> None:
@@ -31,7 +31,7 @@ class DrivenMember:
         self._answered = 0
 
     def turn(self) -> bool:
-        """Do one turn; tell whether there was anything to do but to compact."""
+        """Run one iteration of the Ready loop; return whether raft had any work."""
         engine, log = self.engine, self.log
         ready = engine.ready()
         if ready is not None:
@@ -62,7 +62,7 @@ class DrivenMember:
 
 @contextmanager
 def driven_member(data_dir: Path, **settings: Any) -> Iterator[DrivenMember]:
-    """Start a member alone on `data_dir`, with fields of `Config`."""
+    """Start a single member on `data_dir`. `settings` are fields of `Config`."""
     config = Config(**settings)
     built = build_member(
         config,

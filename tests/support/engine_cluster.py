@@ -1,4 +1,7 @@
-"""Engines joined by a network that a seed delays, loses and reorders."""
+"""Engines on a simulated network that randomly delays, drops and reorders messages.
+
+A seed makes each run repeatable.
+"""
 
 from collections.abc import Callable
 from random import Random
@@ -17,16 +20,16 @@ _EXCHANGES_MAX = 1000
 
 
 def member(number: int) -> Member:
-    """Return one of the founders: ids and URLs are small numbers."""
+    """Return a member whose ID, name and URLs are derived from `number`."""
     name = f"m{number}"
     return Member(number, (f"http://{name}:2380",), name, (f"http://{name}:2379",))
 
 
 class EngineCluster:
-    """Members 1, 2, ... in memory.
+    """An in-memory cluster with the member IDs 1, 2, ...
 
-    loss: share of the messages that get lost.
-    late: share of the messages that come a tick later, and so are overtaken.
+    loss: the fraction of messages that are dropped.
+    late: the fraction of messages that are delayed by one tick, and so reordered.
     """
 
     def __init__(
@@ -47,7 +50,7 @@ class EngineCluster:
         """The members that run, by id."""
         self._stopped: dict[int, EngineRig] = {}
         self.cut_off: set[int] = set()
-        """Members whose messages get lost, both ways."""
+        """The partitioned members. Messages to and from them are dropped."""
         self._delayed: list[tuple[Message, Any]] = []
         self._active_since_s: dict[int, float] = {}
         for founder in founders:
@@ -76,19 +79,19 @@ class EngineCluster:
         del self._active_since_s[member_id]
 
     def restart(self, member_id: int) -> EngineRig:
-        """Start a stopped member again with what was durable."""
+        """Restart a stopped member from its durable state."""
         rig = self._stopped.pop(member_id).restarted()
         self._start(member_id, rig)
         return rig
 
     def active_since_s(self, member_id: int) -> float | None:
-        """Return since when a member runs; see `Connections`."""
+        """Return when a member started, or None if it is stopped; see `Connections`."""
         return self._active_since_s.get(member_id)
 
     # ---- time
 
     def tick(self) -> None:
-        """Let a heartbeat interval pass, and all that follows from it happen."""
+        """Advance by one heartbeat interval, and process the resulting messages."""
         self.clock.advance(TICK_S)
         for rig in self.rigs.values():
             rig.engine.tick()
@@ -158,7 +161,7 @@ class EngineCluster:
         ticks_max: int = 300,
         what: str = "the cluster",
     ) -> None:
-        """Let time pass until `claim` holds."""
+        """Tick until `claim()` is true."""
         for _ in range(ticks_max):
             if claim():
                 return
@@ -169,7 +172,7 @@ class EngineCluster:
 
     @property
     def leader_id(self) -> int:
-        """The leader that a quorum follows; 0: none."""
+        """The ID of the leader that a quorum follows, or 0 if there is none."""
         seen = [rig.engine.leader_id for rig in self.rigs.values()]
         founders = len(self._config["founders"])
         for member_id in self.rigs:
@@ -185,14 +188,14 @@ class EngineCluster:
         return self
 
     def ask(self, ask: Callable[[], list[Any]]) -> Any:
-        """Run until a request is answered; return the answer."""
+        """Send a request with `ask`, run until it has a response, and return that."""
         answers = ask()
         self.run_until(lambda: answers)
         [answer] = answers
         return answer
 
     def settle(self) -> dict[str, Any]:
-        """Run until all members have applied the same; return their common state."""
+        """Run until all members have applied all entries; return their common state."""
         self.run_until(
             lambda: (
                 len({r.engine.applied_index for r in self.rigs.values()}) == 1

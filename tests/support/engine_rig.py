@@ -1,4 +1,4 @@
-"""A whole engine with a pretended disk, driven turn by turn without waiting."""
+"""A whole engine on a simulated disk, which the test drives synchronously."""
 
 from random import Random
 from typing import Any
@@ -29,7 +29,7 @@ MEMBER = Member(
 
 
 class MemoryLog:
-    """What the log files would hold, and how much of it a power failure leaves."""
+    """An in-memory WAL that tracks which contents would survive a power failure."""
 
     def __init__(self) -> None:
         self.snapshot = Snapshot()
@@ -56,14 +56,14 @@ class MemoryLog:
         self.sync()
 
     def crashed(self) -> "MemoryLog":
-        """Return what is left of it when the power goes now."""
+        """Return a copy with only the synced contents, as after a power failure."""
         left = MemoryLog()
         left.snapshot, left.hard_state, left.entries = self._durable
         left.sync()
         return left
 
     def storage(self) -> MemoryStorage:
-        """Return raft's storage as a start fills it."""
+        """Return a raft storage loaded from this log, as at startup."""
         storage = MemoryStorage()
         if not self.snapshot.is_empty:
             storage.apply_snapshot(self.snapshot)
@@ -75,8 +75,8 @@ class MemoryLog:
 class EngineRig:
     """An engine, its log, its backend and its clock.
 
-    `ask` only puts a request in; `propose` and the words below it also drive the
-    engine until it is quiet and return the one answer.
+    `ask` only submits a request. `propose` and its wrappers, such as `put`, also run
+    the engine until it is idle, and return the response.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class EngineRig:
         self.outbox: list[Message] = []
         """Messages to other members, in the order of sending."""
         self.databases: dict[int, Any] = {}
-        """Content of a backend as received with a raft snapshot, by its index."""
+        """The backend contents received with each raft snapshot, by snapshot index."""
         self.engine.restore()
         if storage.last_index() == 0 and not joins:
             self.engine.bootstrap()
@@ -121,14 +121,14 @@ class EngineRig:
     # ---- driving
 
     def started(self) -> "EngineRig":
-        """Campaign and run until quiet, as a server does before clients come."""
+        """Campaign and run until idle, as a server does before it accepts clients."""
         self.engine.campaign_soon()
         self.run()
         assert self.engine.is_serving
         return self
 
     def turn(self) -> bool:
-        """Do one turn, if there is anything to do; tell whether there was."""
+        """Run one iteration of the Ready loop; return whether raft had any work."""
         ready = self.engine.ready()
         if ready is None:
             return False
@@ -152,15 +152,15 @@ class EngineRig:
         return True
 
     def run(self) -> None:
-        """Turn until there is nothing to do, then check everything."""
+        """Run the Ready loop until the engine is idle, then check all invariants."""
         settle(self.turn, "raft's Ready loop")
         self.check()
 
     def restarted(self, *, crash: bool = True) -> "EngineRig":
-        """Return a rig over what is left: not started, with the same clock.
+        """Return a new, unstarted rig with this rig's durable state and clock.
 
         Args:
-            crash: the power fails: what was not synced or committed is gone.
+            crash: simulate a power failure, which loses unsynced and uncommitted data.
         """
         if not crash:
             self.backend.commit()
@@ -174,7 +174,7 @@ class EngineRig:
     # ---- requests
 
     def ask(self, kind: RequestKind, message: Body) -> list[Any]:
-        """Put a request in; the list gets its answer when there is one."""
+        """Propose a request. Return a list to which its response will be appended."""
         answers: list[Any] = []
         self.engine.propose(kind, message.SerializeToString(), answers.append)
         return answers
@@ -217,21 +217,21 @@ class EngineRig:
         return self.propose(RequestKind.ALARM, message)
 
     def renew(self, lease_id: int) -> list[Any]:
-        """Ask for a renewal; the list gets its answer when there is one."""
+        """Request a lease renewal. Return a list that will receive the response."""
         answers: list[Any] = []
         self.engine.renew(lease_id, answers.append)
         return answers
 
     def read(self) -> list[Any]:
-        """Ask for a read point; the list gets its answer when there is one."""
+        """Request a read index. Return a list that will receive the response."""
         answers: list[Any] = []
         self.engine.read(answers.append)
         return answers
 
-    # ---- what is there
+    # ---- inspection
 
     def state(self) -> dict[str, Any]:
-        """Return everything that the log decides, in comparable form."""
+        """Return the replicated state, as a dict for comparisons."""
         engine = self.engine
         return {
             "revision": engine.store.current_revision,
@@ -247,7 +247,7 @@ class EngineRig:
         }
 
     def check(self) -> None:
-        """Hold every component against itself and against the backend."""
+        """Check each component's invariants, and its consistency with the backend."""
         engine, batch_tx = self.engine, self.backend.batch_tx
         check_invariants(engine._raft)
         check_invariants(engine._raft_storage)

@@ -1,11 +1,11 @@
-"""What a directory looks like from outside, to see whether anything has changed."""
+"""A fingerprint of a directory tree, for detecting any change to it."""
 
 import hashlib
 from pathlib import Path
 
 
 def fingerprint(root: Path) -> dict[str, tuple[int, int, bytes]]:
-    """Return time, mode and checksum of everything below a directory, by path."""
+    """Return the mtime, mode and checksum of everything below a directory, by path."""
     found = {}
     for path in [root, *sorted(root.rglob("*"))]:
         content = b"" if path.is_dir() else hashlib.sha256(path.read_bytes()).digest()

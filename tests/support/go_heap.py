@@ -10,9 +10,10 @@ EXACT_PROFILE = {"GODEBUG": "memprofilerate=4096"}
 
 
 def sampling_error(release, size_bytes):
-    """Three standard deviations of a size in a profile that ignores `EXACT_PROFILE`.
+    """Return the sampling error of a heap profile: 3 standard deviations, in bytes.
 
-    Go does so before 1.20, and etcd 3.4 is built with such a Go.
+    It applies only to etcd 3.4. That release is built with a Go older than 1.20, which
+    ignores `EXACT_PROFILE`.
     """
     return 3 * sqrt(size_bytes * 512 * 1024) if release.startswith("3.4") else 0
 

@@ -1,7 +1,8 @@
-"""HTTP/2 and gRPC by hand: what no well-behaved client library would send.
+"""Raw HTTP/2 and gRPC frames, for input that no client library would send.
 
-Nothing is awaited and nothing is checked: the caller says what goes out, and reads
-what comes back as frames. Headers are literals, so there is no table to keep.
+The caller chooses the bytes to send and reads the server's frames. This module neither
+waits for a handshake nor validates anything. Headers are HPACK literals, so no dynamic
+table is needed.
 """
 
 import select
@@ -20,7 +21,7 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 PADDED, HAS_PRIORITY = 0x8, 0x20
 
 FRAME_BYTES_MAX = 16_384
-"""What a peer must take without having said so."""
+"""HTTP/2's default maximum frame size, which every peer must accept."""
 
 SECONDS_MAX = 10.0
 
@@ -39,7 +40,7 @@ def setting(identifier: int, value: int) -> bytes:
 def header_block(path: str, extra: Iterable[tuple[bytes, bytes]] = ()) -> bytes:
     """Encode the headers of a gRPC call."""
     return b"".join(
-        # A literal without a name from the table: two strings.
+        # An HPACK literal field with a new name: the name, then the value.
         b"\x00%b%b%b%b" % (_length(name), name, _length(value), value)
         for name, value in (
             (b":method", b"POST"),
@@ -82,7 +83,7 @@ def call(stream: int, path: str, body: bytes, *, end_stream: bool = True) -> byt
 
 
 def _length(data: bytes) -> bytes:
-    """Encode the length of a string as HPACK does, in 7 bits and more."""
+    """Encode the length of a string as an HPACK integer with a 7-bit prefix."""
     rest = len(data) - 127
     if rest < 0:
         return bytes((len(data),))
@@ -95,23 +96,23 @@ def _length(data: bytes) -> bytes:
 
 
 class Wire:
-    """A connection to a server, as bytes; it is closed when the block ends.
+    """A raw TCP connection to a server, closed at the end of a `with` block.
 
     Args:
-        opening: sent at once.
+        opening: bytes to send immediately after connecting.
     """
 
     def __init__(self, port: int, opening: bytes = b"") -> None:
         self._socket = socket.create_connection(("127.0.0.1", port), SECONDS_MAX)
         self._received = bytearray()
         self.is_open = True
-        """Whether the server has not hung up, as far as it was looked at."""
+        """False once a read or write has found the connection closed."""
         if opening:
             self.send(opening)
 
     @classmethod
     def http2(cls, port: int, *frames: bytes) -> Self:
-        """Open a connection, with the settings that every client begins with."""
+        """Connect, and send the HTTP/2 preface, an empty SETTINGS and `frames`."""
         return cls(port, PREFACE + frame(SETTINGS) + b"".join(frames))
 
     def __enter__(self) -> Self:
@@ -126,21 +127,21 @@ class Wire:
         self.close()
 
     def close(self) -> None:
-        """Close without a farewell."""
+        """Close the socket without sending GOAWAY."""
         self._socket.close()
 
     def reset_on_close(self) -> None:
-        """Let the close be a reset."""
+        """Make `close` send a TCP reset."""
         now = struct.pack("ii", 1, 0)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, now)
 
     def half_close(self) -> None:
-        """Say, as TCP does, that no more will come."""
+        """Shut down the sending side of the socket."""
         with suppress(OSError):  # it is closed already
             self._socket.shutdown(socket.SHUT_WR)
 
     def send(self, data: bytes) -> bool:
-        """Send; False: the server has hung up, or takes no more."""
+        """Send `data`. Return False if the server has closed or stopped reading."""
         try:
             self._socket.sendall(data)
         except OSError:
@@ -148,13 +149,14 @@ class Wire:
         return self.is_open
 
     def pour(self, data: bytes, *, reading: bool = True, stall_s: float = 2.0) -> int:
-        """Send as long as it is taken, throwing away what comes back.
+        """Send as much of `data` as the server accepts, and discard its responses.
 
         Args:
-            reading: False: leave what comes back to the server.
-            stall_s: give up when nothing has moved for so long.
+            reading: if False, do not read the responses, so that they pile up.
+            stall_s: give up after this many seconds without progress.
+
         Returns:
-            Bytes that were taken.
+            The number of bytes sent.
         """
         view, sent = memoryview(data), 0
         self._socket.setblocking(False)
@@ -177,7 +179,7 @@ class Wire:
         return sent
 
     def wait_end(self, seconds_max: float = SECONDS_MAX) -> bool:
-        """Read until the server hangs up; False: not in time."""
+        """Read until the server closes the connection. Return False on a timeout."""
         deadline = time.monotonic() + seconds_max
         try:
             while self.is_open and (left := deadline - time.monotonic()) > 0:
@@ -191,7 +193,7 @@ class Wire:
         return not self.is_open
 
     def look(self) -> list[tuple[int, int]]:
-        """Return (kind, stream) of the frames that have come; wait for none."""
+        """Return (kind, stream) for each newly received frame, without blocking."""
         self._socket.setblocking(False)
         try:
             while received := self._socket.recv(1 << 16):
@@ -213,7 +215,7 @@ class Wire:
         return found
 
     def frames(self) -> Iterator[tuple[int, int, int, bytes]]:
-        """Yield (kind, flags, stream, payload) as they come, until the end.
+        """Yield (kind, flags, stream, payload) per frame until the server closes.
 
         Raises:
             TimeoutError: nothing came in time.
@@ -225,7 +227,7 @@ class Wire:
             yield head[3], head[4], int.from_bytes(head[5:9], "big"), payload
 
     def wait_frame(self, kind: int, stream: int) -> bytes | None:
-        """Return the payload of the next such frame; None: the server hung up."""
+        """Return the next matching frame's payload, or None if the server closes."""
         for found, _, number, payload in self.frames():
             if (found, number) == (kind, stream):
                 return payload

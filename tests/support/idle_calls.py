@@ -1,4 +1,4 @@
-"""Opens streaming calls to a server and leaves them open until its input ends.
+"""Opens streaming calls to a server, and keeps them open until stdin is closed.
 
 python -m tests.support.idle_calls ENDPOINT COUNT
 """
@@ -11,7 +11,7 @@ from tests.support.api_client import ApiClient
 
 
 def main(endpoint: str, count: str) -> None:
-    """Say `open` when the server has answered all of them."""
+    """Open `count` calls, and print `open` once each has had a response."""
     client = ApiClient(endpoint)
     watch = client.channel.unary_stream(
         "/grpc.health.v1.Health/Watch",
@@ -24,7 +24,7 @@ def main(endpoint: str, count: str) -> None:
     sys.stdout.write("open\n")
     sys.stdout.flush()
     sys.stdin.read()
-    os._exit(0)  # without telling the server call by call
+    os._exit(0)  # exit without canceling each call
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Seeded key sets, in the shapes that applications give them."""
+"""Generates seeded key sets that follow the naming patterns of real applications."""
 
 from collections.abc import Iterator
 from itertools import count

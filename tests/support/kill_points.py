@@ -39,7 +39,8 @@ class Files:
             if entry.is_dir():
                 self.contents[name] = None
                 self._read(entry, f"{name}/")
-            elif name.endswith("-lock"):  # closing it would release LMDB's lock
+            # Opening and closing it would release LMDB's lock.
+            elif name.endswith("-lock"):
                 self.contents[name] = b""
             else:
                 with _open(entry, "rb", buffering=0) as file:
@@ -97,11 +98,14 @@ class KillPoints(list):
         self.look()
 
     def fullest(self):
-        """Return the files of the last point that has the most of them."""
+        """Return the files of the point with the most files; the latest wins a tie."""
         return max(reversed(self), key=lambda each: len(each.files.contents)).files
 
     def look(self, *_):
-        """Add a point if a file has changed. LMDB writes in C: call it on a commit."""
+        """Record a kill point if a file has changed.
+
+        Call this after each backend commit, because LMDB's writes are not intercepted.
+        """
         files = Files(self._root)
         if files.contents != self._last.contents:
             self.append(KillPoint(files, files.changes_since(self._last), place()))
@@ -110,7 +114,7 @@ class KillPoints(list):
 
 @contextmanager
 def file_calls(before, after=lambda name: None):
-    """Pass the name of each call that may change a file to two callbacks."""
+    """Call `before(name)` and `after(name)` around calls that may change a file."""
 
     def intercept(name, real):
         def call(*arguments, **options):
@@ -129,7 +133,7 @@ def file_calls(before, after=lambda name: None):
 
 @contextmanager
 def work_steps(callback):
-    """Call back wherever long work yields."""
+    """Call `callback` whenever a multi-step operation yields between steps."""
     steps.add_observer(callback)
     try:
         yield
@@ -138,7 +142,7 @@ def work_steps(callback):
 
 
 def place(frames=None):
-    """Return miniet's innermost frames, by default those of the current stack."""
+    """Format the innermost miniet frames of `frames`, or of the current stack."""
     found = [
         f"{frame.f_code.co_name} ({Path(*module.split('.'))}.py:{line})"
         for frame, line in frames or walk_stack(sys._getframe())

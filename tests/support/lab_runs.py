@@ -21,7 +21,7 @@ TARGETS = pytest.mark.parametrize(
 
 
 def run(scenario: Scenario, target: str, scale: float) -> Run:
-    """Do an experiment; its report fits a terminal and survives being saved."""
+    """Run an experiment; check that it fits 80 columns and round-trips through JSON."""
     result = run_scenario(scenario, Options(target=target_of(target), scale=scale))
     assert max(map(len, render(result).splitlines())) <= 80
     assert_readable(result)
@@ -33,7 +33,10 @@ def run(scenario: Scenario, target: str, scale: float) -> Run:
 
 
 def assert_readable(result):
-    """The text has at most three sentences, one unsplit table and 30 lines."""
+    """Check that the summary fits 30 lines of 80 columns and has exactly one table.
+
+    The first paragraph of the verdict may have at most three sentences.
+    """
     text = write(summary_page(result))
     lines = text.splitlines()
     assert len(lines) <= 30, text

@@ -1,4 +1,4 @@
-"""The lessor as far as the store needs one: leases that exist, keys they hold."""
+"""A minimal lessor for store tests, which tracks only leases and their keys."""
 
 from miniet.errors import RequestError
 
@@ -8,7 +8,7 @@ class NoSuchLeaseError(RequestError):
 
 
 class LeaseStub:
-    """Leases without time."""
+    """A lessor whose leases never expire."""
 
     def __init__(self, *lease_ids: int) -> None:
         self.keys_of: dict[int, set[bytes]] = {id: set() for id in lease_ids}

@@ -1,18 +1,18 @@
-"""Is there an order in which a sequential server would have given these answers?
+"""A linearizability checker for histories of concurrent calls.
 
-Clients call at the same time; each call has a begin, an end and an answer. The
-history is linearizable if every call can be given one moment between its begin and
-its end so that the calls, carried out one by one in the order of their moments,
-are answered as they were. A call without an answer (its client was cut off) may
-take effect at any moment after its begin, or never.
+Each call has a start time, an end time and a response. A history is linearizable if
+each call can be assigned an instant between its start and its end, such that running
+the calls sequentially in that order gives the observed responses. A call without a
+response (its client was disconnected) may take effect at any time after its start, or
+never.
 
-The search is Wing and Gong's with Lowe's memory: take any call that no other one
-must precede, carry it out if its answer fits, go on; at a dead end go back. The
-same calls carried out with the same state after them are tried only once.
+The search is Wing and Gong's algorithm with Lowe's memoization. It picks a call that no
+remaining call must precede, applies it if its response matches, and backtracks at a
+dead end. Each combination of applied calls and resulting state is tried only once.
 
 Sources: J. Wing, C. Gong, Testing and Verifying Concurrent Objects, 1993; G. Lowe,
-Testing for Linearizability, 2017. Of what is published for Python nothing is kept
-up; Porcupine (Go) and Knossos (Clojure) do the same as this.
+    Testing for Linearizability, 2017. Porcupine (Go) and Knossos (Clojure) do the same
+    job. No published Python checker is maintained.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
@@ -27,8 +27,9 @@ State = TypeVar("State")
 class Operation:
     """One call as its client saw it.
 
-    answer: in any form that the specification understands; None: none came.
-    ended_s: when it came; `inf` without one.
+    answer: the response, in any form that the specification understands, or None if no
+        response arrived.
+    ended_s: when the response arrived, or `inf` if it never did.
     """
 
     client: str
@@ -44,12 +45,13 @@ class Operation:
 
 @dataclass(frozen=True)
 class Specification(Generic[State]):
-    """What a sequential server does.
+    """The behavior of a sequential server.
 
-    step: the state after an operation, the very one given if nothing changes; None:
-        it would have answered otherwise. For an operation without an answer: the
-        state if it takes effect; None: it has none now. What is given is not changed.
-    key: what tells two states apart.
+    step: returns the state after an operation, without mutating its argument. It must
+        return the same object if nothing changes, and None if the server would have
+        responded differently. For an operation without a response, it returns the state
+        after the operation takes effect, or None if it would have no effect now.
+    key: returns a hashable value that identifies a state.
     """
 
     initial: State
@@ -59,14 +61,14 @@ class Specification(Generic[State]):
 
 @dataclass
 class Verdict(Generic[State]):
-    """What the search found.
+    """The result of the search.
 
-    order: the operations in an order that explains the history; where there is
-        none, the longest that explains a part of it.
-    state: after `order`.
-    stuck: the answered operations of which one had to come next, and none could.
-    is_decided: False if the search was given up.
-    steps: operations carried out to find it.
+    order: a valid linearization or, if there is none, the longest valid partial one.
+    state: the state after the operations in `order`.
+    stuck: the completed operations that were candidates to follow `order`, none of
+        which fits.
+    is_decided: False if the search reached its step limit.
+    steps: how many operations the search applied to find this result.
     """
 
     order: list[Operation]
@@ -85,14 +87,15 @@ def check(
     specification: Specification[State],
     steps_max: int = 20_000,
 ) -> Verdict[State]:
-    """Search for an order that explains all operations.
+    """Search for a linearization of the operations.
 
     Args:
-        steps_max: carried out at most; the search can take exponentially many.
+        steps_max: give up after applying this many operations, because the search can
+            take exponential time.
     """
     search = _Search(operations, specification)
     best: Verdict[State] = Verdict([], specification.initial)
-    # One iterator per operation carried out, of what may come next.
+    # A stack with one iterator per search depth, over the possible next operations.
     open_choices = [search.next_steps(0, specification.initial)]
     order: list[Operation] = []
     done, answered_best, steps = [0], -1, 0
@@ -127,7 +130,7 @@ def check(
 
 
 class _Search(Generic[State]):
-    """Which operations may come next, and which states were seen."""
+    """Finds the operations that may come next, and remembers the visited states."""
 
     def __init__(
         self, operations: Sequence[Operation], specification: Specification[State]
@@ -141,20 +144,20 @@ class _Search(Generic[State]):
         self._answered_mask = sum(1 << position for position in self._answered)
 
     def answered_count(self, done: int) -> int:
-        """How many of those done have an answer."""
+        """Count the operations in the bit mask `done` that have a response."""
         return (done & self._answered_mask).bit_count()
 
     def candidates(self, done: int) -> list[Operation]:
-        """The answered operations of which one must come next."""
+        """Return the operations that have a response and may be linearized next."""
         positions, _ = self._next_answered(done)
         return [self.operations[position] for position in positions]
 
     def next_steps(self, done: int, state: State) -> Iterator[tuple[int, State]]:
-        """Carry out each operation that may come next and whose answer fits.
+        """Yield (position, new state) for each operation that can be applied next.
 
-        Those without an answer come last: only where nothing else goes on must one
-        of them have had its effect. One that leaves the state as it is (a read) is
-        the only choice: in any order that has it later it may stand here as well.
+        Operations without a response are tried last, because they are needed only if no
+        other choice works. After a matching operation that changes nothing (a read), no
+        alternative is tried: any valid order stays valid if that read is moved here.
         """
         positions, latest_s = self._next_answered(done)
         if not positions:
@@ -178,10 +181,13 @@ class _Search(Generic[State]):
                 return
 
     def _next_answered(self, done: int) -> tuple[list[int], float]:
-        """Answered operations that none left precedes; and the first end of them."""
+        """Return the positions of the `candidates`, and their earliest end time.
+
+        An operation qualifies if no remaining operation ended before it began.
+        """
         positions: list[int] = []
         first_end_s = inf
-        # Those done are a prefix but for the few that overlap.
+        # The applied operations form a prefix, except for a few concurrent ones.
         left = ~done & self._answered_mask
         while left:
             position = (left & -left).bit_length() - 1

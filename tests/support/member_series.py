@@ -11,13 +11,13 @@ HOUR, DAY = 3600, 86400
 WATCHER_BYTES = 500
 _SNAPSHOT_COUNT, _CATCH_UP = 100_000, 5000
 _DRIFT = 37_000
-"""On an old cluster, snapshots no longer fall on multiples of their count."""
+"""An index offset: on an old cluster, snapshots are not at multiples of the count."""
 _RANGE = '{grpc_method="Range"}'
 
 
 @dataclass
 class Load:
-    """What happens during one step."""
+    """The load on the member during one sampling interval."""
 
     writes_per_s: int = 20
     value_bytes: int = 1200
@@ -31,7 +31,7 @@ class Load:
 
 
 def list_burst(at_s, step_s, *, restarts=True):
-    """Return a load whose lists grow for three steps, the last at `at_s`."""
+    """Return a load function whose Range responses grow for 3 steps, up to `at_s`."""
 
     def load(now_s):
         steps = (now_s - at_s) // step_s

@@ -1,7 +1,7 @@
-"""A page store in memory, as `mvcc.ports` describes one; strict about its rules.
+"""An in-memory backend that strictly enforces the contract in `mvcc.ports`.
 
-Views that were handed out are released at the next write, and a write during a
-walk raises: what breaks the contract fails here and not only on LMDB.
+Each write releases the memoryviews returned earlier, and a write during an iteration
+raises. So code that breaks the contract fails here too, and not only on LMDB.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -70,7 +70,7 @@ class _Read:
 
 
 class MemoryReadTx(_Read):
-    """A pinned state."""
+    """A read transaction on a copy of the committed data."""
 
     def close(self) -> None:
         self._buckets = {}
@@ -83,9 +83,9 @@ class MemoryBatchTx(_Read):
         super().__init__(buckets)
         self.pending: list[tuple[bytes, bytes, bytes | None]] = []
         self.writes_left: int | None = None
-        """Writes that will still succeed; None: all of them."""
+        """How many more writes succeed. None means no limit."""
         self.failure: Exception = DataError("the disk is gone")
-        """What the other writes raise."""
+        """The exception that a write raises once `writes_left` is 0."""
 
     def _write(self, bucket: bytes, key: bytes, value: bytes | None) -> None:
         if self._walks:
@@ -126,9 +126,9 @@ def _copy(buckets: dict[bytes, Pairs]) -> dict[bytes, Pairs]:
 
 
 class MemoryBackend:
-    """Committed pairs, and the batch transaction over them.
+    """The committed key-value pairs, and the open batch transaction on top of them.
 
-    size_bytes: whatever a test says; nothing here makes it grow.
+    size_bytes: set by the test. Writes do not change it.
     """
 
     BATCH_LIMIT = 10_000
@@ -174,7 +174,7 @@ class MemoryBackend:
         self._batch_tx.pending.clear()
 
     def replace(self, committed: dict[bytes, Pairs]) -> None:
-        """Take these pairs instead of all that is there."""
+        """Replace all contents with `committed`."""
         self._committed = _copy(committed)
         self._batch_tx._buckets = _copy(committed)
         self._batch_tx.pending.clear()

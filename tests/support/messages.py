@@ -31,7 +31,7 @@ def modules() -> list[ModuleType]:
 
 
 def message_classes() -> list[type[Message]]:
-    """Return every message class that stands at the top of a module."""
+    """Return all top-level message classes."""
     return [
         GetMessageClass(descriptor)
         for module in modules()
@@ -40,7 +40,7 @@ def message_classes() -> list[type[Message]]:
 
 
 def random_message(descriptor: Any, random: Random, depth: int = 0) -> Message:
-    """Set about half of the fields, zeros and extremes among the values."""
+    """Return a message with about half its fields set, some to zero or extremes."""
     message = GetMessageClass(descriptor)()
     for field in descriptor.fields:
         if random.random() < 0.5 or depth == DEPTH_MAX:

@@ -1,4 +1,4 @@
-"""Tells `.ci/run` which programs are missing, and fails without any real etcd.
+"""Reports missing programs to `.ci/run`, and fails if no real etcd is installed.
 
 python -m tests.support.missing_programs etcd|all
 """

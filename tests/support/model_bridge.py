@@ -1,4 +1,4 @@
-"""Between the model and miniet: the same requests, answers and refusals in both."""
+"""Converts requests, responses and errors between the model and miniet."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -46,9 +46,9 @@ REFUSALS: dict[type[RequestError], Reason] = {
 
 
 def outcome(call: Callable[[], Any]) -> Any:
-    """Return the answer, or the refusal, to a call of the model or of miniet.
+    """Call the model or miniet, and return the result in a comparable form.
 
-    Both come out as tuples and the model's words, so that they can be compared.
+    A key-value response becomes a tuple, and an error becomes the model's `Reason`.
     """
     try:
         return plain(call())
@@ -59,7 +59,7 @@ def outcome(call: Callable[[], Any]) -> Any:
 
 
 def plain(answer: Any) -> Any:
-    """Bring an answer of the model or of miniet into the form of both."""
+    """Convert a response or error of the model or of miniet to their common form."""
     match answer:
         case RequestError():
             return REFUSALS[type(answer)]
@@ -89,7 +89,7 @@ def plain(answer: Any) -> Any:
 
 
 def _plain_txn(succeeded: bool, answers: Iterable[Any]) -> tuple[Any, ...]:
-    """Leave out the revisions of nested txns, which no client gets."""
+    """Convert a txn response, omitting nested txns' revisions, which no client gets."""
     parts = [
         _plain_txn(answer.succeeded, answer.answers)
         if isinstance(answer, TxnAnswer)
@@ -106,7 +106,7 @@ def _decoded(kvs: Iterable[bytes | memoryview]) -> list[KeyValue]:
 
 
 def key_value(pair: Change) -> KeyValue:
-    """Return a pair of the model as miniet decodes it."""
+    """Convert a key-value pair of the model to miniet's `KeyValue`."""
     assert pair.value is not None
     return KeyValue(
         pair.key,
@@ -119,10 +119,10 @@ def key_value(pair: Change) -> KeyValue:
 
 
 def query(request: Range) -> RangeQuery:
-    """Return a range as the store is asked for it."""
+    """Convert the model's `Range` request to the store's `RangeQuery`."""
     fields: dict[str, Any] = vars(request) | {
         "sort_order": SortOrder(request.sort_order),
         "sort_target": SortTarget(request.sort_target),
     }
-    del fields["serializable"]  # the server decides that, not the store
+    del fields["serializable"]  # handled by the server, not by the store
     return RangeQuery(**fields)

@@ -1,4 +1,4 @@
-"""Valid messages spoilt: what a decoder meets that no encoder made."""
+"""Corrupts valid protobuf messages, for fuzzing decoders."""
 
 from collections.abc import Callable
 from random import Random
@@ -9,14 +9,14 @@ _HUGE = (127, 128, 255, 2**14, 2**21, 2**28, 2**31 - 1, 2**31, 2**32, 2**63, 2**
 
 
 def mutated(data: bytes, random: Random) -> bytes:
-    """Spoil a message in one to three ways, now and then in none."""
+    """Apply zero to three random corruptions to an encoded message."""
     for _ in range(random.randrange(4)):
         data = random.choice(_WAYS)(data, random)
     return data
 
 
 def _flip(data: bytes, random: Random) -> bytes:
-    """One bit is another: a wire type, a field number, a length or what it holds."""
+    """Flip one bit, which may be in a wire type, field number, length or payload."""
     if not data:
         return b"\x80"
     position = random.randrange(len(data))
@@ -29,13 +29,13 @@ def _cut(data: bytes, random: Random) -> bytes:
 
 
 def _repeat(data: bytes, random: Random) -> bytes:
-    """A piece comes twice, or very often: lengths, tags, whole fields."""
+    """Repeat a random slice once or many times."""
     start, end = _span(data, random)
     return data[:end] + data[start:end] * random.choice((1, 1, 1, 300)) + data[end:]
 
 
 def _lengthen(data: bytes, random: Random) -> bytes:
-    """A huge number where another was, perhaps a length; perhaps one that overflows."""
+    """Replace one byte, possibly a length, with a large or overflowing varint."""
     position = random.randrange(len(data) + 1)
     number = varint(random.choice(_HUGE))
     if random.random() < 0.2:
@@ -44,7 +44,7 @@ def _lengthen(data: bytes, random: Random) -> bytes:
 
 
 def _unknown(data: bytes, random: Random) -> bytes:
-    """A field of any number and wire type, with something behind it or nothing."""
+    """Insert a tag with a random field number and wire type, and maybe a value."""
     number = random.choice((0, 1, 2, 5, 15, 63, 64, 2047, 2**28))
     tag = varint(number << 3 | random.randrange(8))
     value = random.choice((b"", b"\x00", b"\x03abc", bytes(8), b"\xff" * 9))
@@ -53,7 +53,7 @@ def _unknown(data: bytes, random: Random) -> bytes:
 
 
 def _nest(data: bytes, random: Random) -> bytes:
-    """The message in a field of itself, many times."""
+    """Wrap the message in up to 500 levels of length-delimited fields."""
     tag = bytes((random.randrange(1, 16) << 3 | 2,))
     for _ in range(random.choice((1, 2, 50, 99, 100, 101, 500))):
         data = tag + varint(len(data)) + data
@@ -61,13 +61,13 @@ def _nest(data: bytes, random: Random) -> bytes:
 
 
 def _group(data: bytes, random: Random) -> bytes:
-    """Groups, which proto3 does not know: open, closed, nested, or closed unopened."""
+    """Append group tags, which proto3 does not support, maybe nested or unclosed."""
     depth = random.choice((1, 2, 99, 100, 101, 1000))
     return data + b"\x63" * depth + b"\x64" * random.choice((0, 1, depth))
 
 
 def _misspell(data: bytes, random: Random) -> bytes:
-    """Bytes that are no UTF-8, in the place of others."""
+    """Overwrite a random slice with invalid UTF-8."""
     start, end = _span(data, random)
     wrong = random.choice((b"\xff", b"\xc0\x80", b"\xed\xa0\x80", b"\xf8\x88\x80\x80"))
     return data[:start] + (wrong * 100)[: end - start] + data[end:]

@@ -1,7 +1,8 @@
-"""Servers forked from a process that has imported miniet: a start costs 0.1 s, not 0.4.
+"""Forks servers from a process, the nursery, that has already imported miniet.
 
-For tests that start servers by the dozen. What runs from the fork on is what
-`miniet serve` runs; a kill during the start finds it at its files, not at imports.
+A startup then takes 0.1 s instead of 0.4 s, which helps tests that start dozens of
+servers. After the fork, the child runs the same code as `miniet serve`. A kill during
+startup therefore interrupts file operations rather than imports.
 """
 
 import functools
@@ -18,7 +19,7 @@ _ROOT = Path(__file__).parents[2]
 
 
 class Nursery:
-    """The process that forks; one command a line goes in, one answer a line out."""
+    """The process that forks servers. Each command and response is a line of JSON."""
 
     def __init__(self) -> None:
         self._process = subprocess.Popen(
@@ -30,7 +31,7 @@ class Nursery:
         )
 
     def ask(self, *command: object) -> int | None:
-        """Send one command and return its answer."""
+        """Send one command and return its response."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(json.dumps(command) + "\n")
@@ -41,7 +42,7 @@ class Nursery:
 
 @functools.cache
 def the_nursery() -> Nursery:
-    """Return the one of this run; it ends when its standard input does."""
+    """Return the shared nursery, which exits when its stdin is closed."""
     return Nursery()
 
 
@@ -84,7 +85,10 @@ def _poll(pid: int) -> int | None:
 
 
 def _serve_commands() -> list[str] | None:
-    """Carry out commands until there are no more; returns the arguments of a child."""
+    """Run commands from stdin.
+
+    Return the server's arguments in a forked child, or None in the parent at EOF.
+    """
     for line in sys.stdin:
         command, *rest = json.loads(line)
         if command == "poll":
@@ -102,7 +106,7 @@ def _serve_commands() -> list[str] | None:
 
 
 def _become_a_server(log_path: str) -> None:
-    """Let go of the nursery's pipes, and say everything into the log."""
+    """Detach from the nursery's pipes, and redirect stdout and stderr to the log."""
     nothing = os.open(os.devnull, os.O_RDONLY)
     log = os.open(log_path, os.O_WRONLY | os.O_APPEND)
     os.dup2(nothing, 0)
@@ -113,16 +117,16 @@ def _become_a_server(log_path: str) -> None:
 
 
 def main() -> None:
-    """Be the nursery."""
-    # All that a server imports, so that its children need not.
+    """Run the nursery process."""
+    # Import everything that a server needs, so that the children do not have to.
     import miniet.cli.group
     import miniet.cli.serve
     import miniet.server.http.pages
 
     for name in [name for name in os.environ if name.startswith("ETCD_")]:
         del os.environ[name]
-    # A thread would not be in the children; grpcio starts none before its first use.
-    assert len([*Path("/proc/self/task").glob("*")]) <= 1  # none without /proc
+    # Threads do not survive a fork. grpcio starts none before it is first used.
+    assert len([*Path("/proc/self/task").glob("*")]) <= 1  # 0 if there is no /proc
     arguments = _serve_commands()
     if arguments is not None:
         miniet.cli.group.main(arguments, prog_name="miniet")

@@ -4,7 +4,8 @@ with PipelinedClient("127.0.0.1:2379") as client:
     calls = [client.begin("Range", request) for request in requests]
     answers = [call.answer() for call in calls]
 
-Calls are sent together, and responses are read, when the caller waits for one.
+The client sends its buffered calls, and reads responses, when the caller waits for a
+response.
 """
 
 from collections import deque
@@ -44,8 +45,8 @@ class Call:
 
         Raises:
             CallRefused: the stream ended with an error.
-            EOFError: it ended without one.
-            TimeoutError: nothing came in time.
+            EOFError: the stream ended normally.
+            TimeoutError: no response arrived in time.
         """
         while not self._messages:
             if self.end is not None:
@@ -62,7 +63,7 @@ class Call:
         return self.receive()
 
     def cancel(self) -> None:
-        """End the call from this side."""
+        """Cancel the call, unless it has already ended."""
         if self.end is None:
             self.end = Refusal("CANCELLED", "")
             self._client.cancel(self._stream)
@@ -77,7 +78,7 @@ class Call:
 
 
 class PipelinedClient(Connection):
-    """The benchmarks' connection, with the responses and the status of each call."""
+    """Extends the benchmarks' `Connection` to keep each call's responses and status."""
 
     timeout_s = ANSWER_SECONDS_MAX
 

@@ -6,7 +6,10 @@ MADV_POPULATE_READ = 22
 
 
 def can_preload():
-    """False before Linux 5.14, on other systems, and in sandboxes that refuse it."""
+    """Return whether the kernel supports MADV_POPULATE_READ.
+
+    It does not before Linux 5.14, on other systems, or in sandboxes that block it.
+    """
     with mmap.mmap(-1, mmap.PAGESIZE) as page:
         try:
             page.madvise(MADV_POPULATE_READ)

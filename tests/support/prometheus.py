@@ -36,7 +36,7 @@ def prometheus(folder, *, targets=(), interval="1s", web=None):
 
 @contextmanager
 def victoria_metrics(folder, samples_by_labels):
-    """Serve past samples, given as for `backfill`, and yield the URL."""
+    """Run VictoriaMetrics on samples in the format of `backfill`; yield its URL."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
     command = [
         "victoria-metrics",

@@ -1,8 +1,8 @@
-"""A client that puts a key every 10 ms, in a process of its own, and notes its waits.
+"""A client process that puts a key every 10 ms, and records the latencies.
 
-`python -m tests.support.putter ENDPOINT` goes on until its standard input ends. Then it
-prints a line for each put: when it was due, and how long after that it was answered. A
-put that waits does not keep the next one from being due, so each counts.
+`python -m tests.support.putter ENDPOINT` runs until its stdin is closed. It then prints
+one line per put: the scheduled time, and the latency from that time. A slow put does
+not delay the next put, so every put during a stall is measured.
 """
 
 import subprocess
@@ -22,11 +22,11 @@ _ROOT = Path(__file__).parents[2]
 
 
 class Putter:
-    """Runs the process while the block lasts; `waits` has its lines after it."""
+    """Runs the client process during a `with` block, and then fills `waits`."""
 
     def __init__(self, endpoint: str) -> None:
         self.waits: list[tuple[float, float]] = []
-        """When a put was due, by `time.monotonic`, and how long it then took."""
+        """For each put: (scheduled time by `time.monotonic`, latency in seconds)."""
         self._endpoint = endpoint
 
     def __enter__(self) -> Self:

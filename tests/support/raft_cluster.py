@@ -1,9 +1,9 @@
-"""Raft nodes alone, under a seeded scheduler, with the rules that must always hold.
+"""Runs bare raft nodes under a seeded scheduler, and checks raft's safety rules.
 
-Every step of a driver is an event of its own, so that ticks, messages and crashes come
-between any two of them. Messages are lost, repeated and overtaken. Connections are cut,
-also in one direction only. Nodes crash and come back with what was durable. The log is
-compacted, members come and go, and leaders hand over.
+Each step of handling a Ready is a separate event, so ticks, messages and crashes can
+occur between any two steps. Messages are lost, duplicated and reordered. Connections
+fail in one or both directions. Nodes crash and restart from their durable state. The
+log is compacted, members are added and removed, and leadership is transferred.
 """
 
 from collections.abc import Callable
@@ -35,19 +35,19 @@ from tests.support.invariants import check_invariants
 
 
 class Rules:
-    """What raft promises, over all nodes and all times."""
+    """Checks raft's safety properties across all nodes, for the whole run."""
 
     def __init__(self) -> None:
         self._leaders: dict[int, int] = {}
         self._entries: dict[tuple[int, int], tuple[int, bytes, int]] = {}
         self._states: dict[int, int] = {}
-        # (term in which it was known, index, term of the entry) of each applied entry.
+        # For each applied entry: (node's term when first applied, index, entry's term).
         self._committed: list[tuple[int, int, int]] = []
         self._read_floors: dict[bytes, int] = {}
         self.applied_index = 0
 
     def leads(self, node: RawNode) -> None:
-        """A term has one leader, whose log has all that earlier terms committed."""
+        """Check that a term has one leader, with all entries committed before it."""
         raft = node._raft
         if self._leaders.setdefault(raft.term, raft.id) != raft.id:
             raise AssertionError(f"two leaders in term {raft.term}")
@@ -56,13 +56,13 @@ class Rules:
                 assert raft.log.term(index) == term, f"leader lacks entry {index}"
 
     def writes(self, entry: Entry, previous_term: int) -> None:
-        """Entries with equal index and term are equal, and so are those before them."""
+        """Check log matching: equal index and term imply equal logs up to there."""
         found = (entry.type, entry.data, previous_term)
         known = self._entries.setdefault((entry.index, entry.term), found)
         assert known == found, f"two entries {entry.index} of term {entry.term}"
 
     def applies(self, index: int, term: int, state: int, known_term: int) -> None:
-        """After the same index, all state machines are equal."""
+        """Check that all state machines are equal after applying the same index."""
         known = self._states.setdefault(index, state)
         assert known == state, f"two states after entry {index}"
         if index > self.applied_index:
@@ -70,26 +70,26 @@ class Rules:
             self._committed.append((known_term, index, term))
 
     def asks(self, context: bytes) -> None:
-        """Remember what a read that begins now must see."""
+        """Record the lowest index that a read which begins now may return."""
         self._read_floors[context] = self.applied_index
 
     def reads(self, context: bytes, index: int) -> None:
-        """A read sees all that was applied anywhere before it began."""
+        """Check that a read sees every entry applied anywhere before the read began."""
         assert index >= self._read_floors[context], "stale read"
 
 
 class Node:
-    """A node with its disk, its state machine, and a driver that can stop anywhere.
+    """A raft node with a disk and a state machine, which can crash at any step.
 
     Args:
-        peers: founders of the cluster; empty for a node that joins later.
+        peers: the IDs of the initial members; empty for a node that joins later.
     """
 
     def __init__(self, config: RaftConfig, rules: Rules, peers: list[int]) -> None:
         self._config = config
         self._rules = rules
         self._peers = peers
-        # What is durable.
+        # The durable state.
         self.hard_state = HardState()
         self.snapshot = Snapshot()
         self.entries: list[Entry] = []
@@ -97,7 +97,7 @@ class Node:
         self.start()
 
     def start(self) -> None:
-        """Start with what is durable; the state machine begins at the snapshot."""
+        """Start from the durable state; the state machine begins at the snapshot."""
         self.storage = MemoryStorage()
         if not self.snapshot.is_empty:
             self.storage.apply_snapshot(self.snapshot)
@@ -120,11 +120,11 @@ class Node:
 
     @property
     def sends_first(self) -> bool:
-        """Whether to send before writing: a leader's messages promise nothing."""
+        """Whether to send messages before persisting, which is safe for a leader."""
         return self.leads
 
     def work(self) -> None:
-        """Do the next duty of the last Ready, or take the next Ready."""
+        """Run the next step of the current Ready, or fetch the next Ready."""
         if self.duties:
             self.duties.pop(0)()
         elif self.raw.has_ready():
@@ -147,7 +147,7 @@ class Node:
         return [*first, apply, self.raw.advance]
 
     def applied_state(self) -> Snapshot:
-        """Return a snapshot that also names members that were added just now."""
+        """Return a snapshot of the applied state, including newly added members."""
         index = self.applied_index
         data = self.state.to_bytes(8, "little")
         return Snapshot(index, self.storage.term(index), self.conf_state, data)
@@ -197,11 +197,11 @@ class Node:
 
 
 class Cluster:
-    """Founders and one later member, and the messages between them.
+    """The initial members, one member that joins later, and their network.
 
     Args:
-        seed: decides everything.
-        make_node: makes a node; for tests with a driver that has a mistake.
+        seed: determines every random choice.
+        make_node: the node class. A test can pass a subclass with a deliberate bug.
     """
 
     def __init__(self, seed: int, founders: int, make_node: type[Node] = Node) -> None:
@@ -232,13 +232,13 @@ class Cluster:
         self._cut: set[tuple[int, int]] = set()
         self._count = 0
         self._loss = rng.choice([0.0, 0.02, 0.2])
-        # How likely a node crashes after it has sent a message.
+        # By message type, the probability that a node crashes just after sending it.
         self._crashes = {MessageType.VOTE_RESP: 0.2, MessageType.APP_RESP: 0.01}
 
     # Events
 
     def run(self, count: int) -> None:
-        """Let `count` events happen, then heal everything and see it recover."""
+        """Run `count` random events, then end all faults and check the recovery."""
         events: dict[Callable[[Node], None], float] = {
             Node.work: 45,
             self._deliver: 40,
@@ -247,14 +247,14 @@ class Cluster:
             self._read: 4,
             lambda node: node.compact(self._rng.randrange(4)): 0.5,
             lambda node: node.start(): 0.3,
-            # Some clusters are busy with elections, others with their work.
+            # Some runs have frequent elections, and others mostly replicate entries.
             self._rush: self._rng.choice([0.1, 3]),
             self._cut_off: 0.1,
             lambda node: self._cut.clear(): 0.1,
             self._change_members: 0.4,
             self._transfer: 0.2,
         }
-        # Far more happens between two ticks than one message.
+        # Repeat these events, because a node handles many messages between two ticks.
         often = (Node.work, self._deliver)
         nodes = list(self.nodes.values())
         for event in self._rng.choices(list(events), list(events.values()), k=count):
@@ -266,13 +266,13 @@ class Cluster:
 
     def _do(self, node: Node, event: Callable[[Node], None]) -> None:
         term = node.raw._raft.term if node.leads else 0
-        with suppress(RequestError):  # a dropped proposal, or a message of a stranger
+        with suppress(RequestError):  # a dropped proposal, or a non-member's message
             event(node)
         if node.leads and node.raw._raft.term != term:
             self.rules.leads(node.raw)
         for message in node.outbox:
             self._network[message.to].append(message)
-        # A crash hurts most when others rely on a promise.
+        # A crash is most dangerous just after a vote or an append was acknowledged.
         promises = [m for m in node.outbox if m.type in self._crashes]
         node.outbox = []
         if promises and self._rng.random() < self._crashes[promises[0].type]:
@@ -283,13 +283,13 @@ class Cluster:
             check_invariants(node.storage)
 
     def _deliver(self, node: Node) -> None:
-        """Deliver one of the messages to a node, mostly the oldest, or lose it."""
+        """Deliver or drop one of a node's pending messages, favoring the oldest."""
         waiting = self._network[node.raw._raft.id]
         if not waiting:
             return
         position = int(len(waiting) * self._rng.random() ** 4)
         message = waiting[position]
-        if self._rng.random() > 0.05:  # else it arrives again
+        if self._rng.random() > 0.05:  # otherwise it stays queued, as a duplicate
             del waiting[position]
         sender = self.nodes[message.sender]
         is_lost = (message.sender, message.to) in self._cut or (
@@ -313,14 +313,17 @@ class Cluster:
         node.raw.read_index(context)
 
     def _cut_off(self, node: Node) -> None:
-        """Cut off this node alone: what it sends, what it gets, or both."""
+        """Partition only this node: drop its outgoing or incoming messages, or both."""
         own = node.raw._raft.id
         ways = self._rng.choice([(1,), (2,), (1, 2)])
         sent = {(own, other) for other in self.nodes if 1 in ways}
         self._cut = sent | {(other, own) for other in self.nodes if 2 in ways}
 
     def _change_members(self, node: Node) -> None:
-        """Propose any change that leaves node 1 a voter, or the end of a joint one."""
+        """Propose a random membership change that keeps node 1 a voter.
+
+        In a joint configuration, propose to leave that configuration instead.
+        """
         if not node.leads:
             return
         if node.conf_state.is_joint:
@@ -339,7 +342,7 @@ class Cluster:
         node.raw.propose_conf_change(ConfChangeV2(tuple(changes[:count]), transition))
 
     def _rush(self, node: Node) -> None:
-        """Let two nodes campaign at the same time; the others decide."""
+        """Make two random nodes campaign at the same time."""
         for each in self._rng.sample(list(self.nodes.values()), k=2):
             each.raw.campaign()
 
@@ -347,10 +350,10 @@ class Cluster:
         if node.leads:
             node.raw.transfer_leader(self._rng.choice(list(self.nodes)))
 
-    # The end
+    # Recovery
 
     def _recover(self) -> None:
-        """Without faults there soon is a leader, and its members become equal."""
+        """End all faults; check that a leader emerges and all members catch up."""
         self._cut.clear()
         self._loss = 0.0
         self._crashes = {}

@@ -1,4 +1,4 @@
-"""A raft node behind real connections: the least that a cluster takes for a member."""
+"""A minimal cluster member: a raft node with the real peer transport."""
 
 import asyncio
 import json
@@ -33,15 +33,15 @@ POLL_S = 0.002
 async def wait_until(claim: Callable[[], object]) -> None:
     """Wait until `claim` holds."""
     async with asyncio.timeout(WAIT_S):
-        while not claim():  # noqa: ASYNC110 (what it asks has no event)
+        while not claim():  # noqa: ASYNC110 (there is no event to wait for)
             await asyncio.sleep(POLL_S)
 
 
 class RaftMember:
-    """Keeps a log in memory and applies nothing of it but membership changes.
+    """Keeps a raft log in memory, and acts only on membership changes.
 
-    It listens as soon as it is made; `join` starts it. Everything happens on the
-    running event loop.
+    The constructor opens the listening socket, and `join` starts the member. Everything
+    happens on the running event loop.
 
     entries: the applied entries.
     url: its peer URL.
@@ -99,7 +99,7 @@ class RaftMember:
         self.node.propose(data)
         self._work()
 
-    # ---- what the peer port calls
+    # ---- callbacks of the peer transport
 
     def step(self, message: Message) -> None:
         self.received.add(message.type)
@@ -155,7 +155,7 @@ class RaftMember:
     # ---- raft
 
     def _work(self) -> None:
-        """Do what raft asks for, in the order of `Ready`."""
+        """Process each pending `Ready`: persist, send, apply and advance."""
         for _ in rounds(self.node.has_ready, "raft's Ready loop"):
             ready = self.node.ready()
             if ready.snapshot is not None:
@@ -179,6 +179,6 @@ class RaftMember:
             self._removed.add(change.node_id)
         elif change.node_id != self._identity.member_id:
             urls = json.loads(change.context).get("peerURLs")
-            if urls:  # none in a promotion
+            if urls:  # a learner's promotion has no URLs
                 self._peers[change.node_id] = tuple(urls)
         self.network.set_members(self._peers)

@@ -1,4 +1,4 @@
-"""A real etcd of one member, for tests that compare with it."""
+"""A real single-member etcd, for tests that compare miniet with etcd."""
 
 import json
 import os
@@ -13,7 +13,7 @@ from tests.support.binaries import find_binary
 from tests.support.served import Served
 
 ETCD = find_binary("etcd", "3.4")
-"""Path of the server's binary, None where there is none."""
+"""The path of the etcd 3.4 binary, or None if it is not installed."""
 
 
 class RealEtcd(Served):

@@ -1,12 +1,12 @@
-"""What a compaction must leave of a model's history, by etcd's rules.
+"""Computes which changes in a model's history a compaction must keep.
 
-A compaction at C spares every change after C, and of each key the newest change at or
-before C if that is a put: it is what a reader at C sees. Everything else goes; a key
-of which nothing is spared is forgotten altogether. Newer releases (`keeps_deletes`)
-also spare a deletion at C itself.
+By etcd's rules, a compaction at revision C keeps every change after C. It also keeps
+each key's newest change at or before C if that change is a put, because a read at C
+returns it. All other changes are removed, and so is a key with no change left. Newer
+releases (`keeps_deletes`) also keep a deletion at exactly C.
 
-The rule is for the index and for bucket `key` alike. It is written from the table of
-generations in etcd's documents and shares no line with the index that it judges.
+The rule applies to both the index and the `key` bucket. It follows the table of
+generations in etcd's documentation, and shares no code with the index that it checks.
 """
 
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from miniet.testing.model import Model
 def retained(
     history: list[Change], compact_revision: int, keeps_deletes: bool = False
 ) -> list[Change]:
-    """Return what is left of one key's changes, oldest first."""
+    """Return the changes of one key that survive the compaction, oldest first."""
     before = [c for c in history if c.revision <= compact_revision]
     after = [c for c in history if c.revision > compact_revision]
     spared_from = compact_revision if keeps_deletes else compact_revision + 1
@@ -31,7 +31,8 @@ def retained(
 class RetainedCounts:
     """The counts of an index, as `StoreStatistics` names them.
 
-    A generation is one life of a key: a deletion ends it, and an empty one follows.
+    A generation spans a key's creation to its deletion. Each deletion starts a new,
+    empty generation.
     """
 
     key_count: int
@@ -44,7 +45,7 @@ class RetainedCounts:
 def retained_by_key(
     model: Model, compact_revision: int, keeps_deletes: bool = False
 ) -> dict[bytes, list[Change]]:
-    """Return the keys that an index still knows, each with what is left of it."""
+    """Return the surviving changes by key, omitting keys that have none."""
     left = {
         key: retained(history, compact_revision, keeps_deletes)
         for key, history in model.histories.items()
@@ -55,7 +56,7 @@ def retained_by_key(
 def retained_counts(
     model: Model, compact_revision: int, keeps_deletes: bool = False
 ) -> RetainedCounts:
-    """Return what the index must count after a compaction at `compact_revision`."""
+    """Return the expected index counts after a compaction at `compact_revision`."""
     left = retained_by_key(model, compact_revision, keeps_deletes)
     changes = [change for history in left.values() for change in history]
     return RetainedCounts(
@@ -70,7 +71,10 @@ def retained_counts(
 def retained_names(
     model: Model, compact_revision: int, keeps_deletes: bool = False
 ) -> list[str]:
-    """Return what bucket `key` must hold: `3`, `8.1`, `5t`, as `stored_revisions`."""
+    """Return the revisions that the `key` bucket must hold.
+
+    The format is that of `stored_revisions`: `3`, `8.1`, or `5t` for a tombstone.
+    """
     changes = [
         change
         for history in retained_by_key(model, compact_revision, keeps_deletes).values()

@@ -1,6 +1,6 @@
 """A protobuf schema as sorted lines of text, to compare and to read.
 
-Three shapes of line, names in full:
+Fields, enum values and methods have these formats, with fully qualified names:
 
     etcdserverpb.RangeRequest.limit = 3 int64
     etcdserverpb.RangeRequest.SortOrder.ASCEND = 1
@@ -18,7 +18,7 @@ from google.protobuf.descriptor_pb2 import (
 
 
 def describe(file: FileDescriptorProto) -> Iterator[str]:
-    """Walk the lines of one file: messages, enums, methods."""
+    """Yield the lines for the messages, enums and methods of one file."""
     for message in file.message_type:
         yield from _message(message, f"{file.package}.{message.name}", file.syntax)
     for enum in file.enum_type:

@@ -1,4 +1,4 @@
-"""`miniet serve` as a process of its own, to be killed, stopped and started again."""
+"""Runs `miniet serve` as a subprocess that tests can kill, stop and restart."""
 
 import os
 import re
@@ -23,7 +23,7 @@ def eventually(
     seconds_max: float = 15.0,
     pause_s: float = _POLL_SECONDS,
 ) -> bool:
-    """Poll, and return whether `claim` holds in time."""
+    """Poll `claim`, and return whether it became true within `seconds_max`."""
     deadline = time.monotonic() + seconds_max
     while not claim():
         if time.monotonic() > deadline:
@@ -40,7 +40,7 @@ def wait_until(
 ) -> None:
     """Poll until `claim` holds; fail with `what` if it never does.
 
-    The limit only ends a hang; it must hold on a busy machine.
+    The timeout only catches a hang, so it must be long enough for a busy machine.
     """
     assert eventually(claim, seconds_max, pause_s), f"not in {seconds_max} s: {what}"
 
@@ -50,7 +50,7 @@ class NotReady(AssertionError):
 
 
 class Process(Protocol):
-    """What is asked of a process, as `subprocess.Popen` answers it."""
+    """The part of the `subprocess.Popen` interface that `Served` uses."""
 
     pid: int
 
@@ -60,16 +60,16 @@ class Process(Protocol):
 
 
 class Served:
-    """Runs `miniet serve` on a data directory and a free port while the block lasts.
+    """Runs `miniet serve` on a data directory and a free port during a `with` block.
 
-    What `kill()` or `stop()` has ended is started again by `start()`, on the same
-    directory and port. Everything it ever said is in `log_path`.
+    After `kill()` or `stop()`, `start()` restarts the server on the same directory and
+    port. The output of all runs is appended to `log_path`.
     """
 
     program: Sequence[str] = ("-m", "miniet")
-    """What Python runs."""
+    """The arguments to the Python interpreter that select the program."""
     working_directory: Path | None = _ROOT
-    """None for the caller's."""
+    """The server's working directory. None inherits the caller's."""
 
     def __init__(self, data_dir: str | os.PathLike[str], *flags: str) -> None:
         self.data_dir = Path(data_dir)
@@ -79,17 +79,17 @@ class Served:
         self.log_path = self.data_dir.with_name(self.data_dir.name + ".log")
         self._log_begin = 0
         self.start_seconds = 0.0
-        """What the last `start()` took."""
+        """The duration of the last `start()`."""
         self._process: Process | None = None
 
     @property
     def endpoint(self) -> str:
-        """Where its clients connect to."""
+        """The `host:port` address for clients."""
         return f"127.0.0.1:{self.port}"
 
     @property
     def is_running(self) -> bool:
-        """Whether it was started and has not been ended from here."""
+        """Whether the server was started, and not stopped or killed by this object."""
         return self._process is not None
 
     @property
@@ -100,14 +100,14 @@ class Served:
 
     @property
     def log(self) -> str:
-        """What the present, or last, run has said."""
+        """The output of the current or most recent run."""
         with open(self.log_path, "rb") as file:
             file.seek(self._log_begin)
             return file.read().decode(errors="replace")
 
     @property
     def metrics_url(self) -> str:
-        """Where its status pages are; needs the flag that asks for them."""
+        """The URL from `--listen-metrics-urls`, which must be among the flags."""
         found = re.search(r"--listen-metrics-urls=(\S+)", " ".join(self.flags))
         assert found is not None
         return found[1]
@@ -120,7 +120,7 @@ class Served:
         self.kill()
 
     def spawn(self) -> None:
-        """Start the process and wait for nothing."""
+        """Start the process without waiting until it is ready."""
         assert self._process is None or self.has_ended()
         arguments = [*self._arguments(), f"--data-dir={self.data_dir}", *self.flags]
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
@@ -162,7 +162,7 @@ class Served:
         )
 
     def start(self) -> None:
-        """Start the process and wait until clients may come."""
+        """Start the process, and wait until it serves clients."""
         begun = time.monotonic()
         self.spawn()
         try:
@@ -173,9 +173,9 @@ class Served:
             raise
 
     def refused(self) -> str:
-        """Start the process, expect it to refuse, and return what it said.
+        """Start the process, expect the startup to fail, and return its output.
 
-        That is one line, with exit code 1 and nothing that a program says of itself.
+        The process must exit with code 1 and print no traceback.
         """
         self.spawn()
         code = self.wait_end()
@@ -202,7 +202,7 @@ class Served:
         os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """End the process as a crash would (SIGKILL); nothing if it has ended."""
+        """Kill the process with SIGKILL. Do nothing if it has already exited."""
         process, self._process = self._process, None
         if process is not None:
             process.kill()

@@ -14,13 +14,16 @@ from tests.support.api_client import ApiClient
 from tests.support.served import wait_until
 
 FAST = {"heartbeat_interval_ms": 20, "election_timeout_ms": 200}
-"""For a quick startup. A slow sync can exceed it, so raise it for several members."""
+"""Short raft timeouts, for a quick startup.
+
+A slow fsync can exceed this election timeout, so raise it for several members.
+"""
 
 
 class ServerCluster:
     """Members `m1`, `m2`, ... with their data below `directory`, and a client each.
 
-    others: names and peer URLs of founders that are started elsewhere.
+    others: names and peer URLs of initial members that are started elsewhere.
     """
 
     def __init__(
@@ -43,7 +46,7 @@ class ServerCluster:
 
     @property
     def initial_cluster(self) -> str:
-        """The members as `--initial-cluster` names them."""
+        """The value for `--initial-cluster`."""
         return ",".join(f"{name}={url}" for name, url in self.peer_urls.items())
 
     def _add(self, name: str, state: str, **settings: Any) -> None:
@@ -59,7 +62,7 @@ class ServerCluster:
         self.servers[name] = miniet.Server(self._directory / name, config=config)
 
     def start(self, names: Iterable[str]) -> None:
-        """Start members together: a new cluster serves only when a quorum is there."""
+        """Start members concurrently, because a new cluster needs a quorum to serve."""
         with ThreadPoolExecutor() as pool:
             for _ in pool.map(lambda name: self.servers[name].start(), names):
                 pass
@@ -72,7 +75,7 @@ class ServerCluster:
         self.servers[name].stop()
 
     def configure(self, name: str, **settings: Any) -> None:
-        """Let the next start of a stopped member have other settings."""
+        """Change the settings that a stopped member uses when it next starts."""
         self._add(name, "existing", **settings)
 
     def join(self, name: str, **settings: Any) -> None:
@@ -102,7 +105,7 @@ class ServerCluster:
         return member_id
 
     def page(self, name: str, path: str) -> tuple[int, str]:
-        """Return status and text of a page of a running member."""
+        """GET `path` from a running member, and return the HTTP status and body."""
         try:
             url = self.servers[name].client_urls[0] + path
             with urllib.request.urlopen(url, timeout=10) as answer:

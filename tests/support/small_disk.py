@@ -1,4 +1,4 @@
-"""A file system of a few megabytes that really gets full: tmpfs, so it needs root."""
+"""A small tmpfs for disk-full tests. Mounting it needs root."""
 
 import os
 import subprocess
@@ -12,7 +12,7 @@ _BLOCK = bytes(1 << 12)
 
 
 class SmallDisk:
-    """Mounts a tmpfs while the block lasts; skips the test where that is refused."""
+    """Mounts a tmpfs during a `with` block, or skips the test if mounting fails."""
 
     def __init__(self, path: Path, size_bytes: int) -> None:
         self.path = path
@@ -28,16 +28,16 @@ class SmallDisk:
         return self
 
     def __exit__(self, *_: object) -> None:
-        # Lazily: a server that a failed test left must not keep the next from it.
+        # Unmount lazily, because a failed test may have left a server running on it.
         subprocess.run(["umount", "--lazy", self.path], check=True)
 
     def grow(self, size_bytes: int) -> None:
-        """Make room, as an operator would."""
+        """Enlarge the file system, as an operator would."""
         self._size_bytes = size_bytes
         self._mount("remount,")
 
     def fill(self) -> None:
-        """Leave not one byte free."""
+        """Fill all free space with a ballast file."""
         with open(self.path / BALLAST, "ab", buffering=0) as ballast:
             try:
                 while True:
@@ -47,12 +47,12 @@ class SmallDisk:
         assert self.free_bytes == 0
 
     def empty(self) -> None:
-        """Give back what `fill` took."""
+        """Delete the ballast file that `fill` wrote."""
         (self.path / BALLAST).unlink()
 
     @property
     def free_bytes(self) -> int:
-        """What is left for anybody."""
+        """The free space available to unprivileged users."""
         found = os.statvfs(self.path)
         return found.f_bavail * found.f_frsize
 

@@ -1,4 +1,4 @@
-"""Members whose log has segments of a size that a test can fill."""
+"""Makes WAL segments small enough for a test to fill."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,9 +12,9 @@ from miniet.wal import Wal
 
 @contextmanager
 def small_segments(segment_bytes: int) -> Iterator[None]:
-    """Let the members that are built meanwhile cut their segments at this size.
+    """Set the WAL segment size of the members that are built inside the block.
 
-    It is no setting of a server, in etcd either: 64 MB suit every disk.
+    This needs a patch, because the 64 MB size is not configurable in miniet or etcd.
     """
     ways_in = SimpleNamespace(
         create=partial(Wal.create, segment_bytes=segment_bytes),

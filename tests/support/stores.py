@@ -1,4 +1,4 @@
-"""Short words for tests that need a whole `Store`."""
+"""Helpers for tests that need a whole `Store`."""
 
 from collections.abc import Iterable
 
@@ -17,11 +17,11 @@ def everything(revision: int = 0) -> RangeQuery:
 
 
 ETCD_3_4 = release_of("3.4")
-"""The release whose rules the model follows, and so most tests of the core."""
+"""The release that the model, and therefore most core tests, follow by default."""
 
 
 ETCD_3_6 = release_of("3.6")
-"""The release that miniet answers as by default."""
+"""The release that miniet emulates by default."""
 
 
 def new_store(
@@ -29,7 +29,7 @@ def new_store(
     lessor: LeaseStub | None = None,
     release: Release = ETCD_3_4,
 ) -> Store:
-    """Return a restored store that returns views, as a server's does."""
+    """Return a restored store whose reads return memoryviews, as in a server."""
     backend = MemoryBackend() if backend is None else backend
     lessor = LeaseStub() if lessor is None else lessor
     store = Store(backend, lessor, release, returns_views=True)
@@ -64,7 +64,10 @@ def compact(store: Store, revision: int, batch_limit: int = 1000) -> None:
 
 
 def stored_revisions(store: Store) -> list[str]:
-    """Return what bucket `key` holds: `3`, `8.1`, `5t`; sub 0 is left out."""
+    """Return the revisions in the `key` bucket, such as `3`, `8.1` and `5t`.
+
+    `t` marks a tombstone, and a sub revision of 0 is omitted.
+    """
     names = []
     for key, _ in store.batch_tx.range(KEY_BUCKET, b""):
         main, sub, is_tombstone = parse_revision_key(key)
@@ -77,7 +80,7 @@ def decoded(kvs: Iterable[bytes | memoryview]) -> list[KeyValue]:
 
 
 def pairs(store: Store, query: RangeQuery | None = None) -> dict[bytes, bytes]:
-    """Return what a range answers, as key -> value."""
+    """Return the result of a range query as a dict from key to value."""
     return {
         kv.key: kv.value
         for kv in decoded(store.read().range(query or everything()).kvs)
@@ -85,7 +88,7 @@ def pairs(store: Store, query: RangeQuery | None = None) -> dict[bytes, bytes]:
 
 
 def real_server_history(store: Store) -> None:
-    """Write the history whose compactions were watched on a real server.
+    """Write a history for which a real server's compaction results are known.
 
     a@2 b@3 a@4 b-del@5 b@6 lk@7, one txn c@8.0 d@8.1 a-del@8.2, c@9 c-del@10 c@11
     d-del@12 e@13.

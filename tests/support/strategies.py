@@ -1,6 +1,6 @@
 """Hypothesis strategies for single requests, with all their options.
 
-They use so few keys, values and revisions that requests keep meeting.
+They use few keys, values and revisions, so that requests often affect each other.
 """
 
 from typing import Any
@@ -25,22 +25,22 @@ VALUES = st.sampled_from([b"", b"1", b"2", b"\x00\xff"])
 LEASE_IDS = (7, 8, -9)
 LEASES = st.sampled_from([0, 0, 0, *LEASE_IDS])
 REVISIONS = st.integers(-1, 25)
-"""Wherever a revision is asked for: most are past, some to come or compacted."""
+"""Values for any revision field. Most are readable; some are future or compacted."""
 
 SIMPLE_PUTS = st.builds(Put, KEYS, VALUES)
 LEASED_PUTS = st.builds(Put, KEYS, VALUES, lease=LEASES)
 DELETES = st.builds(DeleteRange, KEYS, ENDS, prev_kv=st.booleans())
 CHANGES = st.lists(st.one_of(SIMPLE_PUTS, SIMPLE_PUTS, DELETES), max_size=4)
-"""What one write transaction changes."""
+"""The operations of one write transaction."""
 HISTORY = st.lists(CHANGES, min_size=1, max_size=3)
-"""Transactions, one after the other."""
+"""A sequence of write transactions."""
 
 BURSTS = st.builds(
     lambda key, count: [[Put(key, b"%d" % number)] for number in range(count)],
     KEYS,
     st.sampled_from([33, 32, 31, 30, 45, 16, 3]),
 )
-"""Transactions that overwrite one key; above 31, its revisions are a `bytearray`."""
+"""Transactions that overwrite one key. Over 31 revisions need a `bytearray`."""
 LIVES = st.builds(
     lambda key, count: [[Put(key, b"1")], [DeleteRange(key)]] * count,
     KEYS,
@@ -56,7 +56,7 @@ MANY_KEYS = st.builds(
 
 
 def _maybe(strategy: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
-    """Draw 0 for "not asked for" more often than not."""
+    """Draw from `strategy`, or more often 0, which leaves the field unset."""
     return st.one_of(st.just(0), st.just(0), strategy)
 
 
@@ -86,7 +86,7 @@ _WIDE = st.builds(
 
 @st.composite
 def ranges(draw: st.DrawFn) -> Range:
-    """Draw a range: wide and cut off, or anything, with filters or without."""
+    """Draw a range: all keys with a limit, or random bounds with optional filters."""
     shaped = st.builds(Range, KEYS, ENDS, **_SHAPES)
     filtered = st.builds(Range, KEYS, ENDS, **_SHAPES, **_FILTERS)
     return draw(st.one_of(_WIDE, shaped, filtered))
@@ -94,7 +94,7 @@ def ranges(draw: st.DrawFn) -> Range:
 
 @st.composite
 def puts(draw: st.DrawFn) -> Put:
-    """Draw a put that does not contradict itself."""
+    """Draw a valid put: no value with `ignore_value`, no lease with `ignore_lease`."""
     keeps_value = draw(st.sampled_from([False, False, False, True]))
     keeps_lease = draw(st.sampled_from([False, False, False, True]))
     return Put(
@@ -126,7 +126,7 @@ def compares(draw: st.DrawFn) -> Compare:
 
 @st.composite
 def txns(draw: st.DrawFn, depth: int = 0) -> Txn:
-    """Draw a txn, some of them nested up to three deep; some put a key twice."""
+    """Draw a txn, which may be nested up to three deep and may put a key twice."""
     operations = st.one_of(puts(), puts(), DELETES, ranges())
     if depth < 2:
         operations = st.one_of(operations, operations, txns(depth + 1))

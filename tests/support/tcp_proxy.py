@@ -1,4 +1,4 @@
-"""A proxy in front of a server, as a published port of a container has one."""
+"""A TCP proxy in front of a server, like the one for a container's published port."""
 
 import socket
 import threading
@@ -11,9 +11,9 @@ from miniet.embedded.gate import forward
 
 @contextmanager
 def tcp_proxy(port: int) -> Iterator[int]:
-    """Forward connections to a port of this machine; yields the proxy's own port.
+    """Forward connections to a local port, and yield the proxy's own port.
 
-    It ends when its clients have left.
+    Leaving the block waits until all clients have disconnected.
     """
 
     class Connection(BaseRequestHandler):

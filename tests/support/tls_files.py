@@ -1,4 +1,4 @@
-"""Certificates of an authority made for a test, as files."""
+"""Certificate and key files from a CA that is generated for the test."""
 
 import ssl
 from pathlib import Path
@@ -46,7 +46,7 @@ class Files:
         )
 
     def context(self, *, with_certificate: bool = False) -> ssl.SSLContext:
-        """Return what a client that trusts the CA connects with."""
+        """Return an SSL context for a client that trusts the CA."""
         context = ssl.create_default_context(cafile=self.ca)
         if with_certificate:
             context.load_cert_chain(self.client_cert, self.client_key)

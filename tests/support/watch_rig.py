@@ -1,4 +1,4 @@
-"""A watchable store over a store in memory, and a client that checks what it hears."""
+"""An in-memory watchable store, and a client that checks each response."""
 
 from dataclasses import dataclass, field
 from random import Random
@@ -24,7 +24,7 @@ from tests.support.stores import ETCD_3_4, new_store
 
 @dataclass(frozen=True)
 class Change:
-    """A decoded event: what happened to which key, and the value before if given."""
+    """A decoded event. `value` is None for a deletion; `previous` is from `prev_kv`."""
 
     revision: int
     key: bytes
@@ -50,7 +50,7 @@ def decode(encoded: bytes) -> Change:
 
 
 class Rig:
-    """The parts put together, and the model of the store: every change ever made."""
+    """A store, its watch layer, and a model that records every change."""
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class Rig:
         self.model = model or Model()
 
     def write(self, changes: dict[bytes, bytes | None]) -> int:
-        """Put the values, delete where the value is None; one transaction."""
+        """In one transaction, put each key, or delete it if its value is None."""
         with self.store.write() as txn:
             for key, value in changes.items():
                 if value is None:
@@ -93,17 +93,17 @@ class Rig:
         return self.store.current_revision
 
     def begin_compaction(self, revision: int) -> None:
-        """Have a compaction accepted."""
+        """Schedule a compaction without running any of its steps."""
         self.store.compact(revision)
         self.model.compact(revision)
 
     def compact(self, revision: int) -> None:
-        """Compact, down to the last record."""
+        """Run a compaction to completion."""
         self.begin_compaction(revision)
         settle(self.store.step_compaction, "the compaction")
 
     def value_before(self, change: Change) -> bytes | None:
-        """The value of the key before the change, None for none."""
+        """Return the key's value before the change, or None if it did not exist."""
         pair = self.model.pair(change.key, change.revision - 1)
         return None if pair is None else pair.value
 
@@ -116,10 +116,10 @@ class Rig:
 
 @dataclass
 class Heard:
-    """What a client knows of one watcher.
+    """The client's record of one watcher and the events that it has received.
 
-    fragments: of a response whose last fragment is still to come.
-    complete_to: a revision up to which it surely has all it wants.
+    fragments: the events of a fragmented response that is not complete yet.
+    complete_to: a revision up to which the watcher is known to have all its events.
     """
 
     request: WatchCreate
@@ -132,7 +132,7 @@ class Heard:
 
     @property
     def watch(self) -> Watch:
-        """What was asked for, in the words of the model."""
+        """The create request, as the model's `Watch`."""
         request = self.request
         return Watch(
             bytes(request.key) or b"\x00",
@@ -160,7 +160,7 @@ def _without_superseded(heard: Heard, changes: list[Change]) -> list[Change]:
 
 
 class Client:
-    """One stream and its reader, who checks the guarantees as responses come."""
+    """Reads one watch stream, and checks the watch guarantees on each response."""
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
@@ -195,7 +195,7 @@ class Client:
         return responses
 
     def drain(self) -> list[WatchResponse]:
-        """Read and let the store work until nothing more comes."""
+        """Alternately run event delivery and read, until there is no more progress."""
         watch, responses = self.rig.watch, []
 
         def step() -> bool:
@@ -228,7 +228,8 @@ class Client:
                 got = _without_superseded(heard, got)
                 expected = _without_superseded(heard, expected)
             if heard.start_revision in compactions and not self.rig.store.keeps_deletes:
-                # Deletions of that revision are gone, unless it came too late.
+                # This release drops deletions at the compact revision, so the watcher
+                # has them only if it read them before the compaction.
                 got = _without_first_deletions(heard, got)
                 expected = _without_first_deletions(heard, expected)
             if heard.compact_revision is None:
@@ -238,7 +239,7 @@ class Client:
             assert got == expected[: len(got)]
             assert heard.compact_revision in compactions
             assert heard.start_revision <= heard.compact_revision
-            # Whoever had everything before a compaction cannot be refused for it.
+            # A compaction must not cancel a watcher that had already caught up to it.
             assert heard.compact_revision > heard.complete_to
 
     def _hear(self, response: WatchResponse) -> None:
@@ -287,7 +288,7 @@ class Client:
         heard.changes += new
 
     def _check_progress(self, heard: Heard, revision: int) -> None:
-        """All that the watcher wants up to `revision` has come before."""
+        """Check that the watcher has already received its events up to `revision`."""
         if heard.is_over:
             return
         due = [c.plain for c in self.expected(heard) if c.revision <= revision]

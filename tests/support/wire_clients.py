@@ -1,4 +1,4 @@
-"""Clients of `miniet.wire` without a socket: by hand, and the library h2."""
+"""Socketless clients for `miniet.wire`: one sends raw frames, and one uses h2."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -36,7 +36,7 @@ def uint32(value: int) -> bytes:
 
 
 def block(headers: Iterable[tuple[str, str]] = CALL) -> bytes:
-    """Write a header block that needs no table and leaves none."""
+    """Encode a header block that neither uses nor updates an HPACK table."""
     encoded = b""
     for name, value in headers:
         encoded += b"\x00"
@@ -51,7 +51,7 @@ def call(
     body: bytes | None = b"abc",
     headers: Iterable[tuple[str, str]] = CALL,
 ) -> bytes:
-    """Write the frames of a unary call; without a body only its headers."""
+    """Encode the frames of a unary call, or only its headers if `body` is None."""
     start = frame(HEADERS, END_HEADERS, stream_id, block(headers))
     if body is None:
         return start
@@ -61,7 +61,7 @@ def call(
 def with_headers(**changes: str | None) -> list[tuple[str, str]]:
     """Return a call's headers with some changed, added or left out.
 
-    Names: `_` stands for `-`, `colon_` for `:`.
+    In keyword names, `_` stands for `-` and `colon_` for `:`. None removes a header.
     """
     named = {
         name.replace("colon_", ":").replace("_", "-"): value
@@ -74,7 +74,7 @@ def with_headers(**changes: str | None) -> list[tuple[str, str]]:
 
 @dataclass(frozen=True)
 class Answer:
-    """A frame of the server."""
+    """A frame that the server sent."""
 
     kind: int
     flags: int
@@ -101,7 +101,7 @@ def answers(data: bytes) -> list[Answer]:
 
 
 class RawClient:
-    """Bytes by hand; the server's frames and events are kept.
+    """Feeds raw bytes to a `Connection`, and records the server's frames and events.
 
     now_s: the time at which the next bytes arrive.
     """
@@ -117,14 +117,14 @@ class RawClient:
             self.answers.clear()
 
     def send(self, data: bytes) -> list[Event]:
-        """Let bytes arrive; returns what they mean."""
+        """Feed bytes to the server's connection, and return the resulting events."""
         events = self.connection.receive(data, self.now_s)
         self.events += events
         self.read()
         return events
 
     def read(self) -> list[Answer]:
-        """Take what the server has to say."""
+        """Drain the server's output, and return it as frames."""
         data = b""
         while self.connection.has_output:
             chunks, _ = self.connection.take_output()
@@ -143,7 +143,7 @@ class RawClient:
 
 @dataclass
 class Response:
-    """What an h2 client has of one call."""
+    """The data that an `H2Client` has received for one call."""
 
     headers: dict[str, str] = field(default_factory=dict)
     data: bytes = b""
@@ -153,9 +153,10 @@ class Response:
 
 
 class H2Client:
-    """The library h2 as a client, joined to a `Connection`.
+    """A client based on the h2 library, connected directly to a `Connection`.
 
-    acknowledges: whether it gives room back for what it has received.
+    acknowledges: whether the client replenishes the flow control window as data
+        arrives.
     """
 
     def __init__(self, limits: Limits | None = None) -> None:
@@ -170,7 +171,7 @@ class H2Client:
         self.pump()
 
     def call(self, body: bytes | None = None, *more: tuple[str, str]) -> int:
-        """Open a call, with its one message if there is a body; returns its stream."""
+        """Open a call and return its stream ID. Any `body` is its only message."""
         stream_id: int = self.h2.get_next_available_stream_id()
         self.responses[stream_id] = Response()
         self.h2.send_headers(stream_id, [*CALL, *more])
@@ -180,7 +181,7 @@ class H2Client:
         return stream_id
 
     def send(self, stream_id: int, data: bytes, *, is_last: bool = False) -> None:
-        """Send DATA as the server's windows admit it."""
+        """Send DATA frames, within the server's flow control windows."""
         while data:
             room = min(
                 self.h2.local_flow_control_window(stream_id),
@@ -192,7 +193,7 @@ class H2Client:
             self.pump()
 
     def pump(self) -> None:
-        """Carry bytes both ways until there are none."""
+        """Exchange bytes between client and server until neither has any to send."""
         while True:
             data = self.h2.data_to_send()
             if data:

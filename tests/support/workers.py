@@ -36,7 +36,8 @@ def _cpu_quotas(root):
         own = PurePosixPath(path.lstrip("/"))
         for group in (own, *own.parents):
             folder = root / "sys/fs/cgroup" / controllers / group
-            with suppress(OSError, ValueError):  # another controller, or `max`
+            # Not the CPU controller, or no quota (`max`).
+            with suppress(OSError, ValueError):
                 text = " ".join((folder / name).read_text() for name in names)
                 quota, period = map(int, text.split())
                 if quota > 0:

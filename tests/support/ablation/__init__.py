@@ -1,1 +1,4 @@
-"""Evidence ablation: less evidence never gives a lower limit or a cleaner verdict."""
+"""Ablation tests, which remove sources of evidence from `miniet doctor`.
+
+Less evidence must never lead to a lower memory limit or a healthier verdict.
+"""

@@ -1,4 +1,7 @@
-"""`python -m tests.support.ablation FOLDER SEED...` records members of real etcds."""
+"""Records the evidence from one real etcd per seed.
+
+Usage: `python -m tests.support.ablation FOLDER SEED...`
+"""
 
 import sys
 from pathlib import Path

@@ -27,7 +27,7 @@ def _auth(name, /, **fields):
 
 
 CALLS = {
-    "range": [get(b"/none"), in_txn(get(b"/none"))],  # etcd logs neither
+    "range": [get(b"/none"), in_txn(get(b"/none"))],  # neither goes into the raft log
     "put": [_call("KV/Put", pb.PutRequest(key=b"/none", lease=404))],
     "delete_range": [delete_prefix(b"/none/"), in_txn(delete_prefix(b"/none/"))],
     "txn": [guarded_put(b"/lock", 20, succeeds=False)],
@@ -73,11 +73,11 @@ _SLOW_CALLS_MAX = 300
 
 class Tolerant(Connection):
     def on_end(self, stream, trailers, size):
-        """Ignore errors: etcd logs a request before it finds that it must fail."""
+        """Ignore errors: a request that fails when applied still adds a raft entry."""
 
 
 def draw_kinds(rng):
-    """Return one, a few or all kinds. The many kinds for users and roles are one."""
+    """Pick one, a few or all request kinds. The `auth_*` kinds go together."""
     auth = [kind for kind in KINDS if kind.startswith("auth_")]
     groups = [auth, *([kind] for kind in KINDS if kind not in auth)]
     drawn = rng.sample(groups, rng.choice((1, 2, 3, len(groups))))

@@ -1,4 +1,4 @@
-"""Fills a real etcd from a seed, and reads it without each subset of its sources."""
+"""Fills a real etcd from a seed, and collects evidence with some sources removed."""
 
 import json
 import lzma
@@ -40,7 +40,10 @@ from tests.support.real_etcd import RealEtcd
 SOURCES = ("host", "profile", "keys", "leases")
 SHAPES = ("bulk", "hot-key", "leases", "rewrites", "even", "small", "deleted")
 MIXED_SHAPES = ("row", "old-row", "few-keys", "row-once-compacted", "spread")
-"""Large and small values under one prefix, for the seeds from `MIXED_SEED` on."""
+"""Data shapes that mix large and small values under one prefix.
+
+They are used for the seeds from `MIXED_SEED` on.
+"""
 MIXED_SEED = 100_000
 LOG_FLAGS = ("advised", "low catch-up", "default", "high snapshot count")
 """The flags of members with a large WAL, for the seeds from `LOG_SEED` on."""
@@ -48,15 +51,18 @@ LOG_SEED = 200_000
 TXN_SEED = 300_000
 """From this seed on, members write txns of 1 to 128 keys before and after a restart."""
 BACKGROUND_SEED = 400_000
-"""From this seed on, entries that write no key surround equal writes."""
+"""From this seed on, identical writes are mixed with entries that write no key."""
 UNSTORED_SEED = 500_000
-"""From this seed on, those entries surround large requests that store no key."""
+"""From this seed on, the main load consists of large requests that store no key."""
 _WITHOUT_FLAGS = (("flags",), ("host", "flags"), (*SOURCES, "flags"))
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
     "leases": ("endpoint.etcd_counts._lease_ids",),
 }
-"""Each returns None if its source is unreadable or too large."""
+"""The functions that read each source.
+
+Each returns None if its source is unreadable or too large.
+"""
 _FILE_READERS = ("read_keys", "read_wal", "read_lease_ids")
 _FLAGS = (
     "--heartbeat-interval=10",
@@ -69,23 +75,26 @@ _BATCH = 100
 
 @dataclass(frozen=True)
 class Member:
-    """The readings of one etcd, and the anonymous memory that it then needed."""
+    """The evidence collected from one etcd, and its measured anonymous memory."""
 
     running: dict[str, Evidence]
-    """By the removed sources, such as `host keys`. The full evidence is under ``."""
+    """Evidence, keyed by the removed sources, such as "host keys". "" removes none."""
     restarted: dict[str, Evidence]
     needed_bytes: int
-    """A defragmentation with little garbage, as under GOMEMLIMIT."""
+    """The peak memory of a defragmentation with frequent GC, as under GOMEMLIMIT."""
     steps_bytes: int
-    """A defragmentation after a compaction, under Go's defaults."""
+    """The peak memory of a defragmentation after a compaction, with default GC."""
     restart_bytes: dict[str, int] = field(default_factory=dict)
-    """A startup with little garbage, after the `running` and `restarted` readings."""
+    """The peak memory of a restart with frequent GC.
+
+    It is measured after the `running` readings and after the `restarted` readings.
+    """
     full_log_bytes: dict[str, int] = field(default_factory=dict)
-    """The values in a raft log that is full of the txns since each startup."""
+    """For each startup, the bytes of values in a raft log that is full of its txns."""
     write_counts: dict[str, int] = field(default_factory=dict)
-    """The writes since each startup, for members with background traffic."""
+    """The number of writes since each startup, for members with background traffic."""
     write_shares: dict[str, float] = field(default_factory=dict)
-    """Their share of the raft entries while they were sent."""
+    """The fraction of raft entries that were writes, while writes were being sent."""
 
     def save(self, path):
         text = json.dumps(vars(self), default=Evidence.to_json)
@@ -100,7 +109,7 @@ class Member:
 
 
 def record(seed, folder):
-    """Run the member of a seed, with its files in `folder`."""
+    """Run the scenario of `seed` on a real etcd in `folder`; return its `Member`."""
     if seed >= UNSTORED_SEED:
         return _record_unstored(seed, folder)
     if seed >= BACKGROUND_SEED:
@@ -146,7 +155,7 @@ def _record_large_wal(seed, folder):
 
 
 def _record_txns(seed, folder):
-    """Write equal txns after each of two restarts, too few to fill the raft log."""
+    """Write identical txns after each of two restarts, too few to fill the raft log."""
     rng, release = random.Random(seed), CURRENT[seed % len(CURRENT)]
     if not (binary := find_binary("etcd", release)):
         pytest.skip(f"needs etcd {release}")
@@ -171,7 +180,7 @@ def _record_txns(seed, folder):
 
 
 def _send_txns(etcd, rng):
-    """Write 20 to 400 equal txns, and return the size of the values in one."""
+    """Write 20 to 400 identical txns, and return the bytes of values per txn."""
     keys = rng.choice((1, 128, rng.randint(2, 20), rng.randint(2, 127)))
     size = rng.choice((300, rng.randint(2000, 30_000), rng.randint(30_000, 200_000)))
     txn = put_batch((b"/app/%d" % n, size // keys, 0) for n in range(keys))
@@ -183,7 +192,7 @@ def _send_txns(etcd, rng):
 
 
 def _record_background(seed, folder):
-    """Send other entries before, between and after the writes of two startups."""
+    """In each of two runs, send background traffic before, among and after writes."""
     rng, release = random.Random(seed), CURRENT[seed % len(CURRENT)]
     if not (binary := find_binary("etcd", release)):
         pytest.skip(f"needs etcd {release}")
@@ -237,7 +246,10 @@ def _two_startups(etcd, folder, send, full_log_bytes, rng):
 
 
 def _write_in_background(etcd, send, count, rng):
-    """Return the writes' share of the entries that were added while they were sent."""
+    """Send `count` writes mixed with background traffic.
+
+    Return the writes as a fraction of all raft entries added during that time.
+    """
     kinds, between = draw_kinds(rng), rng.choice((0, 20, 200))
     send_background(etcd, kinds, rng.choice((0, 105, 2000)))
     with EtcdClient(etcd.client_url, timeout_s=60) as client:
@@ -265,7 +277,10 @@ def _log_flags(kind, line, size, rng):
 
 
 def _rewrite(etcd, size, rng):
-    """Write 20 to 350 MiB between small puts and txns, and keep the backend small."""
+    """Overwrite one key with 20 to 350 MiB in total, compacting along the way.
+
+    Small puts and txns may come before and after.
+    """
     _send(etcd, _heartbeats(rng.choice((0, 150, 3000))))
     _send(etcd, list(_objects(_BATCH, 10)) * rng.choice((0, 0, 100)))
     with EtcdClient(etcd.client_url, timeout_s=60) as client:
@@ -282,7 +297,7 @@ def _no_space(etcd, action):
 
 @contextmanager
 def filled_etcd(seed, folder, cgroup=None):
-    """Yield a running etcd, which is near its quota once it restarts."""
+    """Yield a running, filled etcd. Above 32 MiB, it restarts with a tight quota."""
     rng = random.Random(f"contents {seed}")
     shapes = SHAPES if seed < MIXED_SEED else MIXED_SHAPES
     release, shape = rng.choice(("3.4", "3.5", "3.6")), shapes[seed % len(shapes)]
@@ -290,13 +305,14 @@ def filled_etcd(seed, folder, cgroup=None):
         pytest.skip(f"needs etcd {release}")
     if cgroup:
         binary = cgroup.wrap(binary, folder / "etcd")
-    # Large values in the raft log raise the limit, which would hide a wrong batch.
+    # Keep the raft log short for mixed shapes. Large values in it raise the advised
+    # limit, which would hide a wrong estimate of a defragmentation's batch.
     is_mixed = shape in MIXED_SHAPES
     snapshot_count = 1000 if is_mixed else rng.choice((1000, 1000, 10_000))
     flags = (*_FLAGS, f"--snapshot-count={snapshot_count}")
     with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
         _send(etcd, _requests(shape, rng))
-        # The higher number replaces the raft log.
+        # 6500 small puts push the earlier entries out of the raft log.
         _send(etcd, _heartbeats(6500 if is_mixed else rng.choice((150, 6500, 6500))))
         with EtcdClient(etcd.client_url) as client:
             size = client.status().dbSize
@@ -374,7 +390,7 @@ def _page(etcd, path):
 
 
 def _readings(etcd, folder):
-    for _ in range(2):  # as in four idle minutes
+    for _ in range(2):  # two GCs, as Go would run in four idle minutes
         _page(etcd, "/debug/pprof/heap?gc=1")
     subsets = [s for n in range(len(SOURCES) + 1) for s in combinations(SOURCES, n)]
     subsets += _WITHOUT_FLAGS
@@ -383,7 +399,7 @@ def _readings(etcd, folder):
     with patch.multiple(stored, **files):
         readings = {" ".join(removed): _without(etcd, removed) for removed in subsets}
     scrape = folder / "metrics.txt"
-    # A restart loses the metric of the alarms, and releases before 3.6 lack it.
+    # Remove the alarm metric: a restart loses it, and releases before 3.6 lack it.
     scrape.write_text(re.sub(f".*{ALARMS}.*\n", "", _page(etcd, "/metrics").decode()))
     log = folder / "saved.log"
     log.write_text(etcd.log)

@@ -1,4 +1,4 @@
-"""What must hold for every reading of a member."""
+"""The rules that a diagnosis must satisfy, whichever evidence is removed."""
 
 import re
 from dataclasses import replace
@@ -13,9 +13,12 @@ from miniet.units import MIB
 WITHHELD = "No memory limit is advised"
 DEMAND = re.compile(r"limit (?:is|to) at least (\d+) MiB")
 _EXCESS = 3
-"""A limit may be this many times the one that the full evidence gives."""
+"""The maximum ratio of a limit from partial evidence to that from full evidence."""
 _LOG_EXCESS = 1.5
-"""A full raft log may take this multiple of its values: it has keys and padding too."""
+"""The maximum ratio of a full raft log's estimated size to the size of its values.
+
+It is above 1 because the log also has keys and padding.
+"""
 _SUBJECTS = {
     "leases-without-keys": "leases",
     "deleted-keys": "deleted keys",
@@ -26,11 +29,15 @@ _SUBJECTS = {
     "memory-limit": "the memory limit",
 }
 _STORED = {"leases", "history", "keys", "free-pages"}
-"""The causes that outlast a restart."""
+"""The causes of memory use that persist across a restart."""
 
 
 def violations(member):
-    """Return a line for each broken rule, without a limit and under one that kills."""
+    """Return a line for each broken rule.
+
+    Check both without a memory limit, and with a limit so low that etcd would be
+    OOM-killed.
+    """
     found = []
     fatal = max([member.needed_bytes, *member.full_log_bytes.values()])
     for limit in (None, fatal * 9 // 10):
@@ -58,7 +65,7 @@ def violations(member):
 
 
 def _limited(evidence, limit):
-    """Replace the cgroup of the test run with a limit as from --memory-limit."""
+    """Drop the recorded cgroup, and set `limit` as --memory-limit would."""
     return replace(
         evidence,
         process=evidence.process and replace(evidence.process, cgroup=None),
@@ -97,8 +104,9 @@ def _wrong_worst_case(full_log, less):
 
 
 def _wrong_with_background(member, moment, evidence, less):
-    """Entries that write no key neither unlock a limit, nor withhold or inflate it.
+    """Check that background entries, which write no key, do not distort the advice.
 
+    They must not decide whether a limit is advised, nor inflate the limit.
     `_wrong_worst_case` checks that they do not lower it.
     """
     if (writes := member.write_counts.get(moment)) is None:
@@ -118,13 +126,17 @@ def _wrong_with_background(member, moment, evidence, less):
 
 
 def _has_large_entries(evidence):
-    """Return whether the WAL has 100 of a member's equal writes."""
+    """Return whether the WAL is large enough to hold 100 of the large writes."""
     wal = evidence.wal
     return wal and wal.size_bytes >= LEARNT_ENTRIES * max(wal.entry_bytes_max, 20_000)
 
 
 def _wrong_same_traffic(member, moment, evidence, less):
-    """With the WAL, the limit for the same traffic covers the mix while it wrote."""
+    """Check the limit that is advised for unchanged traffic.
+
+    It must lie between the observed and the worst-case limit. If the WAL has the large
+    writes, it must also cover a full raft log with the recorded share of writes.
+    """
     if (same := less.same_traffic_limit) is None:
         return
     size = same.limit_bytes
@@ -151,7 +163,7 @@ def _wrong_steps(member, less, report):
 
 def _wrong_findings(causes, full, less):
     named = _causes(less) | dict(less.not_judged).keys()
-    if "quota" in named:  # its steps replace these findings
+    if "quota" in named:  # the quota finding's steps cover these two findings
         named |= {"history", "free-pages"}
     for subject in causes - named:
         yield f"lost the finding on {subject}"

@@ -8,7 +8,7 @@ from tests.support.invariants.dispatch import check_invariants
 
 @check_invariants.register
 def _check_backend(backend: Backend) -> None:
-    """Check the whole file and compare its sizes with the counts kept here."""
+    """Check every page of the file, and compare the backend's counters with it."""
     backend._require_usable()
     assert backend._fd is not None, "the database is usable, but its file is closed"
     used = check_pages(backend._fd, str(backend._path))

@@ -60,7 +60,10 @@ def _check_tree_index(index: TreeIndex) -> None:
 
 
 def _checked_index(index):
-    """Verify each entry and all counts; return what `_checked_revisions` finds."""
+    """Verify each entry and all counts.
+
+    Return a map from each (main, sub) revision to (key, create revision, version).
+    """
     entries, found = index._entries, {}
     keys = sorted(entries)
     deleted = [key for key in keys if not entries[key].revisions]
@@ -109,7 +112,10 @@ def check_key_logs(index: TreeIndex, revision: int) -> None:
 
 @check_invariants.register
 def _check_store(store: Store) -> None:
-    """Verify that index, marks and backend agree; no write may be open."""
+    """Verify that the index, the compaction marks and the backend agree.
+
+    No write transaction may be open.
+    """
     store._refuse_inside_write()
     index = store.index
     indexed = _checked_index(index)
@@ -154,7 +160,7 @@ def _check_marks(store) -> None:
 
 
 def _check_records(store, indexed) -> None:
-    """Verify that the backend has the revisions of the index; empty `indexed`."""
+    """Verify that the backend's records match `indexed`, which this call empties."""
     for name, value in store.batch_tx.range(KEY_BUCKET, revision_key(0, 0)):
         main, sub, is_tombstone = parse_revision_key(name)
         pair = KeyValue.decode(value)
@@ -163,7 +169,7 @@ def _check_records(store, indexed) -> None:
         elif main > store.compact_revision:
             problem = "is missing from the index"
         elif is_tombstone or store._compactions:
-            continue  # other releases leave a tombstone at the compaction revision
+            continue  # some releases keep a tombstone at the compaction revision
         else:
             problem = f"has survived the compaction at {store.compact_revision}"
         if problem:

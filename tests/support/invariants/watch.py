@@ -34,7 +34,7 @@ def _check_event_batch(batch: EventBatch) -> None:
 
 @check_invariants.register
 def _check_interval_tree(tree: IntervalTree) -> None:
-    """Verify the order, priorities and greatest ends of all nodes."""
+    """Verify the order, the priority and the cached maximum range end of each node."""
     nodes = list(_in_order(tree._root))
     if len(nodes) != tree._size:
         raise InvariantError(
@@ -105,11 +105,11 @@ def check_undelivered(
     pending: list[EventBatch],
     kept: list[EventBatch],
 ) -> None:
-    """Verify the counts.
+    """Verify the counters of undelivered responses and events.
 
     Args:
-        pending, kept: the batches in outboxes and with victims, each as often as it
-            waits.
+        pending: the batches queued in outboxes, once per response that holds them.
+        kept: the batches held for victim watchers, once per watcher.
     """
     while undelivered.backlog:
         undelivered.step_backlog()
@@ -151,7 +151,7 @@ def _check_watch_stream(stream: WatchStream) -> None:
 
 @check_invariants.register
 def _check_watchable_store(store: WatchableStore) -> None:
-    """Verify all places and counts against the streams and their queues."""
+    """Verify the watcher groups and counters against the streams and their queues."""
     watchers = [w for stream in store._ticks for w in stream.watchers()]
     for stream in store._ticks:
         check_invariants(stream)
@@ -196,7 +196,7 @@ def _check_watcher_group(group: WatcherGroup) -> None:
 
 
 def _check_places(places, watchers: Iterable[Watcher]) -> None:
-    """Verify places and counts against `watchers`, the watchers of all streams."""
+    """Verify the synced, unsynced and victim groups against all streams' `watchers`."""
     check_invariants(places.synced)
     live = [w for w in watchers if w.state is not WatcherState.COMPACTED]
     by_state = {
