@@ -28,7 +28,10 @@ _REQUEST_NAMES = {
 
 # Not an ABC, whose metaclass would conflict with that of a user's subclass.
 class Calls:
-    """Keys, leases and maintenance. Text is encoded as UTF-8, and results are bytes."""
+    """Calls for keys, leases and maintenance.
+
+    A `str` key or value is encoded as UTF-8. Keys and values are returned as bytes.
+    """
 
     @abstractmethod
     def call(

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from miniet.memory.capture import Capture
 
 MINIET = (*python_command("miniet"), "serve")
-"""The default command. `Member` runs it in the form that has a control pipe."""
+"""The default command. `Member` replaces it with a variant that has a control pipe."""
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
@@ -48,10 +48,10 @@ def is_miniet(command: Sequence[str]) -> bool:
 class Member(Controls):
     """One member of a `Cluster`. It keeps its ports and data across restarts.
 
-    It has the faults and the data and memory methods of `Server`. Faults affect its
-    clients, not its peers. On a real etcd, many raise `UnsupportedError`.
+    It has `Server`'s methods for faults, data and memory. Faults affect its clients,
+    not its peers. On a real etcd, many of these methods raise `UnsupportedError`.
 
-    name: `infra1`, as in etcd's own example of a cluster.
+    name: such as `infra1`, as in etcd's own example of a cluster.
     endpoint: `host:port` for clients.
     data_dir: the member's data directory.
     log_path: the file with the member's output since its last startup.
@@ -83,7 +83,8 @@ class Member(Controls):
             process_group: a process group other than the caller's, so that Ctrl-C
                 reaches only the caller, which then stops all members.
             can_serve: returns whether this member is part of a quorum.
-            faults: those of the gate on `endpoint`, if a real etcd listens behind one.
+            faults: the network faults of the proxy on `endpoint`, if the member is a
+                real etcd behind such a proxy.
             members: returns the members of its cluster.
             peer_endpoint: `host:port` on which the process listens for peers.
         """
@@ -323,7 +324,7 @@ class Member(Controls):
 
     @contextmanager
     def no_space(self) -> Iterator[None]:
-        """Raise the NOSPACE alarm, until the block ends or this member does."""
+        """Raise the NOSPACE alarm, until the block ends or this member stops."""
         with ExitStack() as block:
             block.enter_context(super().no_space())
             self._alarms.append(block)

@@ -1,7 +1,7 @@
 """Grow each of etcd's five structures and a range response, and free each again.
 
-This is the table of `miniet demo`. Copy the file, change a load, and run it.
-A load yields each step that it has done; `miniet demo STRUCTURE` shows them all.
+This program prints the table of `miniet demo`. Copy the file, change a load, and run it.
+A load yields a `Step` after each action; `miniet demo STRUCTURE` shows every step.
 """
 
 from collections.abc import Callable, Iterator
@@ -25,7 +25,8 @@ CATCHUP_ENTRIES = PUTS  # the log keeps this many entries when it is truncated
 @dataclass
 class Step:
     text: str
-    label: str = ""  # for the table: one step of a load grows, and a later one frees
+    # The table shows two labeled steps per load: one uses memory, and one frees it.
+    label: str = ""
 
 
 def overwrite(etcd: Server) -> Step:
@@ -152,7 +153,7 @@ STRUCTURES = [
 @dataclass
 class Result:
     name: str
-    changes: list[tuple[str, int]]  # each label, and the change in bytes before it
+    changes: list[tuple[str, int]]  # (label, bytes gained since the previous label)
     trace: MemoryTrace
 
 

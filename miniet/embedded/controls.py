@@ -357,8 +357,7 @@ class Controls(ABC):
                 ...
             print(trace)
 
-        tracemalloc slows down the server's process, and traces all servers running in
-        it.
+        tracemalloc slows down the server's process, and traces all servers in it.
 
         At the start and end of the block, and at each `trace.mark()`, the trace waits
         up to 60 s for the member to catch up and finish compacting. It then commits the

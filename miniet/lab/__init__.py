@@ -14,10 +14,11 @@ A *scenario* answers one question. A *variant* is the scenario's load under cert
 flags; it has a new server if the target can start one. A *stage* is a named moment of a
 variant, at which the lab takes a capture.
 
-A report draws RSS above the idle server. On Linux it includes the peaks that the kernel
-recorded between readings. A peak's size is exact; its time and split are approximate.
+A report draws how far RSS exceeds that of the idle server. On Linux it includes the
+peaks that the kernel recorded between readings. A peak's size is exact; its time and
+its division among the components are approximate.
 On a real etcd, the lab derives the log's length from the flags and the WAL, and
-measures a structure by the live heap from 700 kB on.
+measures a structure's size as the growth of the live heap if that is at least 700 kB.
 
 To write a scenario, add a module to `scenarios/` with
 
@@ -46,8 +47,8 @@ the target does not support, such as flags for a running server, so `explain` mu
 with any subset of the variants. Create all keys with `subject.key`: on a shared server,
 it adds a prefix that the lab deletes at the end.
 
-Memory: a capture per stage and timeline point, and a prediction and an inspection per
-stage, some KiB each.
+Memory: the lab keeps a capture for each stage and timeline point, and a prediction and
+an inspection for each stage. Each takes a few KiB.
 """
 
 from miniet.lab.errors import LabError

@@ -135,8 +135,8 @@ class KeyIndex:
         """Drop the revisions that no read at main revision `at` or later can see.
 
         Args:
-            keep: an output. It gets the one record at or before `at`, if any, that the
-                compaction must not delete from the backend.
+            keep: the set of backend keys that the compaction must not delete. This call
+                adds at most one, for a revision at or before `at`.
             keeps_deletes: a tombstone at exactly `at` stays.
         Returns:
             How many generations and how many revisions were dropped.

@@ -144,7 +144,7 @@ class Node:
             listening: sockets that already listen on the client URLs; the server takes
                 them over.
         Raises:
-            ConfigError: the initial cluster does not consist of this member alone.
+            ConfigError: the settings for the initial cluster are inconsistent.
             DataError: the data is damaged; the error names the file and what to do.
             StartError: an address or file cannot be used, the server is already
                 running, or `memory_trace` is set while miniet runs compiled.

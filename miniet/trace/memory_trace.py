@@ -27,7 +27,7 @@ _OTHER_NAMES = {
 class Handle:
     """Connects a trace with its block, which may run in another process.
 
-    The functions are those of `Block`, and None once it has ended.
+    The callables are methods of the `Block`. They are None once the block has ended.
     """
 
     start: TraceEnd
@@ -81,7 +81,10 @@ class MemoryTrace:
 
     @property
     def estimated(self) -> frozenset[Component]:
-        """Components that freed memory older than the trace; see `by_component`."""
+        """The components whose growth in `by_component` is partly estimated.
+
+        They freed memory from before the trace, which tracemalloc cannot see.
+        """
         return result_of(self).estimated
 
     @property
@@ -96,7 +99,7 @@ class MemoryTrace:
 
     @cached_property
     def snapshots(self) -> tuple[tracemalloc.Snapshot, tracemalloc.Snapshot]:
-        """The standard snapshots at both ends, of the server's whole process."""
+        """Snapshots of the server's whole process, at the block's start and end."""
         result = result_of(self)
         return result.start.snapshot(), result.end.snapshot()
 
@@ -106,15 +109,16 @@ class MemoryTrace:
 
         The columns are `time_s`, each size in the table, `is_measured` and `mark`. The
         sizes are in bytes, and include what the server held before the block. Where
-        `is_measured` is false, the counts fill in between two measurements, or for
-        memory that is older than the tracing.
+        `is_measured` is false, the sizes are estimated from the server's item counts.
+        Such a point lies between two measurements, or includes memory that was
+        allocated before tracing began.
         """
         return result_of(self).samples.columns()
 
     def mark(self, label: str) -> dict[str, int]:
         """Measure the server now, and name this point of the timeline.
 
-        Call it inside the block, after a stage. Do not `await` it.
+        Call it inside the `with` block, after a stage of your load. Do not `await` it.
 
         Returns:
             The current sizes in bytes, by name, such as "raft log" or "backend size".

@@ -1,14 +1,17 @@
 """`StoredPuts`: find what remains of the puts in the backend, live or as history.
 
-It lists every put. When the list is full, it asks the keyIndex what became of each, and
-drops the compacted ones. If too many remain, a few puts stand for each group of similar
-keys. Live values are grouped apart from history, so no busy key can displace a leak.
+It keeps a list of all puts. When the list is full, it looks each put up in the keyIndex
+and drops the compacted ones. If too many remain, it keeps only a weighted sample from
+each group of similar keys. Live values and history are sampled separately, so that a
+frequently overwritten key cannot push leaked keys out of the sample.
 
 A value from before the trace becomes history when its key is overwritten or deleted.
-Its size is read from the backend at the end, so deleted keys are sampled by count.
+Its size is unknown until it is read from the backend at the end of the trace. Deleted
+keys are therefore sampled with equal weights.
 
-A sampled size can be off twofold. `History` can be worse if it is far below `Live`, or
-if only a few of many deleted older keys were large.
+A sampled size can be off twofold. The error of the `History` column can be larger if
+that column is far smaller than `Live`, or if many older keys were deleted and only a
+few of them had large values.
 """
 
 from bisect import bisect_right
@@ -35,7 +38,7 @@ from miniet.trace.usage import Stored
 _RECENT_MAX = 768
 _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
-"""A sampled put stands for at most 1/128 of the bytes, and of the puts."""
+"""A sampled put represents at most 1/128 of all bytes, and 1/128 of all puts."""
 _SAMPLED_DELETES_MIN = 16
 """Of the older keys that are deleted together, at least this many are sampled."""
 
@@ -48,7 +51,7 @@ _NAME, _REVISION, _KEY, _SIZE, _WEIGHT, _COUNT = map(itemgetter, range(6))
 
 
 class StoredPuts:
-    """Follows the puts of one member."""
+    """Tracks which puts of one member are still stored."""
 
     def __init__(self, member: BuiltMember) -> None:
         self._store, self._backend = member.engine.store, member.backend
@@ -87,7 +90,10 @@ class StoredPuts:
             self._older_deleted = [*self._thin(self._older_deleted)]
 
     def confirm(self) -> None:
-        """Before each request, keep those puts of the last one that were stored."""
+        """Record the previous request's puts that were really stored.
+
+        Call this before each request.
+        """
         store, puts = self._store, self._unconfirmed
         # A request can fail, and a txn takes only one branch.
         has_all = store.put_total - self._put_total == len(puts)
@@ -109,7 +115,7 @@ class StoredPuts:
             self._count_max = len(self._puts) + _RECENT_MAX
 
     def split(self) -> Stored:
-        """Return what remains."""
+        """Return the stored bytes, divided into live data and history."""
         self.confirm()
         current, replaced = self._by_fate()
         stored = Stored(history=[(_NAME(put), _WEIGHT(put)) for put in replaced])
@@ -164,7 +170,10 @@ class StoredPuts:
         return current, replaced
 
     def _has(self, key: bytes, revision: int, at: int = 0) -> bool:
-        """Return whether a read sees a put, by default at its own revision."""
+        """Return whether a read at revision `at` sees the put of `key` at `revision`.
+
+        By default, `at` equals `revision`.
+        """
         found = self._store.index.get(key, at or revision)
         return found is not None and found[MOD_REVISION] == revision
 
@@ -185,7 +194,11 @@ class StoredPuts:
     def _sample(
         self, puts: list[_Put], weight_max: float, count_max: float
     ) -> Iterator[_Put]:
-        """Replace each run within both limits by one put; a larger is likelier."""
+        """Divide the puts into runs, and yield one put to represent each run.
+
+        A run of several puts stays within `weight_max` and `count_max`. Its
+        representative is chosen at random, in proportion to its weight.
+        """
         puts.sort(key=_REVISION)  # compaction treats puts of the same age alike
         totals = [0, *accumulate(map(_WEIGHT, puts))]
         counts = [0, *accumulate(map(_COUNT, puts))]
@@ -210,7 +223,10 @@ class StoredPuts:
 
 
 def _by_size(puts: list[_Put]) -> tuple[list[_Put], list[_Put]]:
-    """Set the small puts apart: a job's marker may stay when its payload is deleted."""
+    """Split the puts into small and large ones, which are sampled separately.
+
+    Their lifetimes can differ: a job's small marker may outlive its large payload.
+    """
     small_bytes = max(map(_SIZE, puts)) // 8
     return (
         [put for put in puts if _SIZE(put) < small_bytes],

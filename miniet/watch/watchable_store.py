@@ -109,7 +109,7 @@ class WatchableStore(WatchRegistry):
 
     def notify(self, revision: int, events: list[Event]) -> None:
         """Pass the events of one transaction to the synced watchers of their keys."""
-        if len(events) == 1:  # the same number; a queued response then shares the int
+        if len(events) == 1:  # share the event's int object, to save memory
             revision = events[0].mod_revision
         self._costs.add_write(events)
         self._send(revision, batches_for(events, self._places.synced))
@@ -122,7 +122,7 @@ class WatchableStore(WatchRegistry):
         synced = WatcherState.SYNCED  # the lookup is slow in Python 3.11
         with self._costs.sending(batches):
             for watcher, batch in batches.items():
-                if watcher.state is not synced:  # it left since the match
+                if watcher.state is not synced:  # its state changed after the matching
                     continue
                 if not watcher.send(revision, batch):
                     watcher.min_revision = revision + 1
@@ -178,7 +178,10 @@ class WatchableStore(WatchRegistry):
         return bool(behind or len(unsynced) < count) and self.has_unsynced
 
     def _cancel_compacted(self, watcher: Watcher) -> None:
-        """End a watch whose next events are gone; the notice needs room, too."""
+        """Cancel a watcher whose next events have been compacted.
+
+        If the outbox is full, the cancellation waits until the client reads.
+        """
         if watcher.send(0, None, compact_revision=self._store.compact_revision):
             self._move(watcher, WatcherChange.COMPACTED)
         else:
@@ -187,8 +190,8 @@ class WatchableStore(WatchRegistry):
     def _catch_up(self, behind: list[Watcher]) -> Steps[None]:
         """Read events from the backend, and queue one batch for each watcher.
 
-        Writes continue between the steps. The pass reads them as well, right before it
-        serves a watcher: otherwise, no watcher of a long pass would become synced.
+        Writes continue between the steps. The pass reads their events too, right before
+        it serves a watcher. Otherwise, no watcher of a long pass would become synced.
         """
         window, watchers, unread = yield from self._passes.begin_steps(behind)
         for watcher in watchers:
@@ -238,7 +241,7 @@ class WatchableStore(WatchRegistry):
         self._undelivered.previous_pairs.clear()
 
     def _settle(self, watcher: Watcher) -> None:
-        """Make a watcher synced or unsynced, by `min_revision`, the next it needs."""
+        """Make a watcher synced if it has every revision so far, or else unsynced."""
         if watcher.min_revision > self.current_revision:
             self._move(watcher, WatcherChange.CAUGHT_UP)
             self._latecomers.note(watcher)
@@ -250,4 +253,4 @@ class WatchableStore(WatchRegistry):
     ) -> None:
         """Change a watcher's state; `NO_ROOM` makes it a victim that keeps `batch`."""
         self._places.move(watcher, change, batch)
-        watcher.outbox.answer_progress(self.current_revision)  # if a request waits
+        watcher.outbox.answer_progress(self.current_revision)  # if one was requested
