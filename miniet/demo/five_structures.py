@@ -1,6 +1,6 @@
 """Grow each of etcd's five structures and a range response, and free each again.
 
-This program prints the table of `miniet demo`. Copy the file, change a load, and run it.
+This prints the table of `miniet demo`. Copy the file, change a load, and run it.
 A load yields a `Step` after each action; `miniet demo STRUCTURE` shows every step.
 """
 
