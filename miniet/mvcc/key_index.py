@@ -192,6 +192,18 @@ class KeyIndex:
         return Generation(self.created_main, self.version, self.revisions)
 
     @property
+    def modified(self) -> tuple[int, int] | None:
+        """The last revision as (main, sub), which may be a tombstone; None if empty.
+
+        etcd stores this field for each key. Here it is computed, and takes no memory.
+        """
+        if self.revisions:
+            return packed.read(self.revisions, packed.LAST)
+        if self.closed:
+            return packed.read(self.closed[-1].revisions, packed.LAST)
+        return None
+
+    @property
     def is_empty(self) -> bool:
         """Whether compaction has left no revision; the index then removes the key."""
         return not self.revisions and not self.closed

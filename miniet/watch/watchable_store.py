@@ -54,6 +54,19 @@ class WatchableStore(WatchRegistry):
     runs `step_victims` when a client has read, and `unsynced_steps` while watchers are
     unsynced. None of them waits or fails because of a slow stream.
 
+    The watchers are in etcd's three groups. Read them, but do not change them:
+
+    synced: the up-to-date watchers, indexed by the keys that they watch.
+    unsynced: the watchers that must read history, as the keys of a dict. A compacted
+        watcher is left out while its cancellation waits for room in the outbox.
+    victims: for each outbox with victims, a dict from each victim to its batch.
+
+    Three helpers keep each step of the server short. Skip them on a first reading:
+
+    _costs: counts the work that watchers add to writes, so that the server can yield.
+    _passes: chooses the unsynced watchers and the revisions that one pass reads.
+    _latecomers: serves the watchers that become synced in the middle of a large txn.
+
     Args:
         store: source of the history; `notify` becomes its `on_changes`.
         rng: for the jitter of progress ticks and the balance of interval trees.
@@ -92,6 +105,9 @@ class WatchableStore(WatchRegistry):
             fragment_bytes,
             progress_interval_s,
         )
+        self.synced = self._places.synced
+        self.unsynced = self._places.unsynced
+        self.victims = self._places.victims
         self._passes = Passes(
             rng,
             watchers_per_sync_max,
@@ -112,7 +128,7 @@ class WatchableStore(WatchRegistry):
         if len(events) == 1:  # share the event's int object, to save memory
             revision = events[0].mod_revision
         self._costs.add_write(events)
-        self._send(revision, batches_for(events, self._places.synced))
+        self._send(revision, batches_for(events, self.synced))
 
     def _send(self, revision: int, batches: Batches) -> None:
         """Queue one response for each watcher; if it does not fit, make a victim."""
@@ -140,7 +156,7 @@ class WatchableStore(WatchRegistry):
         """
         moved = False
         for outbox in self._places.take_resumable():
-            batches = self._places.victims[outbox]
+            batches = self.victims[outbox]
             for watcher, batch in list(islice(batches.items(), outbox.room_count)):
                 watcher.send(watcher.min_revision - 1, batch)
                 self._settle(watcher)
@@ -157,12 +173,11 @@ class WatchableStore(WatchRegistry):
         Returns:
             True if this pass made progress and unsynced watchers remain: run another.
         """
-        unsynced = self._places.unsynced
-        count = len(unsynced)
+        count = len(self.unsynced)
         behind: list[Watcher] = []
-        for chosen in drain(self._passes.choose(unsynced)):
+        for chosen in drain(self._passes.choose(self.unsynced)):
             for watcher in chosen:
-                if watcher not in unsynced:  # canceled since it was chosen
+                if watcher not in self.unsynced:  # canceled since it was chosen
                     continue
                 if watcher.is_compacted(
                     self._store.compact_revision, self._store.keeps_deletes
@@ -175,7 +190,7 @@ class WatchableStore(WatchRegistry):
             yield len(chosen)
         if behind:
             yield from self._catch_up(behind)
-        return bool(behind or len(unsynced) < count) and self.has_unsynced
+        return bool(behind or len(self.unsynced) < count) and self.has_unsynced
 
     def _cancel_compacted(self, watcher: Watcher) -> None:
         """Cancel a watcher whose next events have been compacted.
@@ -199,7 +214,7 @@ class WatchableStore(WatchRegistry):
                 history = self._store.read_events(unread, current)
                 unread = yield from window.read_steps(history, current)
             batch = window.take_batch(watcher)
-            if watcher.min_revision < unread and watcher in self._places.unsynced:
+            if watcher.min_revision < unread and watcher in self.unsynced:
                 if batch:
                     batch.history_end = current
                 watcher.min_revision = (batch and batch.more_revision) or unread
@@ -234,7 +249,7 @@ class WatchableStore(WatchRegistry):
         unsynced and continue after the last revision that they got. Other watchers do
         not change.
         """
-        for watcher in list(self._places.synced):
+        for watcher in list(self.synced):
             watcher.min_revision = max(watcher.min_revision, self._told_revision + 1)
             self._move(watcher, WatcherChange.STORE_REPLACED)
         self._told_revision = 0
