@@ -9,23 +9,18 @@ from miniet.cli import silence_grpc
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.structure_names import with_synonyms
 from miniet.compiled import restart_interpreted
 from miniet.demo import screens
 from miniet.errors import MinietError
 
-_ETCD_NAMES = {
-    "raftLog": "raft-log",
-    "treeIndex": "key-index",
-    "boltdb": "backend",
-    "watcher": "watchers",
-    "expensive-request": "range",
-}
+_NAMES = with_synonyms(screens.SCREENS)
 
 
 @click.command()
 @click.argument(
     "structure",
-    type=click.Choice([*screens.SCREENS, *_ETCD_NAMES]),
+    type=click.Choice(list(_NAMES)),
     required=False,
     metavar="[STRUCTURE]",
 )
@@ -46,7 +41,7 @@ def command(
 
     With STRUCTURE, shows only that one, step by step: raft-log, key-index, backend,
     leases, watchers or range. etcd's names work too: raftLog, treeIndex, boltdb,
-    watcher and expensive-request.
+    watcher and expensive-request. So do the lab's tree-index and expensive-range.
     """
     if structure and (scale or html_path):
         raise click.UsageError("--scale and --html apply only without STRUCTURE.")
@@ -57,8 +52,7 @@ def command(
     try:
         with exit_on_signals():
             if structure:
-                name = _ETCD_NAMES.get(structure, structure)
-                click.echo(screens.draw(screens.SCREENS[name]))
+                click.echo(screens.draw(screens.SCREENS[_NAMES[structure]]))
             else:
                 # Only the overview needs the lab, which is slow to import.
                 from miniet.cli import demo_overview

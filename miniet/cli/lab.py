@@ -15,6 +15,7 @@ from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.html_report import save_report
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.structure_names import with_synonyms
 from miniet.cli.target import choose_endpoint
 from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
@@ -99,7 +100,9 @@ def list_scenarios() -> None:
 
 
 @command.command("run")
-@click.argument("name", type=click.Choice(list(SCENARIOS)), metavar="NAME")
+@click.argument(
+    "name", type=click.Choice(list(with_synonyms(SCENARIOS))), metavar="NAME"
+)
 @click.option(
     "--target",
     default="embedded",
@@ -178,9 +181,12 @@ def run_one(
 ) -> None:
     """Run the experiment NAME and print its answer.
 
+    `miniet lab list` shows the names. The structure names of `miniet demo` work too.
+
     The output directory receives the full report (report.html), all measurements
     (run.json) and, with matplotlib, PNG plots.
     """
+    name = with_synonyms(SCENARIOS)[name]
     scenario = SCENARIOS[name]
     directory = out or Path(f"miniet-lab-{name}")
     try:

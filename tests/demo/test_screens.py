@@ -6,8 +6,9 @@ from itertools import pairwise
 import pytest
 from click.testing import CliRunner
 
-from miniet.cli import demo
+from miniet.cli import demo, lab
 from miniet.demo.screens import SCREENS
+from miniet.lab import LabError
 from miniet.quantities import parse_size
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import DEMO
@@ -74,6 +75,8 @@ def test_readme_names_every_screen():
     [
         ("raftLog", "raft log"),
         ("treeIndex", "keyIndex"),
+        ("tree-index", "keyIndex"),
+        ("expensive-range", "range"),
         ("boltdb", "backend"),
         ("watcher", "watchers"),
         ("expensive-request", "range"),
@@ -82,6 +85,24 @@ def test_readme_names_every_screen():
 def test_etcds_name_selects_its_screen(name, structure, monkeypatch):
     monkeypatch.setattr(demo.screens, "draw", lambda screen: screen.name)
     assert CliRunner().invoke(demo.command, [name]).output == f"{structure}\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "experiment"),
+    [
+        ("key-index", "tree-index"),
+        ("range", "expensive-range"),
+        ("boltdb", "backend"),
+        ("leases", "leases"),
+    ],
+)
+def test_lab_accepts_the_demos_names(name, experiment, monkeypatch, tmp_path):
+    def refuse(scenario, options):
+        raise LabError(f"chose {scenario.NAME}")
+
+    monkeypatch.setattr(lab, "run_scenario", refuse)
+    result = CliRunner().invoke(lab.command, ["run", name, f"--out={tmp_path}"])
+    assert f"chose {experiment}" in result.output
 
 
 @pytest.mark.extended
