@@ -37,7 +37,7 @@ from miniet.mvcc.packed import Revisions
 from miniet.mvcc.revision import revision_key, tombstone_key
 
 Found: TypeAlias = tuple[int, int, int, int]
-"""What a read finds: main and sub of the put, the creation revision, the version."""
+"""What a read finds: (main revision, sub revision, create revision, version)."""
 
 # Positions in a `Found`. A named tuple would hide its allocation from traces.
 MOD_REVISION: Final = 0

@@ -193,8 +193,8 @@ class WriteTxn(ReadTxn):
     Use it in a `with` block, which ends the transaction. Check the request before the
     first change: if an exception leaves the block after a change, every later call of
     the store raises `StorePoisonedError`. Readers never see the unfinished changes,
-    because their revision never became current. The owner must close the backend
-    without another commit and start again from the log.
+    because their revision never became current. After such a failure, the caller must
+    close the backend without another commit, and restart from the WAL.
 
     revision: current revision before this transaction.
     """
@@ -300,7 +300,7 @@ class WriteTxn(ReadTxn):
     def delete_range_steps(
         self, key: bytes, range_end: bytes = b""
     ) -> Steps[tuple[int, int]]:
-        """Run `delete_range` in steps; other readers see no change before `end`."""
+        """Run `delete_range` in steps; readers see no change until the txn ends."""
         before = len(self._changes)
         if range_end:
             self._begin_delete()

@@ -227,7 +227,7 @@ class _Check:
     def _lose_first_changes(self) -> None:
         """Run each outage with just one of the history's changes.
 
-        This conserves the changes, because the creation of a key cannot be repeated.
+        That leaves changes for the later outages: each key can be created only once.
         """
         outages = [self._cut_after_created, self._cut_in_backlog]
         # The backlog outage needs an extra revision. By default it runs second, so that

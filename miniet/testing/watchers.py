@@ -163,7 +163,7 @@ class Watchers:
 
     @property
     def has_asked(self) -> bool:
-        """Whether a progress response is awaited or not yet checked."""
+        """Whether a progress response is pending, or has arrived but is unchecked."""
         return bool(self._asked) or any(w.progress for w in self._watchers.values())
 
     def apply(self, request: StreamRequest) -> tuple[Outcome, Outcome]:

@@ -224,7 +224,7 @@ class Wal:
                 raise contents.torn
             for leftover in _LEFTOVERS:
                 (path / leftover).unlink(missing_ok=True)
-            # A server that was killed may have left file names that are not synced. A
+            # A killed server may have left directory entries that are not synced. A
             # power failure would remove them, with all records written from now on.
             wal._sync_directory(path)
             wal._sync_directory(path.parent)

@@ -27,8 +27,10 @@ Queued = QueuedEvents | WatchResponse
 class Outbox:
     """The queue between the store and one stream.
 
-    Memory: 88 bytes per response, and its batch, which other responses may share. The
-    queue is a list, because it is short and an empty list takes almost no memory (a
+    Memory: 88 bytes per response, plus its batch of events. Responses may share a
+    batch.
+
+    The queue is a list, because it is short and an empty list takes almost no memory (a
     deque takes 600 bytes).
     """
 

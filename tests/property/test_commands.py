@@ -1,4 +1,4 @@
-"""A real shell passes every printed argument to the program unchanged."""
+"""In the commands that miniet prints, each argument survives a real shell unchanged."""
 
 import os
 import shutil

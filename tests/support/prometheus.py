@@ -79,7 +79,10 @@ def _running(command, log, ready):
 
 
 def backfill(folder, samples_by_labels):
-    """Store past samples, by target labels such as `job="etcd",instance="a"`."""
+    """Write past samples to a Prometheus database in `folder`.
+
+    The keys of `samples_by_labels` are target labels: `job="etcd",instance="a"`.
+    """
     text = folder / "backfill.txt"
     with text.open("w") as file:
         file.writelines(_lines(samples_by_labels, 1))

@@ -40,7 +40,10 @@ BURSTS = st.builds(
     KEYS,
     st.sampled_from([33, 32, 31, 30, 45, 16, 3]),
 )
-"""Transactions that overwrite one key. Over 31 revisions need a `bytearray`."""
+"""Transactions that overwrite one key.
+
+A long run makes the keyIndex store the revisions in a `bytearray` instead of `bytes`.
+"""
 LIVES = st.builds(
     lambda key, count: [[Put(key, b"1")], [DeleteRange(key)]] * count,
     KEYS,

@@ -37,7 +37,7 @@ def test_watcher_from_the_compact_revision_gets_its_deletions(case):
 @given(CASES)
 @example(ENDS_IN_A_DELETION)
 def test_watcher_from_the_compact_revision_gets_its_deletions_after_a_crash(case):
-    """etcd issue 19179: a restart did not index a tombstone whose puts were deleted."""
+    """etcd issue 19179: a restart ignored a tombstone whose puts were compacted."""
     case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
     for restarted in case.compacting().crashes():
         check_watch_from_the_compact_revision(restarted.finished())
