@@ -11,13 +11,14 @@ _HEAD = """\
 For these [findings](../../docs/doctor-reference.md#findings), `test_advice.py` creates
 the problem, follows the doctor's advice and checks that the finding is gone.
 `test_loop.py` fills etcd 3.3 to 3.7 in generated ways, follows the steps for NOSPACE
-with all their conditions, and asks the doctor again. No member may start twice. From
-seed 1000 on, live keys and history fill the backend together, or the member is stopped.
+with all their conditions, and asks the doctor again. The steps may start each member
+at most once. From seed 1000 on, live keys and history fill the backend together, or
+the member is stopped.
 It skips a release that is not on `PATH` or in the cache; conda-forge has 3.3.
 `test_ordinary_day.py` runs three members under the advised flags and cgroup limit, then
 restarts a follower, takes a backup and defragments. It needs root.
-`test_less_evidence.py` reads generated members without each subset of their sources,
-and defragments in a cgroup under the limit that was advised from another host.
+`test_less_evidence.py` diagnoses generated members with some evidence removed. It also
+defragments in a cgroup under the limit that was advised from another host.
 `python -m tests.advice` writes this page.
 
 | Finding | Followed on |
