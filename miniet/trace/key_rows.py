@@ -50,6 +50,19 @@ class Cell:
         return sum(amount for _, amount in self.amounts)
 
 
+def table_names(
+    sizes: Sequence[_Column], key_counts: _Column, mean_counts: _Column
+) -> list[Name]:
+    """Return `choose_names`, and fill the free rows by splitting the shared prefix."""
+    names = choose_names(sizes, key_counts, mean_counts)
+    finer = choose_names(sizes, key_counts, mean_counts, splits_shared_prefix=True)
+    counted = (
+        name for column in (*sizes, key_counts) for name, amount in column if amount
+    )
+    has_other = not all(any(covers(row, name) for row in names) for name in counted)
+    return [*dict.fromkeys(names + finer)][: _ROWS_MAX - has_other]
+
+
 def choose_names(
     sizes: Sequence[_Column],
     key_counts: _Column = (),

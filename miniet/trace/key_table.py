@@ -6,7 +6,7 @@ from itertools import takewhile
 from operator import eq
 
 from miniet.keys import key_text
-from miniet.trace.key_rows import KEYS_MIN, Cell, choose_names, covers, divide
+from miniet.trace.key_rows import KEYS_MIN, Cell, covers, divide, table_names
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.new_keys import Points
 from miniet.trace.usage import Stored, Usage
@@ -32,8 +32,8 @@ class KeyRow:
     """The text in each of `COLUMNS`."""
     points: Points
     """Its live keys that were created during the trace; empty if too few remain."""
-    has_net: bool
-    """Whether some of its older keys were deleted."""
+    deleted_count: int
+    """The number of its keys from before the trace that were deleted."""
     is_named: bool
     """False for `other`."""
     new_count: int
@@ -53,11 +53,10 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
         "rewritten": usage.stored.older_keys,
         "deleted": usage.new_keys.older_deleted.amounts(),
     }
-    names = choose_names(
+    names = table_names(
         [columns[column] for column in SIZES],
         key_counts=[*columns["created"], *columns["deleted"]],
         mean_counts=usage.new_keys.mean_counts(),
-        splits_shared_prefix=True,
     )
     divided = {column: divide(names, amounts) for column, amounts in columns.items()}
     names.sort(key=lambda name: -sum(divided[column][name].total for column in SIZES))
@@ -69,15 +68,15 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
             points = usage.new_keys.points((each for each, _ in new.amounts), end_s)
         if any(cell.total for cell in cells.values()):
             figures = _sizes(cells, usage.stored) | _key_counts(cells, usage.stored)
-            live_count = new.total + cells["rewritten"].total
+            new_share = new.total / max(new.total + cells["rewritten"].total, 1)
             row = KeyRow(
                 label,
                 figures,
                 points,
-                has_net=cells["deleted"].total > 0,
+                deleted_count=cells["deleted"].total,
                 is_named=name is not None,
                 new_count=new.total,
-                new_bytes=cells["Live"].total * new.total // max(live_count, 1),
+                new_bytes=round(new_share * cells["Live"].total),
             )
             rows.append(row)
     return rows
@@ -85,7 +84,7 @@ def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
 
 def key_notes(rows: Sequence[KeyRow]) -> list[str]:
     """Return the lines below the table."""
-    return [_COSTS, _NET] if any(row.has_net for row in rows) else [_COSTS]
+    return [_COSTS, _NET] if any(row.deleted_count for row in rows) else [_COSTS]
 
 
 def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:

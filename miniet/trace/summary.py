@@ -105,14 +105,15 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 
 
 def _new_keys(rows: list[KeyRow]) -> str:
-    """Count the new keys, and name the one or two rows that have the most."""
+    """Count the new keys, and name the one or two rows that gained the most."""
     text = f"{counted(sum(row.new_count for row in rows), 'new key')} remained"
-    largest = sorted(rows, key=lambda row: -row.new_count)[:2]
-    named = [*takewhile(lambda r: r.is_named and r.new_count >= KEYS_MIN, largest)]
+    large = [row for row in rows if row.new_count >= KEYS_MIN]
+    large.sort(key=lambda row: row.new_count - row.deleted_count, reverse=True)
+    named = takewhile(lambda row: row.is_named, large[:2])
     parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in named]
     if not parts:
         return f"{text}."
-    if len(rows) == 1 and not rows[0].has_net:
+    if len(rows) == 1 and not rows[0].deleted_count:
         return f"{text}, all in {rows[0].label}."
     return f"{text}, including {' and '.join(p.replace('+', '', 1) for p in parts)}."
 

@@ -478,3 +478,17 @@ def test_highest_count_of_watchers_is_printed_once(count, are_closed, line):
             wait_until(lambda: not etcd.statistics().watch.open_count, "the closes")
     assert line in str(trace)
     assert str(trace).count(f"{count} watchers") == 1
+
+
+def test_leak_is_named_before_rows_that_only_replace_their_keys():
+    with miniet.Server() as etcd:
+        etcd.load(
+            {f"/{kind}/{n}": "" for kind in ("metrics", "events") for n in range(40)}
+        )
+        with etcd.trace_memory() as trace:
+            for kind, count in ("metrics", 40), ("events", 40), ("leak", 20):
+                etcd.delete(f"/{kind}/", prefix=True)
+                etcd.client().txn(success={f"/{kind}/{n}": "" for n in range(count)})
+    assert "100 new keys remained, including 20 in /leak/* and 40 (net 0)" in text_of(
+        trace
+    )

@@ -180,8 +180,10 @@ def _read_file(
         warnings.append(f"using {path}; etcd flags on the command line are ignored")
     warnings += by_release.check_names([name for name, _ in pairs], release)
     values: dict[Flag, Any] = {}
-    for name, value in pairs:
-        warnings += _set(values, name, f"{path}: {name}", value)
+    for name, text in pairs:
+        warnings += _set(
+            values, name, f"{path}: {name}", _parse_variable(name, path, text)
+        )
     for name, text in own:
         _set(values, name, f"--{name}", _parse_argument(name, text))
     return _config_of(values, warnings), warnings

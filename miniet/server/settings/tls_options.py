@@ -56,11 +56,10 @@ def check_versions(lowest: str, highest: str, suites: str) -> None:
     Raises:
         ConfigError: in etcd's words.
     """
-    for flag, version in ("tls-min-version", lowest), ("tls-max-version", highest):
+    for version in (lowest, highest):
         if version and version not in VERSIONS:
             raise ConfigError(
-                f'unexpected TLS version "{version}" (must be one of: TLS1.2, TLS1.3) '
-                f"for {flag}"
+                f'unexpected TLS version "{version}" (must be one of: TLS1.2, TLS1.3)'
             )
     if highest and lowest > highest:
         raise ConfigError(

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from miniet.trace.key_rows import choose_names
+from miniet.trace.key_rows import choose_names, table_names
 from miniet.trace.key_tally import Kind
 from miniet.units import KIB, MIB
 from tests.unit.trace.test_key_table import Recorder, series
@@ -107,10 +107,20 @@ def test_kinds_of_keys_under_the_shared_prefix_get_rows(seed):
     assert leak in rows
 
 
-@pytest.mark.parametrize("count", [4, 6, 7])
+@pytest.mark.parametrize("count", [4, 5, 7])
 def test_equal_tenants_get_a_row_each_if_they_fit(count):
     recorder = Recorder()
     for team in TEAMS[:count]:
         recorder.put_each(series(b"/t/%b/%%d" % team, 20))
     each = [f"/t/{team.decode()}/*" for team in TEAMS[:count]]
-    assert sorted(recorder.table()) == (each if count <= 6 else ["/t/*"])
+    assert sorted(recorder.table()) == (each if count <= 5 else ["/t/*"])
+
+
+@pytest.mark.parametrize("count", range(2, 9))
+def test_shared_prefix_that_is_listed_keeps_its_row(count):
+    listed = b"/app/", Kind.PREFIX
+    keys = [key for team in TEAMS[:count] for key in series(b"/app/%b/%%d" % team, 10)]
+    written = [((key, Kind.KEY), 10 * KIB) for key in keys]
+    names = table_names([written, [(listed, 5 * MIB)]], [], [])
+    assert listed in names
+    assert len(names) == (min(count + 1, 6) if count <= 6 else 1)
