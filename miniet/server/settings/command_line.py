@@ -181,9 +181,7 @@ def _read_file(
     warnings += by_release.check_names([name for name, _ in pairs], release)
     values: dict[Flag, Any] = {}
     for name, text in pairs:
-        warnings += _set(
-            values, name, f"{path}: {name}", _parse_variable(name, path, text)
-        )
+        warnings += _set(values, name, f"{path}: {name}", KINDS[name].parse(text))
     for name, text in own:
         _set(values, name, f"--{name}", _parse_argument(name, text))
     return _config_of(values, warnings), warnings

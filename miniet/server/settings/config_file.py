@@ -13,7 +13,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from miniet.server.errors import ConfigError
-from miniet.server.settings.flag import BOOL, DURATION, INT, UINT, UINT32, Kind
+from miniet.server.settings.flag import BOOL, DURATION, INT, UINT, UINT32, Kind, choice
+from miniet.server.settings.tls_options import VERSIONS
 from miniet.yaml_loader import load_config
 
 _TLS = (
@@ -73,7 +74,7 @@ def read_file(
     kinds: Mapping[str, Kind],
     has_flag: Callable[[str], bool],
     own_flags: Collection[str] = (),
-) -> tuple[list[tuple[str, Any]], list[str]]:
+) -> tuple[list[tuple[str, str]], list[str]]:
     """Read a file.
 
     Args:
@@ -81,7 +82,8 @@ def read_file(
         has_flag: says whether the emulated release has a flag.
         own_flags: miniet's own flags; they are accepted only outside the file.
     Returns:
-        Pairs (flag name, parsed value), and a warning for each key that is ignored.
+        Pairs (flag name, value as on a command line), and a warning for each key that
+        is ignored.
     Raises:
         ConfigError: the file cannot be read, or a value is invalid.
     """
@@ -99,17 +101,25 @@ def read_file(
                 text = _text(name, kinds[name], value)
             except ValueError as error:
                 raise ConfigError(f"{path}: {key} must be {error}") from None
-            pairs.append((name, _parse(kinds[name], text, f"{key} in {path}")))
+            if problem := _problem(name, kinds[name], text):
+                quoted = json.dumps(text, ensure_ascii=False)
+                raise ConfigError(
+                    f"invalid value {quoted} for {key} in {path}: {problem}"
+                )
+            pairs.append((name, text))
     return pairs, warnings
 
 
-def _parse(kind: Kind, text: str, place: str) -> Any:
+def _problem(name: str, kind: Kind, text: str) -> str:
+    """Return why a flag cannot have this value, or "" if it can."""
+    # `Config` checks these too, but with etcd's message, which does not name the key.
+    if name in ("tls-min-version", "tls-max-version"):
+        kind = choice(*VERSIONS)
     try:
-        return kind.parse(text)
+        kind.parse(text)
     except ValueError as error:
-        reason = f"use one of {', '.join(kind.choices)}" if kind.choices else error
-        value = json.dumps(text, ensure_ascii=False)
-        raise ConfigError(f"invalid value {value} for {place}: {reason}") from None
+        return f"use one of {', '.join(kind.choices)}" if kind.choices else str(error)
+    return ""
 
 
 def _load(path: str) -> dict[Any, Any]:
