@@ -44,7 +44,7 @@ def test_demo_rejects_a_bad_option_before_it_runs(option):
 @pytest.mark.parametrize(
     ("words", "text"),
     [
-        ("tree-index", "key-index"),
+        ("tree", "key-index"),
         ("leases --scale=2", "only without STRUCTURE"),
         ("leases --html=report.html", "only without STRUCTURE"),
     ],
