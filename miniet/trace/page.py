@@ -53,13 +53,13 @@ def page_of(result: Result, command: str | None = None) -> Page:
     program = Path(sys.argv[0]).name if command is None else command
     is_named = program not in ("", "-", "-c", "__main__.py")
     duration_s = result.samples.all[-1].time_s
-    lead, *others = map(Paragraph, summarize(result))
-    below: list[Block] = [keys, Heading("Summary"), *others] if others else [keys]
+    summary = [*map(Paragraph, summarize(result))]
+    below: list[Block] = [keys, Heading("Summary"), *summary]
     return replace(
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
-        summary=[lead],
+        summary=summary[:1],
         tracks=[replace(_track(result), notes=below)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[
