@@ -70,7 +70,7 @@ def choose_names(
     *,
     splits_shared_prefix: bool = False,
 ) -> list[Name]:
-    """Return the names of the rows.
+    """Return up to `_ROWS_MAX` keys or prefixes that deserve a row.
 
     Args:
         sizes: the columns of bytes.
@@ -96,7 +96,7 @@ def choose_names(
         if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf], roots)):
             break
         names.append(name)
-    return names[: _ROWS_MAX - 1] if root.entries() else names
+    return names
 
 
 def divide(names: Sequence[Name], amounts: Amounts) -> dict[Name | None, Cell]:

@@ -74,8 +74,8 @@ MUTATIONS = (
     _rows(
         name="trace/rows-limit",
         breaks="the table has too many rows",
-        old="names[: _ROWS_MAX - 1]",
-        new="names",
+        old="_ROWS_MAX - has_other",
+        new="_ROWS_MAX",
     ),
     _summary(
         name="trace/summary-sequential",
