@@ -12,7 +12,7 @@ _SYNONYMS = (
 
 
 def with_synonyms(names: Collection[str]) -> dict[str, str]:
-    """Map each of a command's own names, and each synonym of it, to the own name."""
+    """Map every name that a user may type to the matching item of `names`."""
     accepted = {name: name for name in names}
     for synonyms in _SYNONYMS:
         for name in synonyms:

@@ -35,7 +35,8 @@ HOT_SHARE = 0.3
 LARGE_VALUE_BYTES = 100 * KIB
 """A value this large gets a note. It equals about 50 typical Kubernetes objects."""
 POSSIBLE_WEIGHT = 0.6
-"""The ranking weight of a "possible" finding, whose size is only an upper bound."""
+"""Findings are ranked by size. If a finding's confidence is only "possible", its size
+is an upper bound, so the ranking multiplies it by this factor."""
 
 # The database
 
@@ -54,8 +55,8 @@ ROOMY_SHARE = 0.64
 NOISE_BYTES = 32 * MIB
 """Unattributed heap below this size may be an error of the model or of sampling."""
 NOISE_SHARE = 0.15
-"""The relative error to allow for. Estimates of the live heap from Go's heap goal were
-off by up to 13 %."""
+"""Unattributed memory below this share of the heap may be an estimation error. When
+the live heap was estimated from Go's heap goal, it was off by up to 13 %."""
 SUSPECT_SHARE = 0.5
 """A part is a suspect only if it could hold this share of the memory in question."""
 CLOSE_FACTOR = 4

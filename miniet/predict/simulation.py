@@ -25,8 +25,8 @@ from miniet.releases import LogPosition, Truncation
 from miniet.units import KIB, MIB
 
 CLIENT_COPIES = 2
-"""A follower has no client, so it makes this many fewer copies of a value than
-`PUT_COPIES`. Measured."""
+"""The measured number of copies that etcd makes of a value to serve the client's put.
+They are part of `PUT_COPIES`. A follower that only replicates the put skips them."""
 HELD_COPIES = 6
 """Copies of a value that survive a collection during its put: those in use, those in
 gRPC's buffer pool, and those made while the collector runs. Fitted."""

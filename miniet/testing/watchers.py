@@ -193,7 +193,10 @@ class Watchers:
         return None, error or None
 
     def open(self, watchers: Iterable[_Watcher]) -> None:
-        """Create watchers that resume after their last events; wait until all exist."""
+        """Create the watchers on the server, and wait until it has confirmed each.
+
+        A watcher that has already received events resumes after the last of them.
+        """
         waiting = deque(watchers)
         for watcher in waiting:
             self._stream = self._stream or self._open_stream()

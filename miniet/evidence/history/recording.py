@@ -33,7 +33,8 @@ VERSION = 1
 BYTES_MIN, BYTES_DEFAULT, BYTES_MAX = 256 << 10, 8 << 20, 32 << 20
 _HEADER = {"format": FORMAT, "version": VERSION}
 _LEAD_UP = 20
-"""A thinned file keeps this many samples before a restart or a `Detail`."""
+"""When a full recording drops old samples, it keeps this many before each restart of
+etcd, and before each `Detail` record (taken after a startup or a jump in RSS)."""
 
 Record = MetricSample | Detail | Gap | float
 

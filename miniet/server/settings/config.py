@@ -235,7 +235,7 @@ class Config(Settings):
             )
 
     def check_initial_cluster(self) -> None:
-        """Validate `initial_cluster`, which only a member without data uses.
+        """Validate `initial_cluster` for a first startup; later startups ignore it.
 
         Raises:
             ConfigError: `initial_cluster` omits this member, disagrees with the
@@ -412,7 +412,7 @@ class Config(Settings):
 
     @property
     def keepalive_s(self) -> tuple[float, float]:
-        """The effective keepalive interval and timeout.
+        """The interval and the timeout of the server's keepalive pings, in seconds.
 
         Unless both settings are positive, gRPC's defaults apply to both.
         """
