@@ -1,14 +1,16 @@
 """Run a lesson in the explorer, and the same actions on real etcds with its flags.
 
-The etcds run it twice: a heap profile forces a collection, which would change the RSS.
+The heap is read in a separate run: a profile forces a collection, which changes RSS.
 """
 
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from unittest.mock import patch
@@ -33,6 +35,11 @@ from tests.support.served import wait_until
 COMPARED_FROM = 4 * MIB
 """A figure is compared if the page or etcd has more than this."""
 TOLERANCE = 0.2
+RSS_RUN_COUNT = 3
+"""In the raft log lesson, one run's RSS is up to 15% from the median of 100 runs.
+
+Later steps keep the deviation, so the median of one run's steps does not remove it.
+"""
 LONG_REST_S = 120
 """From this on, RSS depends on the rest, so the replay must really wait."""
 BOXES = {"raft_log": "raft", "index": "mvcc", "leases": "lease", "watchers": "watch"}
@@ -159,6 +166,9 @@ class Reading:
     is_rested: bool = True
     """False if the page's clock has been moved far, and etcd's has not."""
     rss: int = 0
+    """From a single run, because the page's range must hold for single runs."""
+    median_rss: int = 0
+    """The median of `RSS_RUN_COUNT` runs."""
     mapped: int = 0
     program: int = 0
     """Resident pages of the binary."""
@@ -192,19 +202,25 @@ class Reading:
 
 def replay(binary, name, *, rests=False):
     """Return the readings of a lesson."""
-    readings = _read_pages(release_of_binary(binary).name, name)
-    for etcds, read in (
-        (
-            EtcdSandbox(binary, rests_from_s=LONG_REST_S if rests else inf),
-            _read_process,
-        ),
-        (EtcdSandbox(binary, environment=EXACT_PROFILE), _read_contents),
-    ):
-        try:
-            etcds.start(LESSONS[name].process_count)
-            _run(etcds, name, readings, read)
-        finally:
-            etcds.stop()
+    pages = _read_pages(release_of_binary(binary).name, name)
+    with ThreadPoolExecutor(RSS_RUN_COUNT) as pool:  # most of a run is waiting
+        started = [
+            pool.submit(_measure_rss, binary, name, pages, rests)
+            for _ in range(RSS_RUN_COUNT)
+        ]
+    runs = [each.result() for each in started]
+    readings = runs[0]
+    for position, reading in enumerate(readings):
+        reading.median_rss = median(run[position].rss for run in runs)
+    _run(EtcdSandbox(binary, environment=EXACT_PROFILE), name, readings, _read_contents)
+    return readings
+
+
+def _measure_rss(binary, name, pages, rests):
+    """Run the lesson on new etcds, and return copies of `pages` with their RSS."""
+    readings = [replace(each) for each in pages]
+    etcds = EtcdSandbox(binary, rests_from_s=LONG_REST_S if rests else inf)
+    _run(etcds, name, readings, _read_process)
     for number, step in enumerate(LESSONS[name].steps, 1):
         if any(_is_long_rest(each) for each in step.actions):
             program = max(each.program for each in readings)
@@ -249,6 +265,14 @@ def _read_pages(release, name):
 
 
 def _run(etcds, name, readings, read):
+    try:
+        etcds.start(LESSONS[name].process_count)
+        _run_steps(etcds, name, readings, read)
+    finally:
+        etcds.stop()
+
+
+def _run_steps(etcds, name, readings, read):
     for number, step in enumerate([None, *LESSONS[name].steps]):
         for action in step.actions if step else ():
             actions.run(etcds, Fields(action))

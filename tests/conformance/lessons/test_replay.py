@@ -48,8 +48,11 @@ def test_etcd_has_what_the_page_shows(release, name, rests):
     for reading in readings:
         for figure in reading.figures():
             sys.stdout.write(f"\n{release} {name} {reading.step} {figure}")
-    sizes = (f for each in readings for f in each.figures() if f.name == "RSS")
-    error = median(abs(each.shown / each.measured - 1) for each in sizes)
+    error = median(
+        abs(each.page["rss"]["likely"] / each.median_rss - 1)
+        for each in readings
+        if each.is_rested
+    )
     sys.stdout.write(f"\n{release} {name}: median error of RSS {error:.1%}")
     assert error <= 0.25
     if name == "watchers":  # "RSS jumps" when the server reads the backlog
