@@ -5,6 +5,7 @@ servers. After the fork, the child runs the same code as `miniet serve`. A kill 
 startup therefore interrupts file operations rather than imports.
 """
 
+import atexit
 import functools
 import json
 import os
@@ -39,11 +40,18 @@ class Nursery:
         answer: int | None = json.loads(self._process.stdout.readline())
         return answer
 
+    def close(self) -> None:
+        """Stop the process, and close its pipes."""
+        with self._process:
+            self._process.kill()
+
 
 @functools.cache
 def the_nursery() -> Nursery:
-    """Return the shared nursery, which exits when its stdin is closed."""
-    return Nursery()
+    """Return the shared nursery, which runs until this process exits."""
+    nursery = Nursery()
+    atexit.register(nursery.close)
+    return nursery
 
 
 class ForkedServed(Served):
