@@ -27,7 +27,8 @@ program has imported this package before it calls `pytest.main`.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from miniet.importing import PackagePath, listed_names
+from miniet.compat.deprecated import keep_old_names
+from miniet.compat.importing import PackagePath, listed_names
 from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
@@ -119,3 +120,6 @@ def __getattr__(name: str) -> object:
 
 def __dir__() -> list[str]:
     return listed_names(globals(), [*__all__, *_SUBPACKAGES])
+
+
+keep_old_names(globals())

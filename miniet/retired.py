@@ -1,4 +1,4 @@
-"""Released names that miniet no longer uses; only `miniet.deprecated` imports this."""
+"""Released names that miniet no longer uses; only `miniet.compat.deprecated` imports this."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -41,7 +41,7 @@ from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.records import record_keys, revisions
 from miniet.backend.statistics import BackendStatistics
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.dict_like import DictLike
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError

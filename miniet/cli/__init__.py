@@ -8,8 +8,8 @@ import sys
 
 from miniet.cli import group
 from miniet.cli.group import COMMANDS as COMMANDS
+from miniet.compat.deprecated import keep_old_names
 from miniet.compiled import restart_interpreted
-from miniet.deprecated import keep_old_names
 
 INHERITED_VARIABLES = frozenset(os.environ)
 """The names in the environment before miniet adds its settings for grpcio."""

@@ -10,8 +10,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet.client.errors import ClientError, CompactedError
-from miniet.deprecated import keep_old_names
-from miniet.importing import listed_names
+from miniet.compat.deprecated import keep_old_names
+from miniet.compat.importing import listed_names
 
 if TYPE_CHECKING:
     from miniet.client.credentials import NO_CREDENTIALS, Credentials

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import Any, TypeVar, cast
 
 from miniet.commands import Etcdctl
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.pending_pages import pending_bytes

@@ -51,11 +51,11 @@ Differences from etcd
     they fail when that leader is elected.
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
+from miniet.compat.importing import PackagePath
 from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
 from miniet.engine.statistics import EngineStatistics
-from miniet.importing import PackagePath
 
 __path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from miniet.deprecated import keep_old_names, required
+from miniet.compat.deprecated import keep_old_names, required
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
 from miniet.releases import APPLY_LAG_MAX as APPLY_LAG_MAX

@@ -21,7 +21,7 @@ Collection only reads. Evidence holds key names and client addresses, but no val
 credentials. Only databases and WALs need Unix-only modules, which are imported on use.
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.evidence.endpoint.capture import read_capture, set_tracing
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.history.prometheus import Prometheus

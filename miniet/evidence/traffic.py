@@ -8,7 +8,7 @@ assumed to be the log's here; only the ledger weighs that against the other cand
 from functools import cached_property
 from math import inf
 
-from miniet.deprecated import moved_attribute
+from miniet.compat.deprecated import moved_attribute
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import LogDigest, LogEvent
 from miniet.memory.counts import Counts

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from miniet.clock import Clock, SystemClock
-from miniet.deprecated import moved_attribute, renamed_arguments
+from miniet.compat.deprecated import moved_attribute, renamed_arguments
 from miniet.directories import TemporaryDirectory
 from miniet.lab import machine
 from miniet.lab.errors import LabError

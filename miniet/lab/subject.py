@@ -10,7 +10,7 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.lab.record import Record
 from miniet.lab.target import Server, Servers, Setup
 from miniet.memory.capture import Capture

@@ -46,7 +46,7 @@ Differences from etcd
     frees memory immediately, whereas Go slices keep their capacity.
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.mvcc.compaction import CompactionJob
 from miniet.mvcc.errors import (
     CompactedError,

@@ -15,7 +15,7 @@ import struct
 from itertools import chain
 from typing import Final
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 
 _FORMAT: Final = struct.Struct(">qBq")
 _SEPARATOR: Final = 0x5F

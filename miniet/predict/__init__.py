@@ -23,7 +23,7 @@ themselves are known, `simulation` follows them one by one instead.
     planned_member, workload   the counts that a workload would produce
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.predict.captured import (
     limit_of,
     model_of,

@@ -6,7 +6,7 @@
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from miniet.deprecated import keep_old_names, moved_attribute
+from miniet.compat.deprecated import keep_old_names, moved_attribute
 from miniet.predict.go_sizes import Go, go_of
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 

@@ -82,8 +82,8 @@ Differences from etcd's library (v3.7.0)
     Encoded sizes are those of v3.6.
 """
 
-from miniet.deprecated import keep_old_names
-from miniet.importing import PackagePath
+from miniet.compat.deprecated import keep_old_names
+from miniet.compat.importing import PackagePath
 from miniet.raft.codec import (
     decode_conf_change,
     decode_conf_change_v2,

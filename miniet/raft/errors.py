@@ -1,6 +1,6 @@
 """Errors of raft; the texts are etcd's where etcd has the same error."""
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.errors import InvariantError, RequestError
 from miniet.raft.messages import MessageType
 

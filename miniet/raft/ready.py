@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from miniet.deprecated import required
+from miniet.compat.deprecated import required
 from miniet.raft.messages import (
     ConfState,
     Entry,

@@ -11,7 +11,7 @@ from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component

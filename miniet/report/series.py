@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import cycle, pairwise
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence

@@ -9,7 +9,7 @@ import grpc
 from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import open_channel
 from miniet.clock import monotonic
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.embedded.hosting.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire

@@ -44,7 +44,7 @@ some damage that etcd ignores or repairs as a torn write. An entry that changes
 membership must have data.
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.wal.contents import WalContents, WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import (
     SnapshotDamagedError,

@@ -50,7 +50,7 @@ Differences from etcd
   got; etcd 3.4.9 starts again at their start revision.
 """
 
-from miniet.importing import PackagePath
+from miniet.compat.importing import PackagePath
 from miniet.watch.errors import WatcherStateError, WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.interval_tree import IntervalTree

@@ -6,7 +6,7 @@ from random import Random
 from typing import Final, overload
 
 from miniet.clock import Clock
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.keys import to_bytes
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeQuery, Store
 from miniet.releases import Release

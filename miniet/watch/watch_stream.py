@@ -6,7 +6,7 @@ Source: etcd v3.4.23 mvcc/watcher.go, etcdserver/api/v3rpc/watch.go.
 from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.releases import BASE_RELEASE, Release
 from miniet.steps import Steps, cost, drain, finish
 from miniet.watch.errors import WatchStreamClosedError

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator
 from random import Random
 from typing import Final
 
-from miniet.deprecated import warn
+from miniet.compat.deprecated import warn
 from miniet.errors import InvariantError
 from miniet.watch.interval_tree import IntervalTree
 from miniet.watch.watcher import Watcher

@@ -50,7 +50,7 @@ Source: RFC 9113 (HTTP/2), RFC 7541 (HPACK), gRPC over HTTP/2 (PROTOCOL-HTTP2.md
 grpc/grpc); ping policy and texts of google.golang.org/grpc v1.29, etcd 3.4's.
 """
 
-from miniet.importing import PackagePath
+from miniet.compat.importing import PackagePath
 from miniet.wire.call import Call
 from miniet.wire.connection import PREFACE, Connection
 from miniet.wire.errors import ErrorCode

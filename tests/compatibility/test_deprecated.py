@@ -8,7 +8,7 @@ from pkgutil import iter_modules, resolve_name
 import pytest
 
 import miniet
-from miniet.deprecated import MOVED_MODULES, MOVED_NAMES
+from miniet.compat.deprecated import MOVED_MODULES, MOVED_NAMES
 from miniet.engine import EngineConfig
 from miniet.lab import Setup
 from miniet.server.settings.command_line import read_config, split_arguments

@@ -190,7 +190,7 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
         """
         import sys
         import pytest
-        from miniet.deprecated import MOVED_MODULES
+        from miniet.compat.deprecated import MOVED_MODULES
 
         def is_rewritten(name):
             return "Rewriting" in type(sys.modules[name].__loader__).__name__

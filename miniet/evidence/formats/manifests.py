@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 from miniet.evidence.deployment import of_labels
 from miniet.evidence.etcd_flags import DISTINCTIVE, Settings
 from miniet.evidence.formats.commands import (

@@ -15,6 +15,6 @@
 To add a flag, add a field in `flags`. Imports no other part of the server but `errors`.
 """
 
-from miniet.deprecated import keep_old_names
+from miniet.compat.deprecated import keep_old_names
 
 keep_old_names(globals())

@@ -4,7 +4,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass, fields
 
-from miniet.deprecated import moved_attribute, warn
+from miniet.compat.deprecated import moved_attribute, warn
 from miniet.releases import Release, release_of
 from miniet.server.errors import ConfigError
 from miniet.server.settings import identity

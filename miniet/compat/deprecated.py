@@ -1,6 +1,10 @@
-"""Keeps released import paths and names working, with a `DeprecationWarning`.
+"""Keeps released import paths and names working.
 
-- A module that moved or was split needs a row in `MOVED_MODULES`, and no stub file.
+A module or package that moved as a whole needs a row in `ALIASES`. Its old path emits
+no warning, which would fail the tests of users who run `-W error`. Everything else
+emits a `DeprecationWarning`:
+
+- A module that was split or replaced needs a row in `MOVED_MODULES`, and no stub file.
 - A name that moved or was renamed needs a row in `MOVED_NAMES`. If its old module
   still exists, that module ends with `keep_old_names(globals())`.
 - A name without a replacement moves to `miniet.retired`.
@@ -12,13 +16,17 @@ import warnings
 from collections.abc import Callable
 from functools import wraps
 from importlib import import_module
-from importlib.machinery import ModuleSpec
 from operator import attrgetter
 from pkgutil import resolve_name
-from types import ModuleType
 from typing import Any, NoReturn, TypeVar
 
 _Callable = TypeVar("_Callable", bound=Callable[..., Any])
+
+ALIASES: dict[str, str] = {
+    "miniet.deprecated": "miniet.compat.deprecated",
+    "miniet.importing": "miniet.compat.importing",
+}
+"""Each old path, and its new one. A package's row covers all of its modules."""
 
 MOVED_MODULES: dict[str, list[str]] = {
     "miniet.backend.schema": ["miniet.schema"],
@@ -210,6 +218,24 @@ MOVED_NAMES: dict[str, str] = {
 """Each old `module:name`, and the `module:name` that replaces it."""
 
 
+def current_path(old: str) -> str:
+    """Return the path that a module has now, according to `ALIASES`."""
+    return _renamed(old, ALIASES)
+
+
+def released_path(new: str) -> str:
+    """Undo `current_path`. The result is a module's key in the tables above."""
+    return _renamed(new, {target: old for old, target in ALIASES.items()})
+
+
+def _renamed(path: str, table: dict[str, str]) -> str:
+    """Apply the row of a module, or else that of its innermost package."""
+    package, _, name = path.rpartition(".")
+    if path in table or not package:
+        return table.get(path, path)
+    return f"{_renamed(package, table)}.{name}"
+
+
 def warn(old: str, advice: str) -> None:
     """Warn that `old` is deprecated, at the first caller outside miniet."""
     frame, level = sys._getframe(), 1
@@ -269,7 +295,8 @@ def required(name: str) -> Callable[[], NoReturn]:
 
 def keep_old_names(namespace: dict[str, Any]) -> None:
     """Make a module, given as its `globals()`, resolve names that have moved away."""
-    module, fallback = namespace["__name__"], namespace.get("__getattr__")
+    current, fallback = namespace["__name__"], namespace.get("__getattr__")
+    module = released_path(current)
 
     def resolve(name: str) -> object:
         if new := MOVED_NAMES.get(f"{module}:{name}"):
@@ -278,34 +305,13 @@ def keep_old_names(namespace: dict[str, Any]) -> None:
                 advice = "miniet no longer uses it"
             warn(f"{module}.{name}", advice)
             return resolve_name(new)
-        if f"{module}.{name}" in MOVED_MODULES:
-            return import_module(f"{module}.{name}")
+        path = f"{module}.{name}"
+        if path in ALIASES:
+            return import_module(ALIASES[path])
+        if path in MOVED_MODULES:
+            return import_module(path)
         if fallback is not None:
             return fallback(name)
-        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        raise AttributeError(f"module {current!r} has no attribute {name!r}")
 
     namespace["__getattr__"] = resolve
-
-
-def moved_module_spec(name: str) -> ModuleSpec | None:
-    """Return the spec that makes a path in `MOVED_MODULES` importable."""
-    if name not in MOVED_MODULES:
-        return None
-    # importlib.abc.Loader is slow to import, and not required as a base class.
-    return ModuleSpec(name, _MovedModuleLoader())  # type: ignore[arg-type]
-
-
-class _MovedModuleLoader:
-    """Builds a removed module from the modules that replaced it."""
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        return None
-
-    def exec_module(self, module: ModuleType) -> None:
-        old = module.__name__
-        warn(old, f"use {' or '.join(MOVED_MODULES[old])}")
-        for new in map(import_module, MOVED_MODULES[old]):
-            for name in {*vars(new), *getattr(new, "__all__", ())}:
-                if not name.startswith("__") and f"{old}:{name}" not in MOVED_NAMES:
-                    vars(module).setdefault(name, getattr(new, name))
-        keep_old_names(vars(module))
