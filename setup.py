@@ -29,10 +29,10 @@ _PACKAGES = (
 """The storage core; every module of these packages is compiled."""
 
 _MODULES = (
-    "miniet/dict_like.py",
-    "miniet/protowire.py",
-    "miniet/schema.py",
-    "miniet/steps.py",
+    "miniet/common/dict_like.py",
+    "miniet/common/protowire.py",
+    "miniet/common/schema.py",
+    "miniet/common/steps.py",
     "miniet/server/rpc/calls.py",
     "miniet/server/transport/clients.py",
     "miniet/server/services/auth.py",

@@ -22,9 +22,8 @@ from pathlib import Path
 
 import miniet
 from miniet.client import EtcdClient
+from miniet.common.units import parse_size, size
 from miniet.memory.process import read_process
-from miniet.quantities import parse_size
-from miniet.units import size
 
 ROUNDS = 100
 FIRST_RUN_ROUNDS = 15

@@ -17,7 +17,7 @@ from pathlib import Path
 from large_store import ALL, Session, fill, key
 
 from miniet.client import EtcdClient
-from miniet.compiled import build_name
+from miniet.common.compiled import build_name
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import LIMIT, LIMIT_MAX, Selection
 

@@ -32,7 +32,7 @@ from typing import Any
 import grpc
 from workloads.servers import ETCD_3_6, ETCD_3_7, first_answer, running
 
-from miniet.compiled import build_name, is_compiled
+from miniet.common.compiled import build_name, is_compiled
 from miniet.pb import rpc_pb2
 
 VALUE_BYTES = 300

@@ -22,9 +22,9 @@ from urllib.request import ProxyHandler, build_opener
 from miniet import Cluster, MinietError, ToyNode
 from miniet.client import SlowClient
 from miniet.cluster.real_etcd import etcd_flags, release_of_binary
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.units import KIB, MIB, size
 from miniet.memory.process import read_process
-from miniet.units import KIB, MIB, size
 
 EXPERIMENTS = {}
 

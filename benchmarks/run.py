@@ -26,7 +26,7 @@ from typing import Any, Protocol, cast
 import plot
 from workloads.servers import is_installed
 
-from miniet.compiled import is_compiled
+from miniet.common.compiled import is_compiled
 
 WORKLOADS = {
     "pipeline": 5,

@@ -25,8 +25,8 @@ from playwright.sync_api import sync_playwright
 from workloads.servers import Running, first_put, running
 
 from miniet.client import EtcdClient
+from miniet.common.units import KIB, size
 from miniet.evidence import collect
-from miniet.units import KIB, size
 from miniet.view.form import submit
 
 KEYS = 4000

@@ -27,9 +27,10 @@ program has imported this package before it calls `pytest.main`.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from miniet import common
+from miniet.common.version import MINIET_VERSION
 from miniet.compat.deprecated import keep_old_names
 from miniet.compat.importing import PackagePath, listed_names
-from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
     from miniet import client as client
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
     from miniet.trace.memory_trace import MemoryTrace
 
 __path__ = PackagePath(__path__)
+common.__path__ = PackagePath(common.__path__)  # imported too early to inherit it
 __version__ = MINIET_VERSION
 
 __all__ = [
@@ -109,8 +111,8 @@ def __getattr__(name: str) -> object:
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
     if name == "ToyNode":  # under pyfakefs, its import fails with an unrelated error
+        from miniet.common.system import require_real_files
         from miniet.errors import MinietError
-        from miniet.system import require_real_files
 
         require_real_files("load the toy node", MinietError)
     value = getattr(import_module(_MODULE_OF[name]), name)

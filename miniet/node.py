@@ -27,12 +27,14 @@ from weakref import WeakValueDictionary
 
 from google.protobuf.message import Message
 
-from miniet import clock, lease, mvcc, node_settings, raft, releases, system, watch
+from miniet import clock, lease, mvcc, node_settings, raft, releases, watch
 from miniet import node_requests as messages
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
 from miniet.client.calls import Calls, Response, check_request, interval
 from miniet.client.errors import ClientError, error_of
+from miniet.common import system
+from miniet.common.steps import finish
 from miniet.engine import request_codec, txn, validation
 from miniet.engine.errors import RequestTooLargeError
 from miniet.engine.lease_store import BackendLeaseStore
@@ -57,7 +59,6 @@ from miniet.node_limits import (
 )
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
-from miniet.steps import finish
 
 STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
 ELECTION_TIMEOUT_S = 1

@@ -43,7 +43,14 @@ _BINARY: pytest.StashKey[str] = _new_key()
 _CREATED: pytest.StashKey[list[miniet.Server | miniet.Cluster]] = _new_key()
 _API_MODULES = tuple(
     f"miniet.{name}"
-    for name in ("client", "cluster", "embedded", "keys", "pytest_plugin", "testing")
+    for name in (
+        "client",
+        "cluster",
+        "embedded",
+        "common.keys",
+        "pytest_plugin",
+        "testing",
+    )
 )
 _API_ERRORS = AssertionError, OSError, TypeError, ValueError
 

@@ -22,7 +22,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from miniet import pytest_plugin
-from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from miniet.common.compiled import INTERPRETED_VARIABLE, is_compiled
 from tests import tiers
 from tests.support.workers import worker_count
 

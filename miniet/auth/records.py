@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from miniet.auth.permissions import Permission
-from miniet.protowire import LENGTH_DELIMITED, fields, signed64, varint
+from miniet.common.protowire import LENGTH_DELIMITED, fields, signed64, varint
 
 
 def _tag(number: int) -> bytes:

@@ -26,8 +26,7 @@ from miniet.auth.permissions import FROM_KEY, Permission, PermissionType
 from miniet.auth.ports import AuthBackend
 from miniet.auth.records import Role, User
 from miniet.auth.tokens import Tokens
-from miniet.errors import DataError
-from miniet.schema import (
+from miniet.common.schema import (
     AUTH_BUCKET,
     AUTH_ENABLED_KEY,
     AUTH_REVISION_KEY,
@@ -36,6 +35,7 @@ from miniet.schema import (
     is_shortened,
     name_key,
 )
+from miniet.errors import DataError
 
 ROOT: Final = "root"
 """The user that must exist, and the role that may do everything."""

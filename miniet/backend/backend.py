@@ -41,14 +41,14 @@ from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.records import record_keys, revisions
 from miniet.backend.statistics import BackendStatistics
+from miniet.common.dict_like import DictLike
+from miniet.common.directories import sync_directory
+from miniet.common.schema import BUCKETS, KEY_BUCKET
+from miniet.common.steps import Steps, checkpoint, finish
+from miniet.common.units import size
 from miniet.compat.deprecated import warn
-from miniet.dict_like import DictLike
-from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.mvcc.kv import KeyValue
-from miniet.schema import BUCKETS, KEY_BUCKET
-from miniet.steps import Steps, checkpoint, finish
-from miniet.units import size
 
 
 class Backend(DictLike[tuple[int, int], KeyValue]):

@@ -9,8 +9,8 @@ import lmdb
 from miniet.backend.errors import KeySizeError
 from miniet.backend.mapped_file import Buckets
 from miniet.backend.read_tx import ErrorHandler, Reader
+from miniet.common.schema import KEY_BYTES_MAX
 from miniet.errors import InvariantError, MinietError
-from miniet.schema import KEY_BYTES_MAX
 
 _KEPT_BYTES_MAX: Final = 16 << 20
 """After this many bytes appended during a commit, the next `append` waits for it."""

@@ -31,7 +31,7 @@ from typing import Final
 
 from miniet.backend.long_names import etcd_pairs
 from miniet.backend.read_tx import ReadTx
-from miniet.schema import BUCKETS, KEY_BYTES_MAX
+from miniet.common.schema import BUCKETS, KEY_BYTES_MAX
 
 PAGE_SIZE_BYTES: Final = 4096
 BLOB_SIZE_BYTES: Final = 32 * 1024

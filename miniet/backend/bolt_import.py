@@ -29,9 +29,9 @@ from miniet.backend.files import (
 )
 from miniet.backend.long_names import NAME_BUCKETS
 from miniet.backend.node import FileState, Node, Pair
-from miniet.directories import sync_directory
-from miniet.schema import BUCKETS, KEY_BYTES_MAX, name_key
-from miniet.system import sync_file
+from miniet.common.directories import sync_directory
+from miniet.common.schema import BUCKETS, KEY_BYTES_MAX, name_key
+from miniet.common.system import sync_file
 
 _MAP_SPARE_BYTES: Final = 1 << 30
 

@@ -8,8 +8,8 @@ import lmdb
 
 from miniet.backend.errors import DefragmentError
 from miniet.backend.files import copy_beside, move_into_place, write_trouble
-from miniet.schema import BUCKETS
-from miniet.steps import Steps, checkpoint, finish, step_bytes, step_items
+from miniet.common.schema import BUCKETS
+from miniet.common.steps import Steps, checkpoint, finish, step_bytes, step_items
 
 _BATCHES_PER_SYNC: Final = 16
 """A single sync at the end would block the server for a long time."""

@@ -11,7 +11,7 @@ from typing import Final
 import lmdb
 
 from miniet.backend.errors import BackendFailedError, BackendLockedError, FakeFilesError
-from miniet.system import (
+from miniet.common.system import (
     lock_file,
     require_real_files,
     reserve_space,

@@ -4,15 +4,15 @@ from typing import Final
 
 from miniet.backend.long_names import etcd_pairs
 from miniet.backend.read_tx import Reader
-from miniet.checksum import crc32c
-from miniet.schema import (
+from miniet.common.checksum import crc32c
+from miniet.common.schema import (
     BUCKETS,
     CONSISTENT_INDEX_KEY,
     META_BUCKET,
     STORAGE_VERSION_KEY,
     TERM_KEY,
 )
-from miniet.steps import Steps, cost, finish
+from miniet.common.steps import Steps, cost, finish
 
 _OWN_KEYS: Final = (CONSISTENT_INDEX_KEY, TERM_KEY, STORAGE_VERSION_KEY)
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from miniet.backend.read_tx import Reader
-from miniet.protowire import fields
-from miniet.schema import AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET, is_shortened
+from miniet.common.protowire import fields
+from miniet.common.schema import AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET, is_shortened
 
 NAME_BUCKETS: Final = (AUTH_USERS_BUCKET, AUTH_ROLES_BUCKET)
 """Buckets whose keys come from `schema.name_key`. They are small enough to sort."""

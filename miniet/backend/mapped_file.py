@@ -28,8 +28,8 @@ from pathlib import Path
 
 import lmdb
 
-from miniet.schema import BUCKETS
-from miniet.system import map_address, populate
+from miniet.common.schema import BUCKETS
+from miniet.common.system import map_address, populate
 
 # While the kernel maps a chunk, other threads may have to wait to allocate memory.
 _PRELOAD_CHUNK_BYTES = 4 << 20

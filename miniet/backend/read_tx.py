@@ -8,8 +8,8 @@ import lmdb
 
 from miniet.backend.errors import BackendClosedError
 from miniet.backend.mapped_file import Buckets
+from miniet.common.steps import checkpoint
 from miniet.errors import MinietError
-from miniet.steps import checkpoint
 
 ErrorHandler = Callable[[lmdb.Error], MinietError]
 """Handles an error of LMDB and returns the error to raise."""

@@ -2,7 +2,7 @@
 
 from miniet.backend.backend import Backend
 from miniet.backend.extents import Extents
-from miniet.schema import KEY_BUCKET
+from miniet.common.schema import KEY_BUCKET
 
 
 def record_size(backend: Backend, extents: Extents, backend_key: bytes) -> int:

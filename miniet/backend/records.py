@@ -1,8 +1,8 @@
 """Lists and finds the records of the bucket `key` by revision, without their values."""
 
 from miniet.backend.read_tx import Reader
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc.revision import parse_revision_key, revision_key
-from miniet.schema import KEY_BUCKET
 
 
 def revisions(reader: Reader) -> list[tuple[int, int]]:

@@ -8,8 +8,8 @@ from weakref import finalize
 from miniet.backend.backend import Backend
 from miniet.backend.errors import BackendBusyError
 from miniet.backend.files import check_can_open
-from miniet.directories import TemporaryDirectory
-from miniet.system import can_map, has_fake_files
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.system import can_map, has_fake_files
 
 # A backend without a quota maps 1 TiB, so 128 of those would use up all addresses.
 _MAP_BYTES_MAX: Final = 64 << 30

@@ -26,8 +26,8 @@ from miniet.backend.errors import BackendDamagedError
 from miniet.backend.lmdb_pages import LmdbFormat
 from miniet.backend.node import CutOffError, FileState, Node, Pair
 from miniet.backend.pages import MAGIC, PAGE
+from miniet.common.system import read_ahead
 from miniet.errors import DataError
-from miniet.system import read_ahead
 
 DAMAGES_MAX: Final = 10
 """Damages reported one by one; a file that lost a part of its disk has thousands."""

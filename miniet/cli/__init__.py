@@ -8,8 +8,8 @@ import sys
 
 from miniet.cli import group
 from miniet.cli.group import COMMANDS as COMMANDS
+from miniet.common.compiled import restart_interpreted
 from miniet.compat.deprecated import keep_old_names
-from miniet.compiled import restart_interpreted
 
 INHERITED_VARIABLES = frozenset(os.environ)
 """The names in the environment before miniet adds its settings for grpcio."""

@@ -15,11 +15,11 @@ from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.clock import monotonic
 from miniet.cluster.member import MINIET
-from miniet.commands import join
+from miniet.common.commands import join
+from miniet.common.system import unsupported
+from miniet.common.terminal import escape
 from miniet.errors import MinietError
 from miniet.releases import CURRENT
-from miniet.system import unsupported
-from miniet.terminal import escape
 from miniet.testing.api import Compact
 from miniet.testing.counterexample import issue_notes, violation_text
 from miniet.testing.known_issues import KNOWN_ISSUES

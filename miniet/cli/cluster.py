@@ -13,9 +13,9 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cluster.cluster import MINIET, Address, Cluster
 from miniet.cluster.events import Events, look
 from miniet.cluster.member import Member
-from miniet.commands import join
+from miniet.common.commands import join
+from miniet.common.terminal import escape_lines
 from miniet.errors import MinietError
-from miniet.terminal import escape_lines
 
 _LOOK_PERIOD_S = 0.25
 _MEMBERS_MAX = 6  # with the ports below, a seventh port would be above 65535

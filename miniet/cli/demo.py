@@ -10,7 +10,7 @@ from miniet.cli.errors import give_up
 from miniet.cli.html_report import html_option
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
-from miniet.compiled import restart_interpreted
+from miniet.common.compiled import restart_interpreted
 from miniet.demo import screens
 from miniet.errors import MinietError
 

@@ -12,7 +12,8 @@ import click
 from miniet.cli.html_report import save_report
 from miniet.cli.lab import progress_line
 from miniet.cluster.member import Member
-from miniet.commands import quote
+from miniet.common.commands import quote
+from miniet.common.units import number
 from miniet.demo import five_structures, page
 from miniet.demo.tracing import trace_only_marks, use_one_frame
 from miniet.lab import LabError, Options
@@ -22,7 +23,6 @@ from miniet.lab.subject import Progress, Subject
 from miniet.lab.target import Setup
 from miniet.report import text
 from miniet.report.run import Variant
-from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
 _PUTTING = "overwriting one key of 1 MiB"

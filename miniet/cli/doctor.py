@@ -17,6 +17,7 @@ from miniet.cli.reading import (
 )
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
+from miniet.common.units import MIB
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import Evidence
 from miniet.evidence.node.collector import collector_script
@@ -26,7 +27,6 @@ from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
 from miniet.report.document import Document
 from miniet.report.html.diagnosis import diagnosis_page
-from miniet.units import MIB
 
 
 def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -> None:

@@ -5,7 +5,7 @@ from typing import NoReturn
 import click
 
 from miniet.client import ClientError
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 
 _NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import click
 
 from miniet.cli.signals import recording_signals
-from miniet.system import adopt_orphans, restore_terminal, terminal_settings
-from miniet.units import counted
+from miniet.common.system import adopt_orphans, restore_terminal, terminal_settings
+from miniet.common.units import counted
 
 POLL_S = 0.05
 _GRACE_S = 5.0

@@ -7,7 +7,7 @@ from importlib import import_module
 import click
 
 from miniet import __version__
-from miniet.compiled import build_name
+from miniet.common.compiled import build_name
 
 COMMANDS = {
     "demo": "Measure why etcd uses 2 GB for one key, and what frees it.",

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniet.cli.errors import give_up
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 
 if TYPE_CHECKING:
     from miniet.report.html.page import Page

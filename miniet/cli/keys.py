@@ -13,7 +13,9 @@ from miniet.cli.reading import credentials_options, target_argument, wal_dir_opt
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.terminal import escape
+from miniet.common.units import counted, duration, number, size
 from miniet.errors import MinietError
 from miniet.evidence.endpoint.capture import own_capture
 from miniet.evidence.endpoint.etcd_reader import capture_etcd
@@ -35,8 +37,6 @@ from miniet.releases import release_of
 from miniet.report import text
 from miniet.report.pages import file_notes
 from miniet.report.prefixes import keys_page
-from miniet.terminal import escape
-from miniet.units import counted, duration, number, size
 
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6

@@ -19,7 +19,8 @@ from miniet.cli.structure_names import with_synonyms
 from miniet.cli.target import choose_endpoint
 from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
-from miniet.commands import join
+from miniet.common.commands import join
+from miniet.common.terminal import escape
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
 from miniet.lab.scenarios import SCENARIOS
@@ -31,7 +32,6 @@ from miniet.report import data, plot, text
 from miniet.report.html.lab import lab_page
 from miniet.report.run import Run
 from miniet.server.settings.flag import RELEASE
-from miniet.terminal import escape
 
 _WIDTH = 80
 

@@ -18,6 +18,8 @@ from miniet.cli.reading import (
 )
 from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
+from miniet.common.terminal import escape
+from miniet.common.units import parse_seconds
 from miniet.doctor.ledger import Ledger
 from miniet.errors import MinietError
 from miniet.evidence import set_tracing
@@ -25,12 +27,10 @@ from miniet.evidence.endpoint.capture import read_snapshot
 from miniet.memory.capture import Capture
 from miniet.memory.records import to_json
 from miniet.predict.prediction import Prediction
-from miniet.quantities import parse_seconds
 from miniet.report import text
 from miniet.report.html.memory import diff_page, memory_page
 from miniet.report.live import view
 from miniet.report.pages import capture_page, growth_page
-from miniet.terminal import escape
 
 _WATCH_S = 2.0
 _TRACING = {

@@ -10,14 +10,16 @@ from typing import Any
 
 import click
 
-from miniet import commands
 from miniet.cli.errors import give_up
 from miniet.cli.reading import Forecast, credentials_options
 from miniet.cli.signals import exit_on_signals, recording_signals
 from miniet.cli.target import choose_endpoint, is_path, targets
 from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
-from miniet.commands import Etcdctl, Placeholder, ShellCommand
+from miniet.common import commands
+from miniet.common.commands import Etcdctl, Placeholder, ShellCommand
+from miniet.common.system import unsupported
+from miniet.common.units import counted, size
 from miniet.datadir import read
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.errors import MinietError
@@ -35,8 +37,6 @@ from miniet.report import text
 from miniet.report.document import Block, Command, Document, Facts, Paragraph
 from miniet.report.live import view
 from miniet.report.observed import observed_page
-from miniet.system import unsupported
-from miniet.units import counted, size
 
 _PERIOD_S = 2.0
 _LEDGER_PERIOD_S = 15.0

@@ -19,6 +19,7 @@ from miniet.cli.reading import (
 from miniet.cli.target import drop_userinfo, read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
+from miniet.common.units import parse_size
 from miniet.doctor.case import Case
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.ledger import reconciled
@@ -42,7 +43,6 @@ from miniet.predict import (
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
 from miniet.predict.workload import SIZES
 from miniet.predict.workload_limit import workload_limit
-from miniet.quantities import parse_size
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
 from miniet.report import text
 from miniet.report.document import Document, Paragraph

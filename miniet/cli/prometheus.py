@@ -13,9 +13,9 @@ import click
 
 from miniet.cli.types import Duration
 from miniet.client import Credentials
+from miniet.common.units import parse_seconds
 from miniet.evidence import Prometheus
 from miniet.evidence.text import encoding_of
-from miniet.quantities import parse_seconds
 
 
 class _Period(Duration):

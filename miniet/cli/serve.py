@@ -10,7 +10,8 @@ from typing import NoReturn
 import click
 
 from miniet import __version__
-from miniet.compiled import build_name
+from miniet.common.compiled import build_name
+from miniet.common.terminal import escape
 from miniet.errors import DataError
 from miniet.releases import Release
 from miniet.server import serve as server
@@ -19,7 +20,6 @@ from miniet.server.settings.by_release import emulated
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import FIELD_OF_FLAG
 from miniet.server.settings.flag import BOOL, Flag
-from miniet.terminal import escape
 
 
 class ServeCommand(click.Command):

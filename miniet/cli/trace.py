@@ -22,13 +22,13 @@ from miniet.cli.html_report import html_option, save_report
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
-from miniet.compiled import INTERPRETED_VARIABLE, SET_BY_RESTART
+from miniet.common.compiled import INTERPRETED_VARIABLE, SET_BY_RESTART
+from miniet.common.terminal import escape
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import Config
-from miniet.terminal import escape
 from miniet.trace.memory_trace import result_of
 from miniet.trace.result import Result
 from miniet.trace.table import text_of

@@ -8,18 +8,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from miniet.backend import BackendDamagedError, is_bolt_file, open_tree_file
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
+from miniet.common.units import size
 from miniet.datadir.place import Place, has_lost_database
-from miniet.directories import TemporaryDirectory
 from miniet.raft import MemoryStorage
 from miniet.releases import release_of
-from miniet.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
 from miniet.server.errors import ConfigError
 from miniet.server.member.bootstrap import has_log, wal_directory_of
 from miniet.server.member.received import finish_install
 from miniet.server.member.takeover import members_of_log, take_over
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import data_dir_of
-from miniet.units import size
 from miniet.wal import (
     SnapshotDamagedError,
     WalSnapshot,

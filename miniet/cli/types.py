@@ -5,8 +5,7 @@ from typing import Any
 
 import click
 
-from miniet.quantities import parse_count, parse_seconds, parse_size
-from miniet.units import size
+from miniet.common.units import parse_count, parse_seconds, parse_size, size
 
 
 class Count(click.IntRange):

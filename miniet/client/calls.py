@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from google.protobuf.message import Message
 
 from miniet.client.errors import ClientError
-from miniet.keys import prefix_range, to_bytes
+from miniet.common.keys import prefix_range, to_bytes
 from miniet.pb import kv_pb2, rpc_pb2
 
 LONG_TIMEOUT_S = 600.0

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from miniet.client.endpoint import Endpoint, has_scheme
 from miniet.client.errors import ClientError
-from miniet.commands import ASK_PASSWORD, has_other_password
+from miniet.common.commands import ASK_PASSWORD, has_other_password
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

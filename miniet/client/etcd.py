@@ -19,7 +19,7 @@ from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, error_of
 from miniet.client.patched import check_threads, grpc_timeout
 from miniet.client.watch import WatchStream, watcher_of
-from miniet.keys import to_bytes
+from miniet.common.keys import to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
 
 if TYPE_CHECKING:

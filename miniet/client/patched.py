@@ -4,7 +4,7 @@ import sys
 import time
 
 from miniet.clock import time as real_time
-from miniet.system import green_library
+from miniet.common.system import green_library
 
 
 def grpc_timeout(seconds: float) -> float:

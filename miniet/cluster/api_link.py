@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from miniet.cluster import status
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.system import sync_file
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process
@@ -18,7 +19,6 @@ from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users
 from miniet.errors import MinietError, RequestError
 from miniet.server.errors import NotRunningError, UnsupportedError
-from miniet.system import sync_file
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient

@@ -17,7 +17,8 @@ from miniet.cluster.member import MINIET as MINIET
 from miniet.cluster.member import Member, is_miniet
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.cluster.status import UNKNOWN
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.system import unsupported
 from miniet.embedded.gate import UNNAMED
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
@@ -33,7 +34,6 @@ from miniet.server.errors import (
     StartError,
     UnsupportedError,
 )
-from miniet.system import unsupported
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient

@@ -8,7 +8,7 @@ from pathlib import Path
 from miniet.cluster.cluster import Cluster
 from miniet.cluster.member import Member
 from miniet.cluster.real_etcd import RealEtcd
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 
 _LINES_MAX = 20
 _LINE_CHARACTERS_MAX = 400

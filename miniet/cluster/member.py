@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
 from miniet.cluster.status import MemberStatus, read_release
+from miniet.common.terminal import get_logger
 from miniet.embedded.controls import Controls
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
@@ -23,7 +24,6 @@ from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.releases import APPLY_LAG_MAX
 from miniet.server.errors import NotRunningError, StartError
-from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient

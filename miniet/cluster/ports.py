@@ -6,7 +6,7 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 
-from miniet.system import EPHEMERAL_PORT_MIN, reserve_port
+from miniet.common.system import EPHEMERAL_PORT_MIN, reserve_port
 
 _PORTS = (10_000, EPHEMERAL_PORT_MIN)
 _HELD_MAX = 64

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from miniet.cluster.cluster import Cluster
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports, release_ports
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.link import Listeners, ServerLink

@@ -13,6 +13,7 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import Any
 
+from miniet.common.compiled import source_spec
 from miniet.compat.deprecated import (
     MOVED_MODULES,
     MOVED_NAMES,
@@ -21,7 +22,6 @@ from miniet.compat.deprecated import (
     released_path,
     warn,
 )
-from miniet.compiled import source_spec
 
 
 class PackagePath(list[str]):

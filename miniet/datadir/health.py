@@ -3,18 +3,18 @@
 from collections.abc import Iterator, Mapping
 
 from miniet.backend import TreeFile
-from miniet.engine.alarms import decode_alarm
-from miniet.engine.membership import Member as StoredMember
-from miniet.engine.requests import AlarmType
-from miniet.memory.health import Alarm, Health, Member
-from miniet.releases import release_of
-from miniet.schema import (
+from miniet.common.schema import (
     ALARM_BUCKET,
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,
     MEMBERS_BUCKET,
     STORAGE_VERSION_KEY,
 )
+from miniet.engine.alarms import decode_alarm
+from miniet.engine.membership import Member as StoredMember
+from miniet.engine.requests import AlarmType
+from miniet.memory.health import Alarm, Health, Member
+from miniet.releases import release_of
 
 
 def read_health(file: TreeFile, member_id: int | None) -> Health:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from miniet.common.protowire import fields
 from miniet.datadir.place import Place
 from miniet.datadir.visitor import Visitor
 from miniet.engine.request_codec import decode
@@ -11,7 +12,6 @@ from miniet.engine.requests import DeleteRangeRequest, PutRequest, TxnOp, TxnReq
 from miniet.errors import DataError, RequestError
 from miniet.memory.files import Damage
 from miniet.memory.prefixes import PrefixTally
-from miniet.protowire import fields
 from miniet.raft.messages import Entry, EntryType
 from miniet.wal import (
     SnapshotDamagedError,

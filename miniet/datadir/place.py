@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from miniet.common.system import is_wal_locked, unsupported
 from miniet.datadir.errors import NoDataError
-from miniet.system import is_wal_locked, unsupported
 
 _REMEDY: Final = "pass etcd's --data-dir or a snapshot file"
 

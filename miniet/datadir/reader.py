@@ -14,6 +14,14 @@ from miniet.backend import (
     is_database,
     open_tree_file,
 )
+from miniet.common.schema import (
+    CONSISTENT_INDEX_KEY,
+    FINISHED_COMPACT_KEY,
+    KEY_BUCKET,
+    LEASE_BUCKET,
+    META_BUCKET,
+    SCHEDULED_COMPACT_KEY,
+)
 from miniet.datadir.errors import NoDataError
 from miniet.datadir.health import read_health, read_release
 from miniet.datadir.log import LogCounter, LogCounts
@@ -29,14 +37,6 @@ from miniet.memory.health import Health
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
 from miniet.releases import ARTICLE_RELEASE, release_of
-from miniet.schema import (
-    CONSISTENT_INDEX_KEY,
-    FINISHED_COMPACT_KEY,
-    KEY_BUCKET,
-    LEASE_BUCKET,
-    META_BUCKET,
-    SCHEDULED_COMPACT_KEY,
-)
 
 
 def _from(*components: str) -> frozenset[str]:

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from miniet.common.protowire import read_varint
 from miniet.datadir.key_set import KeySet
 from miniet.datadir.visitor import Visitor
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
-from miniet.protowire import read_varint
 
 _KEY_TAG: Final = 0x0A
 _TOMBSTONE_KEY_BYTES: Final = 18

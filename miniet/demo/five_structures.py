@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from miniet import MemoryTrace, Server
 from miniet.client import SlowClient
-from miniet.compiled import restart_interpreted
+from miniet.common.compiled import restart_interpreted
 from miniet.demo.tracing import trace_only_marks
 from miniet.pb import rpc_pb2
 

@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
+from miniet.common.units import signed_size
 from miniet.demo.five_structures import STRUCTURES, new_server
 from miniet.demo.screens import SCREENS
 from miniet.demo.tracing import use_one_frame
@@ -15,7 +16,6 @@ from miniet.report.sheet import Column, Sheet
 from miniet.trace.memory_trace import MemoryTrace, result_of
 from miniet.trace.page import page_of
 from miniet.trace.samples import BACKEND_ROWS, FILE
-from miniet.units import signed_size
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6

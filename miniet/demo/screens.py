@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from textwrap import fill
 
 from miniet import Server
+from miniet.common.units import counted, size
 from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
 from miniet.demo.tracing import trace_only_marks
 from miniet.inspection import layout
 from miniet.inspection.render import table_lines
 from miniet.memory.components import Component
 from miniet.memory.traced import Line
-from miniet.units import counted, size
 
 _WIDTH = 79
 

@@ -80,7 +80,9 @@ import grpc
 from google.protobuf.message import DecodeError, Message
 from grpc import StatusCode
 
-from miniet import clock, compiled, system, watch
+from miniet import clock, watch
+from miniet.common import compiled, system
+from miniet.common.units import MIB
 from miniet.errors import RequestError
 from miniet.memory.process import read_process
 from miniet.memory.structures import heap_sizes
@@ -89,7 +91,6 @@ from miniet.node_limits import unsupported
 from miniet.node_requests import fields, reject_unsupported, status_of
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.kv_pb2 import Event
-from miniet.units import MIB
 
 CATCHUP_ENTRIES = 5_000  # entries that stay after a snapshot, for slow followers
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, TypeVar, cast
 
-from miniet.commands import Etcdctl
+from miniet.common.commands import Etcdctl
 from miniet.compat.deprecated import warn
 from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of

@@ -6,6 +6,7 @@ difference between two scrapes shows the traffic of exactly that minute.
 
 from dataclasses import dataclass
 
+from miniet.common.units import counted, number, size
 from miniet.doctor.case import Case
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Method, Part
@@ -17,7 +18,6 @@ from miniet.doctor.thresholds import (
 )
 from miniet.predict.calibration import READ_COPIES
 from miniet.predict.limit import is_learnt
-from miniet.units import counted, number, size
 
 _COUNTS = {
     Part.WATCHERS: ("Watchers", "watcher_count"),

@@ -10,6 +10,7 @@ suspects. No estimate exceeds a physical bound or replaces a current measurement
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
+from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.doctor.heap_owners import PART_OF
 from miniet.doctor.operations import OPERATIONS
@@ -28,7 +29,6 @@ from miniet.memory.go_numbers import go_integer
 from miniet.predict import calibration as fitted
 from miniet.predict.history import History
 from miniet.predict.live_heap import live_heap
-from miniet.units import MIB
 
 _TOKEN_BYTES = 170
 """A simple token, its user name, and their entries in two maps."""

@@ -1,6 +1,7 @@
 """Rules about memory that clients cause: watches, calls, leases and tokens."""
 
-from miniet.commands import command
+from miniet.common.commands import command
+from miniet.common.units import counted, number, rough_size
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.claims import TOKEN_TTL_S
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
@@ -10,7 +11,6 @@ from miniet.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.evidence.traffic import LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
-from miniet.units import counted, number, rough_size
 
 _ALIKE_SHARE = 0.8
 """Counts that belong together still differ by the well-behaved clients."""

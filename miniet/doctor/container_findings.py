@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from math import inf
 
+from miniet.common.units import MIB, counted, rough_size, size
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
 from miniet.doctor.finding import Confidence, Finding, How, Severity, Step, by_hand
@@ -16,7 +17,6 @@ from miniet.doctor.thresholds import (
 )
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, rounded_limit
-from miniet.units import MIB, counted, rough_size, size
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
 

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from miniet.common.terminal import escape
+from miniet.common.units import counted
 from miniet.doctor import client_findings as clients
 from miniet.doctor import container_findings as container
 from miniet.doctor import file_findings as files
@@ -33,8 +35,6 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
 from miniet.predict import MemoryLimit
 from miniet.predict.prediction import Prediction
-from miniet.terminal import escape
-from miniet.units import counted
 
 
 @dataclass(frozen=True, slots=True)

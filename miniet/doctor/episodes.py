@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
+from miniet.common.units import size
 from miniet.doctor import trends
 from miniet.doctor.case import Case
 from miniet.doctor.causes import Cause, cause_of
@@ -23,7 +24,6 @@ from miniet.doctor.thresholds import (
 )
 from miniet.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.predict.calibration import READ_COPIES
-from miniet.units import size
 
 _PEAKS_MAX = 8
 """Each costs two diagnoses, and lower peaks mostly repeat the causes of higher ones."""

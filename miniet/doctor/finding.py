@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 
-from miniet.commands import ShellCommand
+from miniet.common.commands import ShellCommand
 
 
 class Severity(IntEnum):

@@ -2,6 +2,7 @@
 
 from math import ceil
 
+from miniet.common.units import MIB, rough_size, size
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.parts import Part
@@ -9,7 +10,6 @@ from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import GOGC_MIN, LIMIT_SHARE
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
-from miniet.units import MIB, rough_size, size
 
 _DEFAULT_GOGC = 100
 _GOAL_SHARE = 0.97

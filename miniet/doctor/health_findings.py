@@ -3,13 +3,13 @@
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from miniet.common.units import counted, number, size
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.doctor.space import Filler, Space, steps_without_sizes
 from miniet.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
 from miniet.memory.health import Alarm, Member
-from miniet.units import counted, number, size
 
 
 def no_space(case: Case) -> Finding | None:

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from miniet.common.units import KIB
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import LARGE_RESPONSE_BYTES, QUEUED_RESPONSES
 from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.evidence.profiles.components import Owner, owner_of
 from miniet.memory.components import GoComponent
-from miniet.units import KIB
 
 _PARTS = {
     Owner.RAFT_LOG: Part.RAFT_LOG,

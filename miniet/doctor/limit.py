@@ -10,6 +10,7 @@ the fixes does that.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from miniet.common.units import MIB, rough_size, size
 from miniet.doctor import usage
 from miniet.doctor.case import Case
 from miniet.doctor.claims import total
@@ -58,7 +59,6 @@ from miniet.predict.limit import (
 )
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
 from miniet.releases import CURRENT, release_of
-from miniet.units import MIB, rough_size, size
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,7 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from miniet.quantities import parse_size
-from miniet.units import rough_size, size
+from miniet.common.units import parse_size, rough_size, size
 
 
 class Part(StrEnum):

@@ -5,6 +5,7 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import pairwise
 
+from miniet.common.units import counted, duration, size, utc
 from miniet.doctor import trends
 from miniet.doctor.case import Case
 from miniet.doctor.container_findings import unreclaimable_bytes
@@ -28,7 +29,6 @@ from miniet.evidence import series
 from miniet.evidence.endpoint.health import parse_alarms
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.model import History
-from miniet.units import counted, duration, size, utc
 
 POINTS = 400
 _RUNS_MAX = 20

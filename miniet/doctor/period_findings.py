@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from miniet.common.units import MIB, counted, duration, size, utc
 from miniet.doctor import client_findings as clients
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
@@ -26,7 +27,6 @@ from miniet.doctor.thresholds import (
     RISE_BYTES_MIN,
     SOON_S,
 )
-from miniet.units import MIB, counted, duration, size, utc
 
 _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),

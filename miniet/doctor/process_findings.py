@@ -1,5 +1,6 @@
 """Rules about the whole process: its peak, and what is not explained."""
 
+from miniet.common.units import counted, duration, rough_size, size
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.member_facts import DEFAULT_HEAP_FACTOR
@@ -15,7 +16,6 @@ from miniet.doctor.usage import (
     spike_bytes,
     usage_of,
 )
-from miniet.units import counted, duration, rough_size, size
 
 _SPIKE_CAUSES = {
     Part.INDEX: "rebuilding the keyIndex at startup",

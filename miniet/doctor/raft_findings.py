@@ -3,6 +3,7 @@
 from dataclasses import replace
 from math import ceil, prod
 
+from miniet.common.units import counted, duration, number, rough_size, size
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, How, Severity, Step, by_hand
 from miniet.doctor.parts import Part
@@ -26,7 +27,6 @@ from miniet.predict.raft_log import (
     advise_flags,
 )
 from miniet.releases import CATCHUP_ENTRIES
-from miniet.units import counted, duration, number, rough_size, size
 
 _SAVED_SHARE_MIN = 0.25
 """Flags that free less of the log are no fix for it."""

@@ -15,7 +15,8 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from miniet.commands import Etcdctl, command
+from miniet.common.commands import Etcdctl, command
+from miniet.common.units import MIB, counted
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import Settings, setting_steps
@@ -23,7 +24,6 @@ from miniet.evidence import etcd_flags
 from miniet.evidence.series import ALARM
 from miniet.memory.capture import Source
 from miniet.memory.health import Member
-from miniet.units import MIB, counted
 
 ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
 """What to wait for: this read needs a quorum, and works under any alarm."""

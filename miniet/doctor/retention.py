@@ -3,15 +3,14 @@
 from collections.abc import Sequence
 from contextlib import suppress
 
+from miniet.common.units import duration, parse_seconds, rough_size, size
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding
 from miniet.doctor.thresholds import WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.calibration import BATCH_OPERATIONS
 from miniet.predict.planned_member import pair_bytes
-from miniet.quantities import parse_seconds
 from miniet.releases import QUOTA_BYTES
-from miniet.units import duration, rough_size, size
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300

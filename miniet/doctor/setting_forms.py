@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from miniet.commands import flag_variable, join, quote
+from miniet.common.commands import flag_variable, join, quote
 from miniet.doctor.finding import How, Step, by_hand
 from miniet.evidence.model import Configuration, Context, Distribution, Form
 

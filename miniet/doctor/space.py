@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
 
+from miniet.common.units import counted, rough_size, size
 from miniet.doctor import remedies
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Step, by_hand, run
@@ -21,7 +22,6 @@ from miniet.doctor.thresholds import (
 from miniet.memory.health import Backend
 from miniet.memory.prefix_table import PrefixRow
 from miniet.releases import QUOTA_BYTES
-from miniet.units import counted, rough_size, size
 
 _QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""

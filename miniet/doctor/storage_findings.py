@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from miniet.common.units import counted, number, rough_size, size
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.doctor.parts import Part
@@ -22,7 +23,6 @@ from miniet.doctor.thresholds import (
     WASTE_SHARE,
 )
 from miniet.doctor.usage import Usage, is_large, usage_of
-from miniet.units import counted, number, rough_size, size
 
 _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""

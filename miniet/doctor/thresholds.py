@@ -4,7 +4,7 @@ A constant that only one estimate uses is defined in that estimate's module. For
 constants of etcd and Go, see `predict.calibration`.
 """
 
-from miniet.units import KIB, MIB
+from miniet.common.units import KIB, MIB
 
 NAMES_SHOWN = 3
 """The maximum number of keys, clients or requests that one sentence lists."""

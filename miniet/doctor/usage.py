@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from miniet.common.units import size
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run
 from miniet.doctor.operations import OPERATIONS
@@ -13,7 +14,6 @@ from miniet.doctor.thresholds import (
     PAST_SPIKE_BYTES_MIN,
     RESIDENT_SHARE_MIN,
 )
-from miniet.units import size
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from miniet.common.units import duration, format_seconds, size
 from miniet.doctor import rates
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand
@@ -38,9 +39,7 @@ from miniet.predict.raft_log import (
     LogLength,
     WriteRate,
 )
-from miniet.quantities import format_seconds
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, QUOTA_BYTES, release_of
-from miniet.units import duration, size
 
 _WEEK_S = 7 * 24 * HOUR_S
 _RECALCULATED = (Part.RAFT_LOG, *OPERATIONS)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, AnyStr
 
-from miniet.keys import to_bytes
+from miniet.common.keys import to_bytes
 
 
 def check_count(name: str, count: object, least: int) -> None:

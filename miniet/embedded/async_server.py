@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 
 from miniet.backend.errors import BackendBusyError
 from miniet.clock import MovableClock, to_seconds
+from miniet.common.system import green_library
 from miniet.embedded import time_travel
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
@@ -37,7 +38,6 @@ from miniet.server.errors import StartError
 from miniet.server.node import DataDir, Node
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening
-from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient

@@ -8,6 +8,7 @@ It sums the raft log, keyIndex and leases, doubles that for Go's garbage collect
 adds the backend's growth, resident or not.
 """
 
+from miniet.common.units import parse_size, signed_size, size
 from miniet.datadir.log import writes_of
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -16,11 +17,9 @@ from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.kv import decode_key_value
 from miniet.mvcc.records import scan_records
 from miniet.mvcc.revision import revision_key
-from miniet.quantities import parse_size
 from miniet.raft import NO_LIMIT, EntryType
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.trace.etcd_growth import heap_growth
-from miniet.units import signed_size, size
 
 _RETAINED = (GoComponent.RAFT, GoComponent.MVCC, GoComponent.LEASE)
 _PREFIXES_SHOWN = 3

@@ -11,12 +11,12 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
+from miniet.common.keys import to_bytes
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.results import Failure, HeldCalls, Hold, Recording
 from miniet.embedded.second_endpoint import SecondEndpoint, proxy
-from miniet.keys import to_bytes
 from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
 

@@ -10,16 +10,16 @@ from typing import Any, AnyStr
 
 from google.protobuf.message import Message
 
-from miniet import schema
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
-from miniet.directories import TemporaryDirectory
+from miniet.common import schema
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.keys import prefix_range, to_bytes
+from miniet.common.system import sync_file
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
-from miniet.keys import prefix_range, to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.rpc.local_calls import LocalClient
 from miniet.server.rpc.method import Method
-from miniet.system import sync_file
 
 _PUTS_IN_FLIGHT = 500
 _CLUSTER_BUCKETS = (

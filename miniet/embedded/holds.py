@@ -10,10 +10,10 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from miniet.clock import monotonic
+from miniet.common.keys import to_bytes
 from miniet.engine import Engine
 from miniet.engine.errors import RequestTimeoutError
 from miniet.errors import RequestError
-from miniet.keys import to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 

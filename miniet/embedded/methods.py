@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Self
 
-from miniet.keys import prefix_range, to_bytes
+from miniet.common.keys import prefix_range, to_bytes
 
 if TYPE_CHECKING:
     from miniet.server.rpc.calls import MethodCalls

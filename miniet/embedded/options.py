@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.system import unsupported
 from miniet.embedded.preload import is_test_run, preload_controls
 from miniet.embedded.security import Certificates, Users
 from miniet.server.errors import ConfigError, StartError
@@ -19,7 +20,6 @@ from miniet.server.settings.keywords import (
     has_default_address,
     with_settings,
 )
-from miniet.system import unsupported
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,8 +10,8 @@ from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
 
+from miniet.common.system import has_fake_files
 from miniet.embedded.mocks import is_stubbed, may_use_mocks
-from miniet.system import has_fake_files
 
 _HTTP_MODULES = (
     "miniet.server.http.metrics_page",

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.server.errors import ConfigError
 
 if TYPE_CHECKING:

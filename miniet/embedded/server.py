@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self
 
 from miniet.clock import to_seconds
+from miniet.common.system import green_library
 from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.link import Link, Listeners, ServerLink
 from miniet.embedded.hosting.process import check_can_start
@@ -19,7 +20,6 @@ from miniet.embedded.security import Certificates
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir
-from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient

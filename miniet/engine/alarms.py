@@ -2,11 +2,11 @@
 
 from typing import Final
 
+from miniet.common.protowire import fields, signed64, varint
+from miniet.common.schema import ALARM_BUCKET
 from miniet.engine.ports import EngineBackend
 from miniet.engine.requests import AlarmAction, AlarmRequest, AlarmType
 from miniet.errors import DataError
-from miniet.protowire import fields, signed64, varint
-from miniet.schema import ALARM_BUCKET
 
 _NAMES: Final = {int(kind): kind.name for kind in AlarmType}
 

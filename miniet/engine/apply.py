@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from miniet.auth import AuthStore, Identity
 from miniet.clock import Clock
+from miniet.common.steps import Steps
 from miniet.engine import txn
 from miniet.engine.alarms import Alarms
 from miniet.engine.auth_calls import AUTH_CALLS, PASSWORD_KINDS, AuthKind, AuthRequest
@@ -58,7 +59,6 @@ from miniet.errors import InvariantError
 from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.releases import Release
-from miniet.steps import Steps
 
 # Constants, because looking up an enum member takes longer than the checks themselves.
 _CORRUPT: Final = AlarmType.CORRUPT

@@ -8,10 +8,15 @@ import json
 from functools import partial
 from typing import Final
 
+from miniet.common.schema import (
+    CONF_STATE_KEY,
+    CONSISTENT_INDEX_KEY,
+    META_BUCKET,
+    TERM_KEY,
+)
 from miniet.engine.ports import EngineBackend
 from miniet.errors import DataError, InvariantError
 from miniet.raft import ConfState
-from miniet.schema import CONF_STATE_KEY, CONSISTENT_INDEX_KEY, META_BUCKET, TERM_KEY
 
 _to_json: Final = partial(json.dumps, separators=(",", ":"))
 

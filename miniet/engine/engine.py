@@ -12,7 +12,7 @@ The driver does this in a loop:
 Requests that arrive in the meantime share the next write.
 
 `apply` and `install` run to completion. A server calls `begin_apply` and
-`begin_install` instead, which run a single step (see `miniet.steps`). While the engine
+`begin_install` instead, which run a single step (see `miniet.common.steps`). While the engine
 `is_applying`, the loop continues for heartbeats and replication, and calls `step_apply`
 between turns. Reads and lease renewals are possible meanwhile. Anything that commits
 the backend is not: compaction, snapshots, defragmentation and `reset`.
@@ -23,6 +23,7 @@ from random import Random
 
 from miniet.auth import Identity, Tokens
 from miniet.clock import Clock
+from miniet.common.steps import Steps, Work, finish
 from miniet.engine.compactions import Compactions
 from miniet.engine.compactor import Compactor
 from miniet.engine.conf_changes import (
@@ -74,7 +75,6 @@ from miniet.raft import (
     Status,
     decode_conf_change,
 )
-from miniet.steps import Steps, Work, finish
 
 
 class Engine:

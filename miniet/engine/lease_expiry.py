@@ -3,12 +3,12 @@
 from collections import deque
 from typing import Final
 
+from miniet.common.steps import Steps
 from miniet.engine.proposals import Proposals
 from miniet.engine.requests import LeaseRevokeRequest
 from miniet.engine.results import ApplyResult, LeaseRevokeResult
 from miniet.errors import RequestError
 from miniet.lease import LeaseNotFoundError, Lessor
-from miniet.steps import Steps
 
 REVOKES_IN_FLIGHT_MAX: Final = 16
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
+from miniet.common.protowire import fields, signed64, varint
+from miniet.common.schema import LEASE_BUCKET
+from miniet.common.steps import step_items
 from miniet.engine.ports import EngineBackend
 from miniet.errors import DataError
-from miniet.protowire import fields, signed64, varint
-from miniet.schema import LEASE_BUCKET
-from miniet.steps import step_items
 
 
 class BackendLeaseStore:

@@ -9,15 +9,15 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from miniet.engine.ports import EngineBackend
-from miniet.errors import DataError
-from miniet.raft.messages import ConfChange, ConfChangeType
-from miniet.schema import (
+from miniet.common.schema import (
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,
     MEMBERS_BUCKET,
     MEMBERS_REMOVED_BUCKET,
 )
+from miniet.engine.ports import EngineBackend
+from miniet.errors import DataError
+from miniet.raft.messages import ConfChange, ConfChangeType
 
 
 @dataclass(slots=True, frozen=True)

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from miniet.auth import Identity
+from miniet.common.protowire import LENGTH_DELIMITED, fields, read_varint, varint
 from miniet.engine.auth_calls import AuthKind, read_auth_request
 from miniet.engine.errors import InvalidSortOptionError
 from miniet.engine.requests import (
@@ -40,7 +41,6 @@ from miniet.engine.requests import (
 from miniet.engine.v2_requests import decode_v2_request, is_v2_request
 from miniet.mvcc import RangeQuery, SortOrder, SortTarget
 from miniet.pb import raft_internal_pb2, rpc_pb2
-from miniet.protowire import LENGTH_DELIMITED, fields, read_varint, varint
 
 # Looking up an enum member in a dict takes a third of the time of calling its class.
 _SORT_ORDERS: Final[dict[int, SortOrder]] = {int(order): order for order in SortOrder}

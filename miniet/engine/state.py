@@ -7,6 +7,7 @@ from random import Random
 
 from miniet.auth import Access, AuthStore, SimpleTokens, Tokens
 from miniet.clock import Clock
+from miniet.common.steps import Steps
 from miniet.engine.alarms import Alarms
 from miniet.engine.apply import Applier
 from miniet.engine.authorization import Authorization
@@ -19,7 +20,6 @@ from miniet.engine.quota import Quota
 from miniet.engine.versions import Versions
 from miniet.lease import Lessor
 from miniet.mvcc import Store
-from miniet.steps import Steps
 from miniet.watch import WatchableStore
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, Final
 
+from miniet.common.steps import Steps, cost, drain, finish
 from miniet.engine.errors import KeyNotFoundError
 from miniet.engine.requests import (
     Compare,
@@ -41,7 +42,6 @@ from miniet.mvcc import (
 )
 from miniet.mvcc.key_index import CREATE_REVISION, MOD_REVISION, VERSION
 from miniet.releases import Release
-from miniet.steps import Steps, cost, drain, finish
 
 
 @dataclass(slots=True)

@@ -16,13 +16,13 @@ import json
 import re
 from typing import Final
 
+from miniet.common.protowire import fields, varint
 from miniet.engine.membership import go_json
 from miniet.engine.requests import (
     ClusterVersionSetRequest,
     MemberAttributesSetRequest,
     V2Request,
 )
-from miniet.protowire import fields, varint
 
 _ID, _METHOD, _PATH, _VALUE = 1, 2, 3, 4
 # An `InternalRaftRequest` never begins with its field 1.

@@ -24,6 +24,12 @@ from contextlib import suppress
 from enum import IntEnum
 from typing import Final
 
+from miniet.common.schema import (
+    CLUSTER_BUCKET,
+    DOWNGRADE_KEY,
+    META_BUCKET,
+    STORAGE_VERSION_KEY,
+)
 from miniet.engine.errors import (
     DowngradeInProgressError,
     InvalidDowngradeTargetError,
@@ -39,12 +45,6 @@ from miniet.engine.requests import (
 )
 from miniet.errors import DataError
 from miniet.releases import Release, release_of
-from miniet.schema import (
-    CLUSTER_BUCKET,
-    DOWNGRADE_KEY,
-    META_BUCKET,
-    STORAGE_VERSION_KEY,
-)
 
 logger = logging.getLogger(__name__)
 

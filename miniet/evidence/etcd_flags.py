@@ -110,7 +110,7 @@ class Settings:
     def of_file(cls, text: str | None) -> Self:
         """Read a configuration file; nothing is known if it is missing or invalid."""
         # Imported here, so that a test's trace or capture does not load PyYAML.
-        from miniet.yaml_loader import load_config
+        from miniet.common.yaml_loader import load_config
 
         try:
             document = load_config(text or "")

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
-from miniet.commands import flag_variable
+from miniet.common.commands import flag_variable
+from miniet.common.units import MIB, size
 from miniet.evidence.deployment import of_process
 from miniet.evidence.derived import with_capture
 from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, effective
@@ -27,7 +28,6 @@ from miniet.evidence.model import (
 from miniet.evidence.profiles.programs import EMBEDDERS
 from miniet.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
-from miniet.units import MIB, size
 
 _Record = TypeVar("_Record")
 _TRUST = (

@@ -5,13 +5,13 @@ from itertools import count
 
 from miniet.client import ClientError
 from miniet.cluster.member import Member
+from miniet.common.keys import key_text, prefix_range
+from miniet.common.units import MIB, counted, size
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.sandbox import QUOTA_BYTES, Sandbox
-from miniet.keys import key_text, prefix_range
 from miniet.pb import rpc_pb2
 from miniet.server.errors import NotRunningError
-from miniet.units import MIB, counted, size
 
 PUTS_MAX = 200
 PUT_BYTES_MAX = 16 * MIB

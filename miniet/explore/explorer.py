@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.explore import actions

@@ -3,10 +3,9 @@
 import re
 from collections.abc import Callable, Collection, Mapping
 
+from miniet.common.keys import to_bytes
+from miniet.common.units import MIB, number, parse_count, parse_seconds, parse_size
 from miniet.errors import MinietError
-from miniet.keys import to_bytes
-from miniet.quantities import parse_count, parse_seconds, parse_size
-from miniet.units import MIB, number
 
 KEY_BYTES_MAX = 128
 VALUE_BYTES_MAX = MIB

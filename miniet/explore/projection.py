@@ -17,6 +17,7 @@ from math import ceil
 from typing import Any, Final, Self
 
 from miniet.clock import ManualClock
+from miniet.common.units import KIB, MIB, counted, duration, number, rough_size
 from miniet.engine.compactor import PeriodicCompactor
 from miniet.explore.fields import Fields
 from miniet.explore.rss import SPREAD, graph_points, rss_range
@@ -25,7 +26,6 @@ from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.raft_log import SNAPSHOT_COUNT, LogLength, log_flags
 from miniet.predict.simulation import Sample, Simulation, write_seconds
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, QUOTA_BYTES, Release
-from miniet.units import KIB, MIB, counted, duration, number, rough_size
 
 _GIB: Final = 1024 * MIB
 _SLICES: Final = 150

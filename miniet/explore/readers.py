@@ -6,7 +6,7 @@ from math import inf
 
 from miniet.client.errors import ClientError
 from miniet.client.slow import SlowClient
-from miniet.keys import key_text
+from miniet.common.keys import key_text
 from miniet.pb import rpc_pb2
 
 

@@ -19,18 +19,18 @@ from miniet.client import EtcdClient
 from miniet.cluster.cluster import Cluster
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports
-from miniet.compiled import is_compiled
+from miniet.common.compiled import is_compiled
+from miniet.common.keys import key_text
+from miniet.common.units import MIB
 from miniet.embedded.server import Server
 from miniet.errors import MinietError, RequestError
 from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.rss import RssModel
-from miniet.keys import key_text
 from miniet.memory.stacks import Lines
 from miniet.pb import rpc_pb2
 from miniet.predict import profile_of
 from miniet.releases import DEFAULT_RELEASE, release_of
-from miniet.units import MIB
 
 SNAPSHOT_COUNT = 12
 CATCHUP_ENTRIES = 3

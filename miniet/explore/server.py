@@ -6,7 +6,8 @@ from http import HTTPStatus
 from string import Template
 from typing import Any
 
-from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.common.compiled import INTERPRETED_VARIABLE
+from miniet.common.version import MINIET_VERSION
 from miniet.errors import MinietError
 from miniet.explore.explorer import Explorer
 from miniet.explore.fields import ActionError, Fields
@@ -15,7 +16,6 @@ from miniet.explore.projection import Settings, project
 from miniet.explore.projector import Projector
 from miniet.report.html import bundle, write_path
 from miniet.report.palette import COLOURS
-from miniet.version import MINIET_VERSION
 from miniet.view.local import LocalHandler, LocalServer
 
 BODY_BYTES_MAX = 4096

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from miniet.common.units import MIB
 from miniet.inspection import model
 from miniet.inspection.holders import Holdings, holders
 from miniet.inspection.model import Inspection, Size, Structure
@@ -13,7 +14,6 @@ from miniet.inspection.sizes import sizes
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.releases import LogPosition, Truncation
-from miniet.units import MIB
 
 _NOTED_FREE_BYTES: Final = MIB
 

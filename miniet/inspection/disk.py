@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from miniet.common.keys import key_text
 from miniet.inspection.model import Disk, File, FileGroup
-from miniet.keys import key_text
 
 _INDEXED: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.(?:wal|snap)")
 

@@ -9,6 +9,10 @@ from functools import partial
 from heapq import nsmallest
 from typing import Final
 
+from miniet.common.keys import key_text
+from miniet.common.protowire import fields
+from miniet.common.steps import finish
+from miniet.common.units import MIB, counted, number, size
 from miniet.datadir import OnProgress, read
 from miniet.datadir.place import Place, find_place
 from miniet.errors import DataError
@@ -20,15 +24,11 @@ from miniet.inspection.model import Inspection, KeyHistory, Lease, Record
 from miniet.inspection.raft_log import LogScan, stage_of
 from miniet.inspection.running_log import RunningLog, read_running_log
 from miniet.inspection.selection import Selection
-from miniet.keys import key_text
 from miniet.memory.capture import Capture
 from miniet.mvcc.packed import REVISION_BYTES
 from miniet.mvcc.revision import parse_revision_key
-from miniet.protowire import fields
 from miniet.raft import Entry
 from miniet.releases import LogPosition, release_of
-from miniet.steps import finish
-from miniet.units import MIB, counted, number, size
 
 _WAITING_BYTES_MAX: Final = 16 * MIB
 

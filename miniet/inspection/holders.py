@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from miniet.common.units import counted
 from miniet.inspection.model import Holder, Structure
 from miniet.inspection.raft_log import LogScan
 from miniet.mvcc.packed import REVISION_BYTES
-from miniet.units import counted
 
 
 @dataclass(slots=True)

@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from miniet.common.keys import key_text
+from miniet.common.protowire import LENGTH_DELIMITED, read_varint
 from miniet.inspection.model import Generation, KeyHistory, Record, Revision
-from miniet.keys import key_text
 from miniet.mvcc.revision import parse_revision_key
-from miniet.protowire import LENGTH_DELIMITED, read_varint
 
 _KEY_FIELD, _CREATE_FIELD, _VERSION_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 2, 4, 5, 6
 _FIELD_HEAD_BYTES: Final = 11

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from miniet.common.units import counted, duration, listed, number, rough_size, size
 from miniet.inspection import model
 from miniet.inspection.model import Structure
 from miniet.inspection.render import Page, Section, lay_out
 from miniet.memory.capture import Source
-from miniet.units import counted, duration, listed, number, rough_size, size
 
 _STAGES: Final = {
     "unstable": "unstable",

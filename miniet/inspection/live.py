@@ -5,6 +5,9 @@ from dataclasses import replace
 from functools import partial
 
 from miniet.backend import Backend
+from miniet.common.keys import key_text
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import Steps
 from miniet.engine import Engine
 from miniet.engine.alarms import alarm_name
 from miniet.engine.log_snapshots import truncation_of
@@ -16,14 +19,11 @@ from miniet.inspection.live_watchers import WatcherScan
 from miniet.inspection.model import Follower, Inspection
 from miniet.inspection.raft_log import LogScan, stage_of
 from miniet.inspection.selection import Selection
-from miniet.keys import key_text
 from miniet.memory.capture import Capture
 from miniet.raft import Entry, StateType, Status
 from miniet.raft.progress import ProgressState
 from miniet.raft.sizes import NO_LIMIT
 from miniet.releases import SNAPSHOT_HOLD_S, LogPosition
-from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps
 
 
 class LiveScan:

@@ -7,6 +7,9 @@ from typing import Final
 from miniet.backend import Backend
 from miniet.backend.extents import Extents
 from miniet.backend.record_size import record_size
+from miniet.common.keys import key_text
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import Steps, step_items
 from miniet.engine import Engine
 from miniet.inspection.holders import Amount, Holdings
 from miniet.inspection.keyspace import (
@@ -18,12 +21,9 @@ from miniet.inspection.keyspace import (
 )
 from miniet.inspection.model import KeyHistory, Lease, Record
 from miniet.inspection.selection import Selection
-from miniet.keys import key_text
 from miniet.lease import Lessor
 from miniet.mvcc import KeyIndex, packed
 from miniet.mvcc.revision import TOMBSTONE_MARK
-from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, step_items
 
 SAMPLED_FROM = 20_000
 """With more selected records than this, their size is estimated from a sample."""

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
+from miniet.common.keys import key_text, prefix_range
+from miniet.common.steps import Steps, drain, step_items
 from miniet.inspection import model
 from miniet.inspection.holders import Amount
 from miniet.inspection.selection import Selection
-from miniet.keys import key_text, prefix_range
-from miniet.steps import Steps, drain, step_items
 from miniet.watch import WatchableStore
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox

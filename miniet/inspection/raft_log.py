@@ -6,6 +6,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from miniet.common.keys import key_text
+from miniet.common.protowire import fields
+from miniet.common.steps import Steps, cost
 from miniet.engine import requests
 from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.request_codec import decode
@@ -13,10 +16,7 @@ from miniet.errors import RequestError
 from miniet.inspection.keyspace import lease_text
 from miniet.inspection.model import LogEntry, Stage, Write
 from miniet.inspection.selection import Selection
-from miniet.keys import key_text
-from miniet.protowire import fields
 from miniet.raft import Entry, EntryType
-from miniet.steps import Steps, cost
 
 _PUT_TAG: Final = bytes([requests.RequestKind.PUT << 3 | 2])
 _TXN_TAG: Final = bytes([requests.RequestKind.TXN << 3 | 2])

@@ -8,7 +8,7 @@ from functools import singledispatch
 from html import escape as escape_html
 from typing import Final
 
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 
 _WIDTH: Final = 80
 _INDENT: Final = "  "

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final, Self
 
-from miniet.keys import key_text, prefix_range, to_bytes
+from miniet.common.keys import key_text, prefix_range, to_bytes
 
 LIMIT: Final = 5
 """Items per structure by default, so that the text fits on one screen."""

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Protocol
 
 from miniet.clock import Clock, SystemClock
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.units import counted
 from miniet.compat.deprecated import moved_attribute, renamed_arguments
-from miniet.directories import TemporaryDirectory
 from miniet.lab import machine
 from miniet.lab.errors import LabError
 from miniet.lab.figures import etcd_of, leaders
@@ -21,7 +22,6 @@ from miniet.releases import ARTICLE_RELEASE
 from miniet.report.labels import field_label
 from miniet.report.run import Chart, Run, Table, Variant
 from miniet.server.errors import StartError
-from miniet.units import counted
 
 PREFIX = "miniet-lab/"
 

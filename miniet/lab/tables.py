@@ -5,8 +5,8 @@ The heading of each figure ends with its source: `RSS, measured`, `RSS, predicte
 
 from collections.abc import Iterable, Mapping
 
+from miniet.common.units import MIB
 from miniet.report.run import Table
-from miniet.units import MIB
 
 Cell = str | int | float
 

@@ -4,7 +4,7 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from miniet.steps import Steps, sort_steps
+from miniet.common.steps import Steps, sort_steps
 
 LEASE_TTL_S_MAX: Final = 9_000_000_000
 """Longest TTL that a client may request; in nanoseconds it still fits an int64."""

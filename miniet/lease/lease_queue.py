@@ -7,8 +7,8 @@ keep-alive, and the heap would grow.
 
 from heapq import heappop, heappush
 
-from miniet.dict_like import DictLike
-from miniet.units import listed
+from miniet.common.dict_like import DictLike
+from miniet.common.units import listed
 
 
 class QueueElement:

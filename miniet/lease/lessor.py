@@ -8,7 +8,9 @@ from operator import attrgetter
 from typing import Final
 
 from miniet.clock import Clock
-from miniet.dict_like import DictLike
+from miniet.common.dict_like import DictLike
+from miniet.common.steps import Sorter, Steps, Work, drain, finish
+from miniet.common.units import listed
 from miniet.errors import InvariantError
 from miniet.lease.errors import (
     LeaseExistsError,
@@ -22,8 +24,6 @@ from miniet.lease.lease_queue import LeaseExpiredNotifier
 from miniet.lease.ports import LeaseStore, RangeDeleter
 from miniet.lease.promotion import REVOKE_RATE, first_expiries
 from miniet.lease.statistics import LeaseStatistics
-from miniet.steps import Sorter, Steps, Work, drain, finish
-from miniet.units import listed
 
 CHECKPOINT_BATCH: Final = 1000
 """Leases per checkpoint proposal."""

@@ -83,7 +83,7 @@ _LIBRARIES = {
     Component.SERVER: (
         *("google/protobuf/", "hpack/", "json/", "websockets/"),
         *("asyncio/locks.py", "asyncio/tasks.py", "socket.py", "ssl.py", "weakref.py"),
-        *("miniet/mvcc/", "miniet/protowire.py", "miniet/steps.py"),
+        *("miniet/mvcc/", "miniet/common/protowire.py", "miniet/common/steps.py"),
     ),
 }
 """Paths of modules that belong to no component, by the component that uses them most.

@@ -8,6 +8,8 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.terminal import escape
+from miniet.common.units import counted, size
 from miniet.memory import records
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
@@ -16,8 +18,6 @@ from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
 from miniet.releases import ARTICLE_RELEASE
-from miniet.terminal import escape
-from miniet.units import counted, size
 
 FORMAT = "miniet capture"
 VERSION = 1

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 
+from miniet.common.units import KIB
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
@@ -13,7 +14,6 @@ from miniet.memory.estimate import (
     has_replaced_items,
 )
 from miniet.memory.traced import Line, Traced
-from miniet.units import KIB
 
 _NOISE_BYTES = 16 * KIB
 

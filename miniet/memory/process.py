@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from miniet.system import peak_resident_bytes
+from miniet.common.system import peak_resident_bytes
 
 _PROC = Path("/proc")
 # Regular expressions make strings only of what is needed: `smaps` has 10,000 lines, and

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
+from miniet.common.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
+from miniet.common.units import size
 from miniet.memory.attribution import component_of
 from miniet.memory.components import Component
 from miniet.memory.process import read_mapped_bytes
 from miniet.memory.tracing import TracingError
-from miniet.units import size
 
 _ON_HEAP = {
     "raft log": Component.RAFT,

@@ -24,7 +24,7 @@ from operator import attrgetter
 from typing import NoReturn
 
 from miniet.clock import monotonic, time
-from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
+from miniet.common.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
 from miniet.memory import stacks
 from miniet.memory.attribution import claim_libraries, is_measurement
 from miniet.memory.components import Component

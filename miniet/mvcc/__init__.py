@@ -22,7 +22,7 @@ Invariants
       decoding or encoding.
 
 Long operations
-    Methods named `*_steps` can be interrupted (see `miniet.steps`). A read keeps its
+    Methods named `*_steps` can be interrupted (see `miniet.common.steps`). A read keeps its
     revision with a `PinnedTxn`, which postpones later compactions. A write transaction
     may stay open across steps; its changes are invisible until `end` publishes their
     revision. Compaction advances on each call of `Store.step_compaction`.

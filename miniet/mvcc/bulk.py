@@ -7,8 +7,8 @@ messages in `bulk.proto` read the same bytes in other ways; none outlives its fu
 from collections.abc import Sequence
 from typing import Any, Final
 
+from miniet.common.protowire import varint
 from miniet.pb import bulk_pb2
-from miniet.protowire import varint
 
 _PAIRS_TAG: Final = b"\x12"
 _NO_LEASE: Final = b"\x30\x00"

@@ -18,13 +18,13 @@ Source: etcd v3.4.9 mvcc/kvstore_compaction.go.
 from bisect import bisect_left
 from typing import Final
 
+from miniet.common.schema import KEY_BUCKET, META_BUCKET
+from miniet.common.steps import checkpoint, step_bytes, step_items
 from miniet.mvcc.hash import EMPTY_HASH, add_records
 from miniet.mvcc.ports import BatchTx
 from miniet.mvcc.records import Record
 from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.schema import KEY_BUCKET, META_BUCKET
-from miniet.steps import checkpoint, step_bytes, step_items
 
 _KEYS_PER_ITEM: Final = 2
 """Compacting this many index keys, at 1 to 5 microseconds each, counts as one item."""

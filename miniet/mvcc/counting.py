@@ -9,8 +9,8 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
+from miniet.common.steps import Steps
 from miniet.mvcc.key_log import KeyLog
-from miniet.steps import Steps
 
 _LOGGED_PER_ITEM: Final = 16
 """Checking this many elements of a `KeyLog` takes as long as visiting one key."""

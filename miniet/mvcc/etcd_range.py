@@ -11,13 +11,13 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
+from miniet.common.steps import Steps
 from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import KeyValue
 from miniet.mvcc.range_query import RangeQuery, RangeResult, SortTarget, passes_filters
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.revision import revision_key
 from miniet.releases import Release
-from miniet.steps import Steps
 
 _SORT_FIELDS: Final = {
     SortTarget.KEY: "key",

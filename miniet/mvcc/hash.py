@@ -14,12 +14,12 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import Steps, finish
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import Record, scan_records
 from miniet.mvcc.revision import is_deletion_at, revision_key
-from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, finish
 
 EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 """Hash of a history without records."""

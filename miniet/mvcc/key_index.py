@@ -30,8 +30,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+from miniet.common.keys import key_text
 from miniet.errors import InvariantError
-from miniet.keys import key_text
 from miniet.mvcc import packed
 from miniet.mvcc.packed import Revisions
 from miniet.mvcc.revision import revision_key, tombstone_key

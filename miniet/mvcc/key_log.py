@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Sized
 from typing import Final
 
-from miniet.steps import step_items
+from miniet.common.steps import step_items
 
 _LENGTH_PER_ITEM: Final = 64
 """Limits the length, so that searching the whole log takes about one step."""

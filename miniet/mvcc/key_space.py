@@ -2,13 +2,13 @@
 
 from collections.abc import Callable, Iterable
 
+from miniet.common.steps import Steps
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, KeyObserver, LeaseAttacher
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
-from miniet.steps import Steps
 
 PrepareChanges = Callable[[int, Iterable[Event]], Steps[Callable[[], None]]]
 

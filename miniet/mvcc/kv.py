@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from miniet.common.keys import key_text
+from miniet.common.protowire import signed64, varint
 from miniet.compat.deprecated import keep_old_names
-from miniet.keys import key_text
-from miniet.protowire import signed64, varint
 
 # Tags: field number times eight, plus the wire type.
 _KEY_TAG: Final = 0x0A

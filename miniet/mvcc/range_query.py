@@ -14,6 +14,7 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Final, TypeVar
 
+from miniet.common.steps import Sorter, Steps, cost, drain, step_bytes, step_items
 from miniet.mvcc.bulk import BarePairs
 from miniet.mvcc.key_index import (
     CREATE_REVISION,
@@ -27,7 +28,6 @@ from miniet.mvcc.packed import BackendKey
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.steps import Sorter, Steps, cost, drain, step_bytes, step_items
 
 
 class SortOrder(IntEnum):

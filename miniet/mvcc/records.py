@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator, Sequence
 
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import cost, step_bytes, step_items
 from miniet.errors import InvariantError
 from miniet.mvcc.packed import BackendKey
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_revision_key
-from miniet.schema import KEY_BUCKET
-from miniet.steps import cost, step_bytes, step_items
 
 Record = tuple[memoryview, memoryview]
 """Backend key and stored key-value pair, valid until the next write."""

@@ -11,6 +11,13 @@ from itertools import groupby
 from operator import le
 from typing import Final
 
+from miniet.common.schema import (
+    FINISHED_COMPACT_KEY,
+    KEY_BUCKET,
+    META_BUCKET,
+    SCHEDULED_COMPACT_KEY,
+)
+from miniet.common.steps import Steps, step_bytes, step_items
 from miniet.errors import InvariantError
 from miniet.mvcc.bulk import decode_columns
 from miniet.mvcc.errors import StoreDamagedError
@@ -18,13 +25,6 @@ from miniet.mvcc.kv import decode_key_value
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_put_keys, parse_revision_key
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.schema import (
-    FINISHED_COMPACT_KEY,
-    KEY_BUCKET,
-    META_BUCKET,
-    SCHEDULED_COMPACT_KEY,
-)
-from miniet.steps import Steps, step_bytes, step_items
 
 _BULK_COUNT_MIN: Final = 8
 """Fewer records than this are faster one by one."""

@@ -9,6 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from miniet.common.schema import FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY
+from miniet.common.steps import Steps, checkpoint, drain, finish
 from miniet.errors import RequestError
 from miniet.mvcc.compaction import CompactionJob, write_mark
 from miniet.mvcc.errors import (
@@ -24,8 +26,6 @@ from miniet.mvcc.ports import Backend, LeaseAttacher
 from miniet.mvcc.restore import read_marks, restore_steps
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import BASE_RELEASE, Release
-from miniet.schema import FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY
-from miniet.steps import Steps, checkpoint, drain, finish
 
 _HASHES_KEPT: Final = 10
 """Compactions whose hashes etcd keeps."""

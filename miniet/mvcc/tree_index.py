@@ -11,16 +11,16 @@ from itertools import islice, repeat
 
 from sortedcontainers import SortedList
 
-from miniet.dict_like import DictLike
+from miniet.common.dict_like import DictLike
+from miniet.common.keys import key_text, to_bytes
+from miniet.common.steps import Steps, finish, step_items
+from miniet.common.units import listed
 from miniet.errors import InvariantError
-from miniet.keys import key_text, to_bytes
 from miniet.mvcc.bulk import Columns
 from miniet.mvcc.counting import RangeCounter, count_between
 from miniet.mvcc.key_index import Found, KeyIndex
 from miniet.mvcc.packed import LAST_KEY, BackendKey
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
-from miniet.steps import Steps, finish, step_items
-from miniet.units import listed
 
 
 class TreeIndex(DictLike[bytes, KeyIndex]):

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Final
 
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import Steps, checkpoint, finish
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import CompactedError, FutureRevisionError
 from miniet.mvcc.etcd_range import etcd_range_steps, loads_values
@@ -23,8 +25,6 @@ from miniet.mvcc.kv import (
 from miniet.mvcc.range_query import RangeQuery, RangeReader, RangeResult
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.revision import revision_key
-from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, checkpoint, finish
 
 _PUT: Final = EventType.PUT
 _DELETE: Final = EventType.DELETE

@@ -7,8 +7,8 @@ from pathlib import Path
 from tempfile import mkdtemp
 from typing import IO, Self
 
-from miniet.directories import remove_directory
-from miniet.system import lock_file, sync_file, wait_for_lock
+from miniet.common.directories import remove_directory
+from miniet.common.system import lock_file, sync_file, wait_for_lock
 
 _PREFIX = "miniet-observe-"
 _FILE = "entry.json"

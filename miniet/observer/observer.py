@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.common.terminal import get_logger
 from miniet.embedded.server import Server
 from miniet.memory.capture import Capture
 from miniet.memory.process import connection_count
@@ -19,7 +20,6 @@ from miniet.observer.plan import Plan
 from miniet.observer.resources import check_resources
 from miniet.pb import rpc_pb2
 from miniet.server.settings.observer_config import ObserverConfig
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -5,10 +5,10 @@ The observer often shares a host with an etcd member, so it leaves a reserve unu
 
 import shutil
 
+from miniet.common.units import MIB, size
 from miniet.memory.available import available_memory_bytes
 from miniet.observer.entry import parent_directory
 from miniet.observer.errors import ObserveError
-from miniet.units import MIB, size
 
 DISK_RESERVE_BYTES = 512 * MIB
 MEMORY_RESERVE_BYTES = 128 * MIB

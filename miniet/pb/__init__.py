@@ -26,5 +26,5 @@ The proto3 files leave zeros out.
 
 Messages live in native memory that tracemalloc cannot see, so none is kept: each
 is freed in the function that made it (the server's handlers, the decoding of an
-entry). What is kept is built with `miniet.protowire` and slotted classes.
+entry). What is kept is built with `miniet.common.protowire` and slotted classes.
 """

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from miniet.protowire import fields, varint
+from miniet.common.protowire import fields, varint
 from miniet.raft.codec import (
     decode_entry,
     decode_snapshot,

@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 from math import ceil
 from typing import Self
 
+from miniet.common.units import MIB, counted, number
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release, Truncation
-from miniet.units import MIB, counted, number
 
 SNAPSHOT_COUNT = "snapshot-count"
 CATCH_UP = "snapshot-catchup-entries"

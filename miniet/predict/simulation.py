@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from math import ceil
 
+from miniet.common.units import KIB, MIB
 from miniet.predict import calibration as fitted
 from miniet.predict.bolt_file import BoltFile
 from miniet.predict.collector import Collector
@@ -22,7 +23,6 @@ from miniet.predict.live_heap import empty_heap
 from miniet.predict.planned_member import REQUEST_BYTES
 from miniet.predict.profiles import Profile
 from miniet.releases import LogPosition, Truncation
-from miniet.units import KIB, MIB
 
 CLIENT_COPIES = 2
 """The measured number of copies that etcd makes of a value to serve the client's put.

@@ -7,10 +7,10 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Self
 
+from miniet.common.units import parse_count, parse_size
 from miniet.memory.counts import Counts
 from miniet.predict.planned_member import PlannedMember, request_bytes
 from miniet.predict.profiles import Profile
-from miniet.quantities import parse_count, parse_size
 from miniet.releases import (
     CATCHUP_ENTRIES,
     MAX_REQUEST_BYTES,

@@ -10,7 +10,7 @@ Source: etcd v3.4.9 raft/raftpb/raft.pb.go.
 from functools import lru_cache
 from typing import Final
 
-from miniet.protowire import fields, read_varint, varint
+from miniet.common.protowire import fields, read_varint, varint
 from miniet.raft.messages import (
     ConfChange,
     ConfChangeTransition,

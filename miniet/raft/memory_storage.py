@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import overload
 
+from miniet.common.units import listed, size
 from miniet.raft.errors import (
     CompactedError,
     RaftInvariantError,
@@ -12,7 +13,6 @@ from miniet.raft.errors import (
 from miniet.raft.messages import ConfState, Entry, HardState, Snapshot
 from miniet.raft.ports import StorageStatistics
 from miniet.raft.sizes import limit_size, payload_bytes
-from miniet.units import listed, size
 
 
 class MemoryStorage:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-from miniet.units import size
+from miniet.common.units import size
 
 NO_NODE: Final = 0
 """The node id that means "none": no leader is known, or no vote was given."""

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePath
 
+from miniet.common.units import MIB, counted, size
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding
 from miniet.doctor.parts import Part
@@ -21,7 +22,6 @@ from miniet.report.doctor_page import (
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.limit import missing_terms
 from miniet.report.sheet import Column, Sheet
-from miniet.units import MIB, counted, size
 
 _OUTLIER_RATIO = 1.5
 _OUTLIER_BYTES = 64 * MIB

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
+from miniet.common.units import MIB, percent
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component, GoComponent
 from miniet.predict.component_bytes import (
@@ -13,7 +14,6 @@ from miniet.predict.component_bytes import (
 )
 from miniet.predict.prediction import Band, Prediction
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import MIB, percent
 
 _BAND = (
     Column(name="low", group="etcd, predicted"),

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from miniet.common.units import MIB, counted, rough_size, size
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
@@ -22,7 +23,6 @@ from miniet.report.limit import (
 )
 from miniet.report.process import container_blocks
 from miniet.report.steps import step_blocks
-from miniet.units import MIB, counted, rough_size, size
 
 WHOLE_COUNT = 3
 """Findings that a brief page shows in full; the others get one line each."""

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from miniet.common.units import counted, rough_size, size
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import Band, Prediction
@@ -11,7 +12,6 @@ from miniet.releases import release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.labels import stage_label
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import counted, rough_size, size
 
 SMALL_SHARE = 0.01
 """Components below this share of the live heap at every stage are summed up."""

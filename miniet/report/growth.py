@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import fields
 
+from miniet.common.units import KIB, counted, number, signed_size, size
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Change, ComponentGrowth, Growth
 from miniet.memory.components import GoComponent
 from miniet.memory.go_memory import GoMemory
 from miniet.report.labels import field_label
 from miniet.report.sheet import Column, Sheet
-from miniet.units import KIB, counted, number, signed_size, size
 
 LINES_MAX = 10
 LINE_BYTES_MIN = KIB

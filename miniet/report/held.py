@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Mapping
 
+from miniet.common.units import counted, number, size
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.report.sheet import Column, Sheet
-from miniet.units import counted, number, size
 
 
 def held_sheet(capture: Capture) -> Sheet:

@@ -2,7 +2,7 @@
 
 import re
 
-from miniet.units import counted
+from miniet.common.units import counted
 
 _FIELDS = {
     # Counts

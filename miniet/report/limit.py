@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from miniet.common.units import MIB, counted, rough_size, size
 from miniet.doctor.limit import limit_text
 from miniet.memory.components import GoComponent
 from miniet.predict import MemoryLimit
@@ -11,7 +12,6 @@ from miniet.predict.raft_log import SNAPSHOT_COUNT
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import MIB, counted, rough_size, size
 
 STREAMED = " or use RangeStream"
 _TERMS = {

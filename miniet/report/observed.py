@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from miniet.common.units import duration, number, size
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
@@ -11,7 +12,6 @@ from miniet.report.doctor_page import ledger_chart
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.held import held_sheet
 from miniet.report.prefixes import keys_page
-from miniet.units import duration, number, size
 
 
 def observed_page(

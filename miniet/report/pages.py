@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 
+from miniet.common.units import counted
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
@@ -24,7 +25,6 @@ from miniet.report.labels import field_label
 from miniet.report.process import container_blocks, resident_sheet
 from miniet.report.run import Run
 from miniet.report.stages import stage_sheets, table_sheet
-from miniet.units import counted
 
 
 def run_page(run: Run, figures: Sequence[Figure] = ()) -> Document:

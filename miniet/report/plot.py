@@ -11,6 +11,7 @@ from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
 
+from miniet.common.units import KIB, MIB, size
 from miniet.compat.deprecated import keep_old_names
 from miniet.doctor.parts import Part
 from miniet.errors import MinietError
@@ -25,7 +26,6 @@ from miniet.report.series import (
     moments,
     series_colours,
 )
-from miniet.units import KIB, MIB, size
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

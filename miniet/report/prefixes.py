@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from miniet.common.units import counted, number, size
 from miniet.doctor.thresholds import FLOOR_BYTES
 from miniet.evidence.model import KeyFacts, KeySize
 from miniet.memory.components import Component
@@ -12,7 +13,6 @@ from miniet.memory.prefixes import PrefixCounts
 from miniet.predict import GoModel, profile_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import counted, number, size
 
 _ROWS_MAX = 20
 _KEYS_MAX = 5

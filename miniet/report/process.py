@@ -2,13 +2,13 @@
 
 from collections.abc import Iterator
 
+from miniet.common.units import size
 from miniet.doctor.container import Charge
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.report.document import Bar, BarChart, Block, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import size
 
 
 def resident_sheet(ledger: Ledger) -> Sheet:

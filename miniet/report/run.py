@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from miniet.common.units import number, rough_size, size
 from miniet.inspection.model import Inspection
 from miniet.memory.capture import Capture
 from miniet.predict.prediction import Prediction
-from miniet.units import number, rough_size, size
 
 BYTES = "bytes"
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from miniet.units import KIB, MIB
+from miniet.common.units import KIB, MIB
 
 _NOTHING = {"", "-", "0", "0.0"}
 

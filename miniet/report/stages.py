@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+from miniet.common.units import number
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
@@ -14,7 +15,6 @@ from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
 from miniet.report.series import Moment
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import number
 
 _STAGE = Column(name="stage", is_text=True)
 

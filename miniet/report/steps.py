@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from miniet.commands import ENDPOINT_VARIABLE, script
+from miniet.common.commands import ENDPOINT_VARIABLE, script
 from miniet.doctor.finding import How, Step
 from miniet.report.document import Block, Command, Paragraph
 

@@ -15,6 +15,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from miniet.common.terminal import escape, escape_lines
+from miniet.common.units import size
 from miniet.report.document import (
     BarChart,
     Block,
@@ -28,8 +30,6 @@ from miniet.report.document import (
 from miniet.report.pages import run_page
 from miniet.report.run import Run
 from miniet.report.sheet import Column, Sheet
-from miniet.terminal import escape, escape_lines
-from miniet.units import size
 
 WIDTH = 80
 _GAP = "  "

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from miniet.common.terminal import get_logger
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
 from miniet.pb import etcdserver_pb2
@@ -35,7 +36,6 @@ from miniet.server.peers.tls import peer_tls_of
 from miniet.server.settings.config import Config
 from miniet.server.settings.observer_config import ObserverConfig
 from miniet.server.transport.listening import listen
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

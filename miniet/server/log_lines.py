@@ -8,7 +8,7 @@ import logging
 from datetime import UTC, datetime
 from typing import Final
 
-from miniet.terminal import escape, escape_lines
+from miniet.common.terminal import escape, escape_lines
 
 _LEVELS: Final = {
     logging.DEBUG: "debug",

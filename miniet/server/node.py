@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Self
 from urllib.parse import urlsplit
 
 from miniet.clock import Clock, SystemClock
-from miniet.compiled import CompiledError
-from miniet.directories import TemporaryDirectory
+from miniet.common.compiled import CompiledError
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.system import unsupported
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import BuiltMember, build_member, has_log
 from miniet.server.member.driver import Driver
@@ -44,7 +45,6 @@ from miniet.server.transport.own_certificate import with_own_certificate
 from miniet.server.transport.port import Port
 from miniet.server.transport.tls import Tls, tls_of
 from miniet.server.transport.wire_server import WireServer
-from miniet.system import unsupported
 
 try:
     import uvloop

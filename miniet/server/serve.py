@@ -14,13 +14,13 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from miniet.common.system import raise_open_files_limit, unsupported
+from miniet.common.terminal import get_logger
 from miniet.server.errors import RemovedError, StartError
 from miniet.server.log_lines import JsonLines, TextLines
 from miniet.server.member.allocator import keep_freed_memory
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening, listen
-from miniet.system import raise_open_files_limit, unsupported
-from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
     from miniet.server.node import Node

@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 from enum import Enum, IntEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, dataclass_transform
 
-from miniet.keys import to_bytes
+from miniet.common.keys import to_bytes
 
 _Class = TypeVar("_Class")
 _Stored = TypeVar("_Stored")

@@ -26,7 +26,7 @@ from itertools import pairwise
 from random import Random
 from typing import TYPE_CHECKING, Any, cast
 
-from miniet.keys import key_text, to_bytes
+from miniet.common.keys import key_text, to_bytes
 from miniet.testing.api import (
     CompareTarget,
     DeleteRange,

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from itertools import takewhile
 
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 from miniet.testing.etcdctl import PREAMBLE, commands
 from miniet.testing.known_issues import KnownIssue
 from miniet.testing.properties import Violation

@@ -12,8 +12,8 @@ watch --interactive`, which always ends with an EOF error.
 import re
 from collections.abc import Iterator
 
-from miniet.commands import Placeholder, command
-from miniet.keys import prefix_range
+from miniet.common.commands import Placeholder, command
+from miniet.common.keys import prefix_range
 from miniet.testing.api import (
     Compact,
     Compare,

@@ -12,7 +12,7 @@ from itertools import permutations
 from random import Random
 from typing import Any, TypeVar
 
-from miniet.keys import prefix_range
+from miniet.common.keys import prefix_range
 from miniet.testing.api import (
     CancelWatcher,
     Change,

@@ -1,6 +1,6 @@
 """The HashKV that etcd reports for a model's history."""
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
 from miniet.pb import kv_pb2
 from miniet.testing.api import Change, HashAnswer, Outcome, Reason
 from miniet.testing.model import Model

@@ -1,6 +1,6 @@
 """Responses as lines of text. Two responses are equal if their lines are."""
 
-from miniet.keys import key_text
+from miniet.common.keys import key_text
 from miniet.testing.api import (
     Answer,
     Change,

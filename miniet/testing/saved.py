@@ -6,8 +6,8 @@ from dataclasses import MISSING, fields
 from pathlib import Path
 from typing import Any, get_args
 
+from miniet.common.keys import to_bytes
 from miniet.errors import MinietError
-from miniet.keys import to_bytes
 from miniet.testing import wire
 from miniet.testing.api import (
     Compare,

@@ -5,7 +5,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from miniet.keys import to_bytes
+from miniet.common.keys import to_bytes
 from miniet.testing.api import History
 from miniet.testing.generator import Generator
 

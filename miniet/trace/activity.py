@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from random import Random
 
+from miniet.common.units import KIB
 from miniet.engine.requests import (
     DeleteRangeRequest,
     PutRequest,
@@ -21,7 +22,6 @@ from miniet.trace.logged import LoggedWrites
 from miniet.trace.responses import Responses
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
-from miniet.units import KIB
 
 _RECORDED = (
     "raft_payload_bytes",

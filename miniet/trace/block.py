@@ -9,7 +9,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib import import_module
 from typing import Protocol
 
-from miniet import steps
+from miniet.common import steps
 from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
 from miniet.memory.tracing import FRAME_COUNT

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import accumulate
 
+from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
@@ -13,7 +14,6 @@ from miniet.trace.key_rows import NOTICED_BYTES, Amounts, choose_names, divide
 from miniet.trace.key_table import labels
 from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
-from miniet.units import KIB, MIB, counted, rough_size, size
 
 _MANY = 200
 """This many new watchers, leases or connections are notable."""

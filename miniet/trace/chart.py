@@ -2,12 +2,12 @@
 
 from io import BytesIO
 
+from miniet.common.terminal import escape
+from miniet.common.units import MIB
 from miniet.memory.components import Component
 from miniet.report import plot
 from miniet.report.palette import COLOURS, LINE_STYLES, PART_OF
-from miniet.terminal import escape
 from miniet.trace.samples import HEAP, Samples
-from miniet.units import MIB
 
 _MARKS_MAX = 20
 """The most marks of a trace that get a name."""

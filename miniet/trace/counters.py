@@ -4,17 +4,17 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from operator import sub
 
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.units import KIB, counted, signed_size, size
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.process import read_mapped_bytes
-from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.transport.clients import Clients
 from miniet.server.transport.wire_protocol import ClientProtocol
 from miniet.trace import marks
 from miniet.trace.samples import FILE, IN_USE
-from miniet.units import KIB, counted, signed_size, size
 
 _BEHIND_BYTES = 512 * KIB
 _STEP_ITEMS = 256

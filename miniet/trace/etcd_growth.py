@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from miniet.common.units import MIB
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.process import stacks
 from miniet.trace.key_tally import Name
-from miniet.units import MIB
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""

@@ -9,12 +9,12 @@ from random import Random
 
 from miniet.backend.extents import Extents
 from miniet.backend.record_size import record_size
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.units import MIB
 from miniet.mvcc import RangeQuery
 from miniet.mvcc.etcd_range import ignores_limit, loaded_count, loads_values
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
-from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.units import MIB
 
 _NOTICED_BYTES = 2 * MIB
 _SAMPLED_KEYS, _SAMPLED_REVISIONS = 48, 16

@@ -11,9 +11,9 @@ from math import inf
 from operator import sub, truediv
 from statistics import median_low
 
+from miniet.common.units import MIB
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
-from miniet.units import MIB
 
 Amounts = list[tuple[Name, int]]
 _Column = Sequence[tuple[Name, float]]

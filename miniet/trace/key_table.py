@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from itertools import takewhile
 from operator import eq
 
-from miniet.keys import key_text
+from miniet.common.keys import key_text
+from miniet.common.units import rough_size, size
 from miniet.trace.key_rows import KEYS_MIN, Cell, covers, divide, table_names
 from miniet.trace.key_tally import Kind, Name
 from miniet.trace.new_keys import Points
 from miniet.trace.usage import Stored, Usage
-from miniet.units import rough_size, size
 
 SIZES = ("Written", "Sent", "Live", "History")
 NEW_KEYS = "New keys"

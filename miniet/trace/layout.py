@@ -8,7 +8,7 @@ from textwrap import wrap
 
 from rich.cells import cell_len
 
-from miniet.terminal import escape
+from miniet.common.terminal import escape
 from miniet.trace.key_table import NEW_KEYS, SIZES, KeyRow, key_notes
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample, Samples

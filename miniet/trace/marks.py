@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
+from miniet.common.units import signed_size
 from miniet.memory.components import Component
-from miniet.units import signed_size
 
 TRUNCATION = "log truncation"
 COMPACTION = "compaction"

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from random import Random
 
+from miniet.common.units import KIB
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 from miniet.mvcc.key_index import KeyIndex
 from miniet.trace.key_tally import (
@@ -26,7 +27,6 @@ from miniet.trace.key_tally import (
     range_name,
     similar_keys,
 )
-from miniet.units import KIB
 
 _PENDING_MAX = 2500
 _GROUP_COUNT, _GROUPS_MAX = 128, 512

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from miniet.common.units import KIB
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
@@ -27,7 +28,6 @@ from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, Sample, Samples
 from miniet.trace.summary import summarize
 from miniet.trace.table import notes_of, rows_of
-from miniet.units import KIB
 
 
 def page_of(result: Result, command: str | None = None) -> Page:

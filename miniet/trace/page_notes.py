@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
+from miniet.common.units import counted, signed_size, size
 from miniet.trace.result import Result
 from miniet.trace.samples import HEAP, HEAP_ROWS
 from miniet.trace.table import is_near_zero
-from miniet.units import counted, signed_size, size
 
 
 def count_notes(result: Result) -> Iterator[str]:

@@ -7,11 +7,11 @@ copy of a response, and does not show who held the memory.
 from collections.abc import Mapping
 from dataclasses import replace
 
+from miniet.common.units import KIB
 from miniet.memory.compare import line_growth
 from miniet.memory.components import Component
 from miniet.memory.stacks import Lines
 from miniet.trace.samples import HEAP, Sample
-from miniet.units import KIB
 
 Bounds = Mapping[str, tuple[int, int]]
 """The least and the most bytes of each row of the heap."""

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import accumulate
 from weakref import ref
 
+from miniet.common.units import KIB
 from miniet.engine.requests import DeleteRangeRequest, TxnOp, TxnRequest
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.memory.counts import Counts
@@ -24,7 +25,6 @@ from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
 from miniet.trace.key_tally import Kind, Name, common_name, range_name
 from miniet.trace.usage import Usage
-from miniet.units import KIB
 from miniet.watch import WatchStream
 from miniet.watch.outbox import QueuedEvents
 

@@ -21,6 +21,7 @@ from time import thread_time
 from typing import Protocol
 
 from miniet.clock import monotonic
+from miniet.common.units import KIB, MIB
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.memory.compare import untraced_bytes, untraced_frees
@@ -30,7 +31,6 @@ from miniet.memory.estimate import error_bytes_max, estimated_bytes
 from miniet.trace.marks import DEFRAGMENTATION, RESPONSE, Mark
 from miniet.trace.peak import DESIRED, REQUIRED, Bounds, Peak
 from miniet.trace.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
-from miniet.units import KIB, MIB
 
 TICK_S = 0.1
 _STEP_SHARE, _STEP_BYTES = 0.02, 32 * KIB

@@ -21,9 +21,9 @@ from operator import itemgetter
 from random import Random
 
 from miniet.backend.record_size import record_size
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc.key_index import MOD_REVISION, KeyIndex
 from miniet.mvcc.revision import revision_key
-from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.trace.key_tally import (
     Name,

@@ -6,6 +6,7 @@ It blames a component's growth on a cause only if that cause accounts for at lea
 from collections.abc import Iterator
 from itertools import takewhile
 
+from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
 from miniet.trace.etcd_growth import buffer_bytes, peak_growth
@@ -14,7 +15,6 @@ from miniet.trace.key_table import NEW_KEYS, KeyRow
 from miniet.trace.marks import COMPACTION, NOSPACE, TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE, IN_USE, MAPPED
-from miniet.units import KIB, MIB, counted, rough_size, size
 
 _SMALL_BYTES = 10 * MIB
 _RECORD_BYTES = 50

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from miniet.common.units import KIB, counted, signed_size
 from miniet.memory.components import Component
 from miniet.trace import layout
 from miniet.trace.causes import Causes
@@ -12,7 +13,6 @@ from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import HEAP, HEAP_ROWS
 from miniet.trace.summary import summarize
-from miniet.units import KIB, counted, signed_size
 
 _COUNTS = {
     Component.RAFT: {"raft_last_index": ("entry", "entries")},

@@ -4,6 +4,15 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from miniet.common.units import (
+    MIB,
+    format_seconds,
+    number,
+    parse_count,
+    parse_seconds,
+    parse_size,
+    size,
+)
 from miniet.doctor.case import Case
 from miniet.doctor.limit import (
     Unknown,
@@ -15,14 +24,12 @@ from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
 from miniet.evidence.series import RESIDENT
-from miniet.quantities import format_seconds, parse_count, parse_seconds, parse_size
 from miniet.releases import CURRENT, release_of
 from miniet.report.document import Block, Paragraph
 from miniet.report.html.blocks import write_blocks
 from miniet.report.html.chart_data import ledger_json
 from miniet.report.limit import limit_verdict, missing_terms
 from miniet.report.steps import step_blocks
-from miniet.units import MIB, number, size
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -10,7 +10,7 @@ may have been acknowledged: the log is damaged, not torn.
 from collections.abc import Iterator
 from pathlib import Path
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
 from miniet.raft.codec import decode_hard_state
 from miniet.wal.record import LENGTH_BYTES, RecordType, parse, split_length
 from miniet.wal.segment import first_data_after

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from miniet.protowire import fields, varint
+from miniet.common.protowire import fields, varint
 from miniet.raft.codec import (
     decode_entry,
     decode_hard_state,

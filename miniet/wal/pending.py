@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
 from miniet.raft.codec import encode_entry, encode_entry_head
 from miniet.raft.messages import Entry
 from miniet.wal.record import RecordType, frame, frame_around

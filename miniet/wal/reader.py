@@ -21,7 +21,7 @@ from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
 from miniet.wal.errors import REPLACE_MEMBER, TornWriteError, WalDamagedError
 from miniet.wal.record import (
     LENGTH_BYTES,

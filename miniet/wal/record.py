@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Final
 
-from miniet.checksum import crc32c
-from miniet.protowire import rare_varint, read_varint, varint
+from miniet.common.checksum import crc32c
+from miniet.common.protowire import rare_varint, read_varint, varint
 
 LENGTH_BYTES: Final = 8
 """Size of the field before each record; also the alignment of records."""

@@ -8,8 +8,8 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from miniet.directories import sync_directory
-from miniet.system import sync_data, sync_file
+from miniet.common.directories import sync_directory
+from miniet.common.system import sync_data, sync_file
 from miniet.wal.errors import TornWriteError
 from miniet.wal.reader import RecordReader
 from miniet.wal.segment import (

@@ -14,9 +14,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from miniet.common.system import lock_wal, reserve_space, unlock_wal
+from miniet.common.terminal import get_logger
 from miniet.compat.deprecated import keep_old_names
-from miniet.system import lock_wal, reserve_space, unlock_wal
-from miniet.terminal import get_logger
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
 SEGMENT_BYTES: Final = 64_000_000

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from miniet.protowire import read_varint
+from miniet.common.protowire import read_varint
 from miniet.raft.messages import EntryType
 from miniet.wal.record import LENGTH_BYTES, RecordType, split_length
 from miniet.wal.segment import list_segments, segments_from

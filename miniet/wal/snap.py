@@ -11,14 +11,14 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from miniet.checksum import crc32c
 from miniet.clock import monotonic
-from miniet.directories import DIRECTORY_MODE, sync_directory
-from miniet.protowire import fields, varint
+from miniet.common.checksum import crc32c
+from miniet.common.directories import DIRECTORY_MODE, sync_directory
+from miniet.common.protowire import fields, varint
+from miniet.common.system import sync_data
+from miniet.common.terminal import get_logger
 from miniet.raft.codec import decode_snapshot, encode_snapshot
 from miniet.raft.messages import Snapshot
-from miniet.system import sync_data
-from miniet.terminal import get_logger
 from miniet.wal.contents import WalSnapshot
 from miniet.wal.errors import SnapshotDamagedError
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from miniet.checksum import crc32c
 from miniet.clock import monotonic
-from miniet.directories import DIRECTORY_MODE, make_directory, sync_directory
+from miniet.common.checksum import crc32c
+from miniet.common.directories import DIRECTORY_MODE, make_directory, sync_directory
+from miniet.common.system import sync_data
 from miniet.errors import InvariantError
 from miniet.raft.codec import (
     decode_entry,
@@ -20,7 +21,6 @@ from miniet.raft.codec import (
     encode_hard_state,
 )
 from miniet.raft.messages import ConfState, Entry, HardState
-from miniet.system import sync_data
 from miniet.wal.contents import (
     WalContents,
     WalSnapshot,

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable
 from random import Random
 
+from miniet.common.steps import Steps, cost
 from miniet.mvcc import Event
-from miniet.steps import Steps, cost
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.undelivered import exceeds_step
 from miniet.watch.watcher import Batches, Watcher

@@ -6,8 +6,8 @@ encoded bytes, and mvcc's own event is no longer kept.
 
 from typing import Final
 
+from miniet.common.protowire import read_varint, varint
 from miniet.mvcc import Event, EventType
-from miniet.protowire import read_varint, varint
 
 _TYPE_DELETE: Final = b"\x08\x01"
 _KV: Final = b"\x12"

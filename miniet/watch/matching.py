@@ -6,8 +6,8 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from miniet.common.steps import Steps
 from miniet.mvcc import Event, Store
-from miniet.steps import Steps
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.step_costs import StepCosts
 from miniet.watch.watcher import Batches, Watcher, WatcherChange, WatcherState

@@ -5,7 +5,7 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from miniet.steps import Steps
+from miniet.common.steps import Steps
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_group import Watchers

@@ -6,8 +6,8 @@ from random import Random
 from typing import Final, overload
 
 from miniet.clock import Clock
+from miniet.common.keys import to_bytes
 from miniet.compat.deprecated import warn
-from miniet.keys import to_bytes
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeQuery, Store
 from miniet.releases import Release
 from miniet.watch.event_batch import WatchEvent

@@ -1,13 +1,13 @@
 """`StepCosts`: makes a step of applying end sooner when watchers have much to do.
 
 etcd sends and catches up while it applies entries. miniet does so between two steps, so
-it adds that work to the items of the write that causes it; see `miniet.steps`.
+it adds that work to the items of the write that causes it; see `miniet.common.steps`.
 """
 
 from typing import Final
 
+from miniet.common.steps import cost, step_items
 from miniet.mvcc import Event
-from miniet.steps import cost, step_items
 from miniet.watch.event_batch import WATCHERS_PER_ITEM
 from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watcher import Batches

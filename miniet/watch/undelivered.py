@@ -6,7 +6,7 @@ It also frees very large batches in steps, and empties the cache of `prev_kv` re
 from collections import deque
 from typing import Final
 
-from miniet.steps import Steps, Work, drain, step_items
+from miniet.common.steps import Steps, Work, drain, step_items
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.previous_pairs import PreviousPairs
 

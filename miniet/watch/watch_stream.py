@@ -6,9 +6,9 @@ Source: etcd v3.4.23 mvcc/watcher.go, etcdserver/api/v3rpc/watch.go.
 from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
+from miniet.common.steps import Steps, cost, drain, finish
 from miniet.compat.deprecated import warn
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, cost, drain, finish
 from miniet.watch.errors import WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.messages import (

@@ -37,9 +37,9 @@ from itertools import islice
 from random import Random
 
 from miniet.clock import Clock
+from miniet.common.steps import Steps, drain, finish
 from miniet.mvcc import Event, Store
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, drain, finish
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch
 from miniet.watch.matching import Latecomers, batches_for
 from miniet.watch.passes import PASS_BYTES_MAX, PASS_EVENTS_MAX, Passes

@@ -21,7 +21,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
-from miniet.keys import key_text
+from miniet.common.keys import key_text
 from miniet.mvcc import Event, EventType
 from miniet.watch.errors import WatcherStateError
 from miniet.watch.event_batch import EventBatch

@@ -7,8 +7,8 @@ from itertools import count
 from typing import Self
 
 from miniet.client import ClientError, EtcdClient
+from miniet.common.units import MIB
 from miniet.pb import rpc_pb2
-from miniet.units import MIB
 from tests.advice.patient import Patient, wait_answering
 from tests.support.real_etcd import RealEtcd
 

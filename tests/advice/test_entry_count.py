@@ -6,11 +6,11 @@ from urllib.request import urlopen
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.evidence import collect
 from miniet.pb.rpc_pb2 import TxnRequest
 from miniet.predict.limit import Term
-from miniet.units import MIB
 from tests.support.binaries import find_binary
 
 pytestmark = pytest.mark.etcd

@@ -7,10 +7,10 @@ import pytest
 
 import miniet
 from miniet.client import ClientError
+from miniet.common.units import size
 from miniet.doctor.parts import Part
 from miniet.evidence import collect
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
-from miniet.units import size
 from tests.advice.cluster import Cluster
 from tests.advice.full_backends import STOPPED_VIEWS, Plan, connect, fill, prepare, stop
 from tests.advice.patient import Patient

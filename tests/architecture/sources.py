@@ -95,7 +95,7 @@ def _targets(
         above = base.split(".")[: len(base.split(".")) - node.level + 1]
         source = ".".join([*above, *([source] if source else [])])
     for alias in node.names:
-        # `from miniet import protowire` means the module; `from miniet.protowire
+        # `from miniet import protowire` means the module; `from miniet.common.protowire
         # import varint` means it, too, for our own, and is kept in full for others.
         full = f"{source}.{alias.name}"
         is_ours = source.split(".")[0] == "miniet"

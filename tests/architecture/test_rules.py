@@ -155,7 +155,7 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         {
             "server/member/driver.py": "import asyncio, threading, time\n",
             "backend/backend.py": "import lmdb, os\n",
-            "mvcc/hash.py": "from miniet.checksum import crc32c\n",
+            "mvcc/hash.py": "from miniet.common.checksum import crc32c\n",
             "raft/raft.py": "from random import Random\n",
             "engine/engine.py": "import logging\n",
             "clock.py": "import time\n",

@@ -1,6 +1,6 @@
 """Operate the explorer's page, and read what it has drawn."""
 
-from miniet.quantities import parse_size
+from miniet.common.units import parse_size
 
 DESKTOP = {"width": 1366, "height": 768}
 PHONE = {"width": 390, "height": 800}

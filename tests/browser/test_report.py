@@ -12,6 +12,7 @@ from click.testing import CliRunner
 import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
+from miniet.common.units import MIB, size
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.timeline import Event, EventKind, Point, Timeline
@@ -22,7 +23,6 @@ from miniet.report import html
 from miniet.report.cluster_page import MemberReport
 from miniet.report.html.diagnosis import diagnosis_page
 from miniet.report.html.writer import write_page
-from miniet.units import MIB, size
 from tests.support.binaries import find_binary
 from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd

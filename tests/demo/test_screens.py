@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli import demo, lab
+from miniet.common.units import parse_size
 from miniet.demo.screens import SCREENS
 from miniet.lab import LabError
-from miniet.quantities import parse_size
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import DEMO
 

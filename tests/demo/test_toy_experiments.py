@@ -10,9 +10,9 @@ from contextlib import contextmanager
 import pytest
 
 from miniet.client import EtcdClient
+from miniet.common.units import KIB, MIB
 from miniet.demo import toy_node
 from miniet.memory.process import read_process
-from miniet.units import KIB, MIB
 from tests.demo.test_toy_node import changed_copy
 from tests.support.binaries import find_binary
 

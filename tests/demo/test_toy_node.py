@@ -13,9 +13,9 @@ from contextlib import suppress
 import pytest
 
 from miniet.client import ClientError, EtcdClient, SlowClient
+from miniet.common.units import KIB, MIB
 from miniet.demo import toy_node
 from miniet.pb.rpc_pb2 import RangeRequest
-from miniet.units import KIB, MIB
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import TOY_NODE, assert_shows
 from tests.support.api_client import ApiClient, CallRefused, path_of

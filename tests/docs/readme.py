@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
-from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from miniet.common.compiled import INTERPRETED_VARIABLE, is_compiled
 from tests.docs.examples import ROOT, blocks, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.toy_node import ToyNode

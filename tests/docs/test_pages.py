@@ -5,8 +5,8 @@ import re
 import pytest
 
 import miniet
+from miniet.common.units import parse_size
 from miniet.lab.scenarios import SCENARIOS
-from miniet.quantities import parse_size
 from tests.docs.cli import all_commands
 from tests.docs.examples import ROOT
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 import miniet
-from miniet.compiled import is_compiled
+from miniet.common.compiled import is_compiled
 
 # With this election timeout, a request times out after pytest has ended the test. So a
 # control that waits for a timeout fails too.

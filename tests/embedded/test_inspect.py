@@ -12,12 +12,12 @@ import miniet
 from miniet.client import ClientError
 from miniet.client.slow import SlowClient
 from miniet.client.watch import watcher_of
+from miniet.common.units import KIB, MIB
 from miniet.inspection import live_store
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
-from miniet.units import KIB, MIB
 from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 

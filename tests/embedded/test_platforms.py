@@ -14,7 +14,7 @@ from urllib.request import urlopen
 import pytest
 
 import miniet
-from miniet import system
+from miniet.common import system
 
 
 @pytest.fixture

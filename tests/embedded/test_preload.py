@@ -3,8 +3,8 @@
 import pytest
 
 import miniet
-from miniet import system
 from miniet.backend import mapped_file
+from miniet.common import system
 from tests.support.preloading import can_preload
 from tests.support.proc import most_resident, needs_proc
 

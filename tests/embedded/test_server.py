@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import miniet
-from miniet import directories
 from miniet.client.slow import SlowClient
+from miniet.common import directories
 from miniet.memory import tracing
 from miniet.raft import MemoryStorage
 from miniet.releases import release_of
@@ -275,7 +275,7 @@ def test_log_that_cannot_be_written_fails_the_start(tmp_path: Path) -> None:
     code = """
 import resource, signal, sys
 import miniet
-from miniet import directories
+from miniet.common import directories
 # No file may grow, or be written beyond its first bytes.
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
 sys.dont_write_bytecode = True  # a truncated .pyc would break every later import
@@ -517,7 +517,7 @@ def test_server_never_stopped_is_stopped_with_the_process(tmp_path: Path) -> Non
     code = """
 import os, sys
 import miniet
-from miniet import directories
+from miniet.common import directories
 servers = [miniet.Server(), miniet.Server(sys.argv[1])]
 for server in servers:
     server.start()

@@ -7,8 +7,8 @@ import pytest
 
 import miniet
 from miniet.cluster.ports import free_ports
+from miniet.common.terminal import get_logger
 from miniet.errors import DataError
-from miniet.terminal import get_logger
 from tests.support.api_client import ApiClient
 from tests.support.served import Served
 

@@ -20,9 +20,8 @@ import pytest
 import miniet
 from miniet.client import ClientError
 from miniet.client.watch import watcher_of
+from miniet.common.units import MIB, parse_size
 from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest, WatchCreateRequest
-from miniet.quantities import parse_size
-from miniet.units import MIB
 from tests.memory.key_loads import COLUMNS, KeyLoad, page_notes_of, table_of, value_of
 from tests.memory.loads import TIMEOUT_S, Loads
 

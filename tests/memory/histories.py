@@ -22,18 +22,17 @@ from multiprocessing import get_context
 from unittest.mock import patch
 
 import miniet
-from miniet import steps
 from miniet.backend import Backend
+from miniet.common import steps
+from miniet.common.units import KIB, MIB, parse_size
 from miniet.embedded.own_clients import OwnClients
 from miniet.memory import stacks
 from miniet.memory.attribution import owner_of
 from miniet.memory.process import read_mapped_bytes
 from miniet.mvcc.compaction import CompactionJob
-from miniet.quantities import parse_size
 from miniet.raft import MemoryStorage
 from miniet.trace import sampler
 from miniet.trace.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED
-from miniet.units import KIB, MIB
 from tests.memory import loads
 
 SIZE = r"(~ )?([+-]?[\d.]+ (?:[KMG]i)?B)"

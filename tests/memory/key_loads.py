@@ -6,11 +6,10 @@ from datetime import datetime, timedelta
 from string import ascii_letters, digits
 from uuid import UUID
 
-from miniet.keys import key_text
-from miniet.quantities import parse_size
+from miniet.common.keys import key_text
+from miniet.common.units import parse_size, size
 from miniet.trace.memory_trace import result_of
 from miniet.trace.page import page_of
-from miniet.units import size
 
 COLUMNS = ("Writes", "Written", "Sent", "Live", "History", "Live keys", "New keys")
 WORDS = (b"acl", b"audit", b"pods", b"policy", b"results", b"sched", b"tx", b"uploads")

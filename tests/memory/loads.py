@@ -11,8 +11,8 @@ from contextlib import ExitStack
 from itertools import islice
 
 from miniet.client import EtcdClient, SlowClient
+from miniet.common.units import MIB
 from miniet.pb import rpc_pb2
-from miniet.units import MIB
 
 TIMEOUT_S = 300
 

@@ -11,6 +11,7 @@ from random import Random
 
 import pytest
 
+from miniet.common.units import KIB
 from miniet.engine.requests import RequestKind
 from miniet.inspection.model import Structure
 from miniet.inspection.sizes import sizes
@@ -19,7 +20,6 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.pb import rpc_pb2
-from miniet.units import KIB
 from miniet.watch import WatchCreate
 from tests.support.driven_member import driven_member
 from tests.unit.memory.captures import capture

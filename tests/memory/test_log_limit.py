@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import miniet
-from miniet.units import MIB, size
+from miniet.common.units import MIB, size
 from tests.support.api_client import ApiClient
 from tests.support.served import Served
 

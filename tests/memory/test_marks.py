@@ -12,12 +12,11 @@ from hypothesis import strategies as st
 
 import miniet
 from miniet.client import SlowClient
+from miniet.common.units import MIB, parse_size
 from miniet.pb.rpc_pb2 import RangeRequest
-from miniet.quantities import parse_size
 from miniet.trace import layout
 from miniet.trace.marks import Mark
 from miniet.trace.samples import Sample
-from miniet.units import MIB
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 

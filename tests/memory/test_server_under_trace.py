@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.common.compiled import INTERPRETED_VARIABLE
 
 _CAPTURE = """
 import os, sys, threading

@@ -9,13 +9,13 @@ import pytest
 import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
+from miniet.common.units import KIB, MIB
 from miniet.memory.components import Component
 from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.trace.block import Block
 from miniet.trace.causes import Causes
 from miniet.trace.memory_trace import result_of
 from miniet.trace.page import page_of
-from miniet.units import KIB, MIB
 from tests.memory.key_loads import is_close, page_notes_of, table_of
 from tests.memory.trace_clock import trace_clock
 from tests.support.served import wait_until

@@ -9,11 +9,11 @@ from collections import Counter
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.trace.marks import Mark
 from miniet.trace.memory_trace import result_of
 from miniet.trace.sampler import Sampler
 from miniet.trace.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
-from miniet.units import MIB
 from tests.memory.histories import block_of
 from tests.memory.key_loads import page_notes_of
 from tests.support.served import wait_until
@@ -102,7 +102,7 @@ def test_pages_mapped_just_before_a_defragmentation_are_in_the_maximum():
 
 @pytest.mark.extended
 def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path, monkeypatch):
-    monkeypatch.setattr("miniet.system._MADV_POPULATE_READ", -1)  # no preloading
+    monkeypatch.setattr("miniet.common.system._MADV_POPULATE_READ", -1)  # no preloading
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
         etcd.client().defragment()

@@ -19,13 +19,13 @@ from itertools import islice
 import pytest
 
 import miniet
-from miniet import steps
 from miniet.client import EtcdClient
 from miniet.client.watch import watcher_of
+from miniet.common import steps
+from miniet.common.units import KIB, MIB, signed_size
 from miniet.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
-from miniet.units import KIB, MIB, signed_size
 from tests.memory.key_loads import page_notes_of
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
@@ -396,7 +396,7 @@ def test_table_snapshots_and_report_agree_in_a_new_process(tmp_path):
     program = """
 import sys, urllib.request
 import miniet
-from miniet.units import signed_size
+from miniet.common.units import signed_size
 from miniet.memory import stacks
 
 with miniet.Server() as etcd, etcd.trace_memory() as trace:

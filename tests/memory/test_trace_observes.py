@@ -8,8 +8,8 @@ import pytest
 
 import miniet
 from miniet.client import SlowClient
+from miniet.common.units import KIB, MIB
 from miniet.pb import rpc_pb2
-from miniet.units import KIB, MIB
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -89,7 +89,7 @@ def effects(tracing):
 
 
 def test_calls_have_the_same_effects_with_and_without_a_trace(monkeypatch):
-    monkeypatch.setattr("miniet.system._MADV_POPULATE_READ", -1)  # no preloading
+    monkeypatch.setattr("miniet.common.system._MADV_POPULATE_READ", -1)  # no preloading
     plain, traced = effects(nullcontext), effects(miniet.Server.trace_memory)
     assert plain["range"][1] > 10 * MIB
     assert [name for name in CALLS if plain[name][0] != traced[name][0]] == []

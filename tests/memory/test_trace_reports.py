@@ -9,11 +9,11 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import KIB, MIB, signed_size
 from miniet.memory import stacks
 from miniet.memory.compare import compare
 from miniet.report.growth import growth_sheets
 from miniet.trace.memory_trace import result_of
-from miniet.units import KIB, MIB, signed_size
 from tests.support.proc import needs_proc
 
 pytestmark = pytest.mark.traced

@@ -10,8 +10,8 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 
 from benchmarks.workloads.http2 import DEFAULT_WINDOW, Connection
 from miniet.client import ClientError, EtcdClient
+from miniet.common.units import MIB
 from miniet.pb import rpc_pb2
-from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.cgroup import new_cgroup
 from tests.support.prometheus import prometheus

@@ -13,9 +13,9 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
+from miniet.common.units import MIB, utc
 from miniet.evidence import EvidenceError, Prometheus, collect, collect_members, series
 from miniet.evidence.history import api
-from miniet.units import MIB, utc
 from tests.support import prometheus as real
 from tests.support.member_series import HOUR, START_S, list_burst, simulate
 

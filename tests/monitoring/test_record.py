@@ -11,13 +11,13 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
 from miniet.cluster.ports import free_ports
+from miniet.common.units import MIB, utc
 from miniet.doctor.parts import Part
 from miniet.evidence import EvidenceError, collect, series
 from miniet.evidence.history.query_range import CONTAINER_METRICS
 from miniet.evidence.history.recorder import MemberProbe, Recorder
 from miniet.evidence.history.recording import BYTES_MIN, RecordingFile
 from miniet.evidence.metrics import MetricSample
-from miniet.units import MIB, utc
 from tests.support.member_series import DAY, HOUR, START_S, list_burst, simulate
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until

@@ -6,6 +6,7 @@ from itertools import pairwise
 import pytest
 
 import miniet
+from miniet.common.units import MIB, size, utc
 from miniet.doctor import period, trends
 from miniet.doctor.parts import Part
 from miniet.evidence import series
@@ -13,7 +14,6 @@ from miniet.evidence.merge import merge
 from miniet.evidence.metrics import STARTED
 from miniet.evidence.model import History, LogDigest, LogEvent, RequestGroup
 from miniet.report.doctor_page import verdict
-from miniet.units import MIB, size, utc
 from tests.support.member_series import (
     HOUR,
     START_S,

@@ -6,8 +6,8 @@ import tracemalloc
 import pytest
 
 import miniet
+from miniet.common.units import KIB
 from miniet.mvcc import RangeQuery
-from miniet.units import KIB
 
 HEAP = ["raft log", "keyIndex", "lease heap", "watchers"]
 

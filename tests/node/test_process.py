@@ -31,7 +31,8 @@ def test_no_grpcio_no_socket_and_no_import_during_an_experiment(run):
         import sys, tracemalloc
         events = []
         sys.addaudithook(lambda name, _: "socket" in name and events.append(name))
-        from miniet import ToyNode, compiled
+        from miniet import ToyNode
+        from miniet.common import compiled
         from miniet.client import ClientError, CompactedError
 
         node = ToyNode()
@@ -69,7 +70,8 @@ def test_nodes_that_are_never_closed_release_their_files(run):
 @pytest.mark.extended
 def test_many_nodes_fit_into_one_process(run):
     run("""
-        from miniet import ToyNode, system
+        from miniet import ToyNode
+        from miniet.common import system
 
         system.raise_open_files_limit()
         nodes = [ToyNode() for _ in range(150)]
@@ -119,7 +121,7 @@ def test_kept_objects_outlive_defragmentation_and_close(run):
     run("""
         from miniet import ToyNode
         from miniet.mvcc import KeyValue, RangeQuery
-        from miniet.schema import KEY_BUCKET
+        from miniet.common.schema import KEY_BUCKET
 
         with ToyNode() as node:
             node.put("key", "old")

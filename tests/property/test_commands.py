@@ -9,8 +9,8 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from miniet.commands import Etcdctl, command, script
-from miniet.terminal import escape
+from miniet.common.commands import Etcdctl, command, script
+from miniet.common.terminal import escape
 
 SYNTAX = [*" \t\n\r'\"\\$`!*?~#=%;&|(){}-\x1b\x9b\u202e", "$(echo x)", "\\033", "%s"]
 TEXT = st.text(st.characters(min_codepoint=1, exclude_categories=["Cs"]), max_size=4)

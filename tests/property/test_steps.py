@@ -11,6 +11,7 @@ import pytest
 
 from miniet.backend import Backend
 from miniet.clock import ManualClock
+from miniet.common.steps import Work
 from miniet.engine import txn
 from miniet.engine.lease_store import BackendLeaseStore
 from miniet.engine.request_codec import txn_request
@@ -19,7 +20,6 @@ from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.server.services.convert import txn_response
 from miniet.server.services.large_responses import response_steps
-from miniet.steps import Work
 from miniet.testing.api import (
     Compare,
     CompareResult,

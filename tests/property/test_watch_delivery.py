@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from miniet.common.steps import Work
 from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
-from miniet.steps import Work
 from miniet.watch import WatchCreate
 from tests.property.machines import effort
 from tests.support.engine_rig import EngineRig

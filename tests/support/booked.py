@@ -4,7 +4,7 @@ import gc
 from collections.abc import Callable
 from dataclasses import replace
 
-from miniet import protowire
+from miniet.common import protowire
 from miniet.memory import stacks, tracing
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced

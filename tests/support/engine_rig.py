@@ -6,6 +6,7 @@ from typing import Any
 from google.protobuf.message import Message as Body
 
 from miniet.clock import ManualClock
+from miniet.common.schema import ALARM_BUCKET, MEMBERS_BUCKET
 from miniet.engine import Engine, EngineConfig
 from miniet.engine.alarms import _encode
 from miniet.engine.compactor import Compactor
@@ -13,7 +14,6 @@ from miniet.engine.membership import Member
 from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
 from miniet.raft import Entry, HardState, MemoryStorage, Message, Ready, Snapshot
-from miniet.schema import ALARM_BUCKET, MEMBERS_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.settling import settle

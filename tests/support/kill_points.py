@@ -14,7 +14,7 @@ from pkgutil import resolve_name
 from traceback import walk_stack
 from unittest.mock import patch
 
-from miniet import steps
+from miniet.common import steps
 from tests.support.crash_files import SYNCING, WRITING
 
 _OS_CALLS = (*WRITING, *SYNCING, "open", "replace", "remove", "rmdir", "write")
@@ -147,6 +147,6 @@ def place(frames=None):
         f"{frame.f_code.co_name} ({Path(*module.split('.'))}.py:{line})"
         for frame, line in frames or walk_stack(sys._getframe())
         if (module := frame.f_globals.get("__name__", "")).startswith("miniet.")
-        and module not in ("miniet.steps", "miniet.system")
+        and module not in ("miniet.common.steps", "miniet.common.system")
     ]
     return " < ".join(found[:4])

@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from miniet import steps
+from miniet.common import steps
 from miniet.server.rpc import pacer
 
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc import KeyValue, RangeQuery, Store
 from miniet.mvcc.revision import parse_revision_key
 from miniet.releases import Release, release_of
-from miniet.schema import KEY_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend

@@ -5,8 +5,8 @@ from random import Random
 from typing import Any
 
 from miniet.clock import ManualClock
+from miniet.common.protowire import fields
 from miniet.mvcc import EventType, KeyValue, Store
-from miniet.protowire import fields
 from miniet.releases import Release
 from miniet.testing.api import DeleteRange, Put, Txn, Watch
 from miniet.testing.model import Model

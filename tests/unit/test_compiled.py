@@ -11,21 +11,22 @@ from pathlib import Path
 import pytest
 
 import miniet
-from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.common.compiled import INTERPRETED_VARIABLE
 
-COMPILED = f"protowire{EXTENSION_SUFFIXES[0]}"
-MODULES = ("__init__", "compiled", "deprecated", "importing", "protowire", "version")
-IS_COMPILED = "from miniet.compiled import is_compiled; print(is_compiled())"
-IMPORT = "import miniet.protowire; print(miniet.protowire.varint(300))"
+COMPILED = f"common/protowire{EXTENSION_SUFFIXES[0]}"
+IS_COMPILED = "from miniet.common.compiled import is_compiled; print(is_compiled())"
+IMPORT = "import miniet.common.protowire; print(miniet.common.protowire.varint(300))"
 
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
     """A directory in which miniet has sources alone."""
-    (tmp_path / "miniet").mkdir()
-    for name in MODULES:
-        source = Path(miniet.__file__).with_name(f"{name}.py")
-        shutil.copy(source, tmp_path / "miniet")
+    package = Path(miniet.__file__).parent
+    for folder in ("common", "compat"):
+        (tmp_path / "miniet" / folder).mkdir(parents=True)
+        for source in (package / folder).glob("*.py"):
+            shutil.copy(source, tmp_path / "miniet" / folder)
+    shutil.copy(miniet.__file__, tmp_path / "miniet")
     return tmp_path
 
 
@@ -75,7 +76,7 @@ def test_an_empty_variable_says_nothing(compiled: Path) -> None:
 
 
 RESTART = f"""
-from miniet.compiled import restart_interpreted
+from miniet.common.compiled import restart_interpreted
 print("start", flush=True)
 restart_interpreted()
 {IS_COMPILED}
@@ -91,14 +92,14 @@ def test_interpreted_program_does_not_restart(directory):
 
 
 def test_bytecode_without_a_source_is_interpreted(directory):
-    source = directory / "miniet/protowire.py"
+    source = directory / "miniet/common/protowire.py"
     py_compile.compile(source, source.with_suffix(".pyc"))
     source.unlink()
     assert run(directory, RESTART) == (0, "start\nFalse\n", "")
 
 
 def test_compiled_program_without_sources_restarts_at_most_once(compiled):
-    (compiled / "miniet/protowire.py").unlink()
+    (compiled / "miniet/common/protowire.py").unlink()
     assert run(compiled, RESTART) == (0, "start\nstart\nTrue\n", "")
     assert run(compiled, RESTART, MINIET_INTERPRETED="1") == (0, "start\nTrue\n", "")
 

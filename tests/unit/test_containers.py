@@ -6,7 +6,7 @@ import pytest
 
 from miniet.backend import Backend, BackendClosedError
 from miniet.clock import ManualClock
-from miniet.compiled import is_compiled
+from miniet.common.compiled import is_compiled
 from miniet.lease import Lessor
 from miniet.mvcc import KeyValue, Store
 from miniet.raft import Entry, MemoryStorage

@@ -15,11 +15,11 @@ from google.protobuf.message import DecodeError
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from miniet.common.protowire import fields
 from miniet.engine import request_codec, validation
 from miniet.errors import DataError, RequestError
 from miniet.mvcc import KeyValue
 from miniet.pb import kv_pb2, raft_internal_pb2, raft_pb2, record_pb2, rpc_pb2
-from miniet.protowire import fields
 from miniet.raft import codec
 from miniet.raft.messages import ConfState, Snapshot
 from miniet.wal import SnapshotFiles, Wal, WalSnapshot, record

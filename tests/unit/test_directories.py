@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from miniet.directories import make_directory
+from miniet.common.directories import make_directory
 from tests.support.crash_files import Disk
 
 
@@ -29,7 +29,7 @@ def test_names_of_new_directories_outlive_a_power_failure(
 def test_next_process_removes_only_abandoned_temporary_directories(tmp_path):
     program = """
 import sys
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 directory = TemporaryDirectory()
 print(directory.name, flush=True)
 sys.stdin.read()

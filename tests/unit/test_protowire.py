@@ -1,4 +1,4 @@
-"""`miniet.protowire` against the protobuf library and against damaged input."""
+"""`miniet.common.protowire` against the protobuf library and against damaged input."""
 
 from random import Random
 from typing import Any
@@ -9,15 +9,15 @@ from google.protobuf.message import Message
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from miniet.common.protowire import fields, read_varint, signed64, varint
 from miniet.pb import kv_pb2
-from miniet.protowire import fields, read_varint, signed64, varint
 from tests.support.messages import message_classes, random_message
 
 Decoded = dict[str, Any]
 
 
 def by_wire(descriptor: Any, encoded: bytes | memoryview) -> Decoded:
-    """Decode with `miniet.protowire` alone; what the numbers mean, the schema says."""
+    """Decode with `miniet.common.protowire` alone; what the numbers mean, the schema says."""
     out: Decoded = {}
     for number, raw in fields(encoded):
         field = descriptor.fields_by_number[number]

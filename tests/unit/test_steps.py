@@ -3,7 +3,7 @@ from operator import itemgetter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.steps import Sorter, Work, drain, finish
+from miniet.common.steps import Sorter, Work, drain, finish
 from tests.support.small_steps import small_steps
 
 

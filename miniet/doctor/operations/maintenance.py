@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
+from miniet.common.units import counted, size, utc
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
 from miniet.predict.limit import DEFRAGMENTED_COPIES
-from miniet.units import counted, size, utc
 
 
 def _defragmentation(facts: Facts) -> Activity:

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
+from miniet.common.units import MIB, counted, number, size
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.units import MIB, counted, number, size
 
 _PAUSE_S = 60
 """A send pauses truncation for 30 s, and the next truncation needs further writes."""

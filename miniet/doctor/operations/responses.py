@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from miniet.common.units import MIB, counted, number, rough_size, size
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
@@ -14,7 +15,6 @@ from miniet.doctor.thresholds import (
 )
 from miniet.evidence.model import RequestGroup
 from miniet.predict.calibration import READ_COPIES
-from miniet.units import MIB, counted, number, rough_size, size
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Round page sizes, from Kubernetes' own down."""

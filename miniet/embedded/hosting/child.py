@@ -17,6 +17,8 @@ import traceback
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
+from miniet.common.system import raise_open_files_limit
+from miniet.common.terminal import escape
 from miniet.embedded.hosting.hosted import HostedServer
 from miniet.embedded.hosting.pipe import HEADER, encode
 from miniet.embedded.options import Options
@@ -28,8 +30,6 @@ from miniet.server import serve
 from miniet.server.errors import NotRunningError
 from miniet.server.node import NEW_EVENT_LOOP, DataDir
 from miniet.server.transport.listening import Listening
-from miniet.system import raise_open_files_limit
-from miniet.terminal import escape
 
 
 class _ParentsClients(OwnClients):

@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import IO
 
 from miniet.clock import monotonic
+from miniet.common.system import keep_from_forks, require_real_files
 from miniet.embedded.hosting.pipe import Pipe
 from miniet.server.errors import StartError
-from miniet.system import keep_from_forks, require_real_files
 
 STOP_S_MAX = 30.0
 _KILL_GROUP = ("/bin/sh", "-c", "read line; kill -9 0")

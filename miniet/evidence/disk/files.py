@@ -22,7 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO
 
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.errors import DataError
 from miniet.evidence.disk.packed_data import PackedData
 from miniet.evidence.disk.places import Place

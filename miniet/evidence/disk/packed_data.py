@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.evidence.disk.streams import Stream
 
 _MEMBER_FILE = re.compile(r"(.*)/member/((?:snap|wal)/[^/]+)", re.DOTALL)

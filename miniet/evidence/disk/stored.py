@@ -10,6 +10,9 @@ from pathlib import Path
 
 from miniet import datadir
 from miniet.backend import BackendDamagedError, open_tree_file
+from miniet.common.protowire import LENGTH_DELIMITED, read_varint
+from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET
+from miniet.common.system import is_in_memory
 from miniet.datadir.place import find_place
 from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
@@ -35,9 +38,6 @@ from miniet.evidence.model import (
     WalWrites,
 )
 from miniet.evidence.options import Options
-from miniet.protowire import LENGTH_DELIMITED, read_varint
-from miniet.schema import KEY_BUCKET, LEASE_BUCKET
-from miniet.system import is_in_memory
 from miniet.wal.segment import list_segments
 from miniet.wal.sizes import entry_heads, entry_sizes
 

@@ -14,7 +14,7 @@ from google.protobuf.json_format import MessageToDict
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
-from miniet.commands import command
+from miniet.common.commands import command
 from miniet.evidence.endpoint.capture import own_capture
 from miniet.evidence.endpoint.etcd_reader import capture_etcd
 from miniet.evidence.endpoint.etcd_server import EtcdServer, scrape

@@ -5,13 +5,13 @@ keys-only range. So this scan requests the values, which shows what each page ha
 and sizes the next page so that its worst case fits the rest of the budget.
 """
 
+from miniet.common.units import MIB
 from miniet.evidence.endpoint.etcd_server import EtcdServer
 from miniet.evidence.endpoint.key_pages import KeyCounter, pair_bytes_max
 from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.model import KeyFacts
 from miniet.evidence.traffic import heap_items_max
 from miniet.memory.capture import Capture
-from miniet.units import MIB
 
 COST_BYTES = 32 * MIB
 """The most that a scan adds to etcd's RSS."""

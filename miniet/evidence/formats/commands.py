@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from io import StringIO
 
+from miniet.common.system import is_in_memory
 from miniet.evidence.errors import LimitError
 from miniet.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
 from miniet.evidence.formats.settings import (
@@ -20,7 +21,6 @@ from miniet.evidence.formats.settings import (
     with_mounts,
 )
 from miniet.evidence.model import Evidence
-from miniet.system import is_in_memory
 
 UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
 COMMAND = re.compile(r"(?:^|[\s/\\=\"'])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)

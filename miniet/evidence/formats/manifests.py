@@ -53,7 +53,7 @@ def load_yaml(text: str) -> list[Any]:
     # Imported here, so that a test's trace or capture does not load PyYAML.
     import yaml
 
-    from miniet.yaml_loader import StringLoader
+    from miniet.common.yaml_loader import StringLoader
 
     keys = "|".join(["image", "containers", "etcd", *_HELM_KEYS, *DISTINCTIVE])
     if not re.search(rf"(?m)^[ \t-]*[\"']?(?:{keys})[\"']?[ \t]*:", text):

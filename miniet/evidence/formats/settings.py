@@ -6,10 +6,10 @@ from dataclasses import replace
 from enum import Enum
 from pathlib import PurePosixPath
 
+from miniet.common.system import is_in_memory
+from miniet.common.units import MIB
 from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, Settings, is_valid
 from miniet.evidence.model import Evidence, Identity, Kind
-from miniet.system import is_in_memory
-from miniet.units import MIB
 
 _PROGRAM = re.compile(r"(?:^|[/\\])etcd(?:\.exe)?$")
 IMAGE = re.compile(r"(?:^|[/-])etcd(?:-a\w+64)?(?:$|@|:v?(3\.\d+(?:\.\d+)?)?)")

@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from miniet.common.system import is_in_memory
 from miniet.evidence.formats.manifests import parse_manifest
 from miniet.evidence.formats.settings import with_mounts
 from miniet.evidence.model import Evidence
 from miniet.evidence.text import mappings
-from miniet.system import is_in_memory
 
 
 def parse_with_volumes(

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
+from miniet.common.units import utc
 from miniet.evidence import series
 from miniet.evidence.errors import EvidenceError, LimitError
 from miniet.evidence.history import query_range
@@ -22,7 +23,6 @@ from miniet.evidence.history.query_range import Labels, Row, Target, samples_of
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Evidence
 from miniet.evidence.series import RESIDENT, time_of
-from miniet.units import utc
 
 STEPS = 400
 TARGETS_MAX = 50

@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.common.units import MIB, size
 from miniet.evidence import series
 from miniet.evidence.endpoint.etcd_server import EtcdServer
 from miniet.evidence.endpoint.health import parse_alarms
@@ -34,7 +35,6 @@ from miniet.evidence.node.host import read_cgroup, read_sockets
 from miniet.evidence.profiles.parser import parse_text
 from miniet.evidence.series import RESIDENT, time_of
 from miniet.memory.records import to_json
-from miniet.units import MIB, size
 
 JUMP_RATIO, JUMP_BYTES = 1.25, 32 * MIB
 """Growth of RSS, by both measures, that triggers a heap profile."""

@@ -20,13 +20,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TextIO
 
+from miniet.common.system import IS_UNIX, lock_file
 from miniet.evidence import series
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.model import Detail, Evidence, Gap, History
 from miniet.evidence.series import RESIDENT, time_of
 from miniet.memory import records
-from miniet.system import IS_UNIX, lock_file
 
 FORMAT = "miniet recording"
 VERSION = 1

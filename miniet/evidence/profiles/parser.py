@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
+from miniet.common.protowire import fields, read_varint
 from miniet.evidence.model import HeapProfile, HeapStack
-from miniet.protowire import fields, read_varint
 
 _Row = tuple[Sequence[str], Sequence[int]]
 """Frames, and the values named in `_COLUMNS`."""

@@ -10,6 +10,7 @@ With `--members 3` it runs only the default settings and reports each member.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
+from miniet.common.units import MIB, counted, number, rough_size, size
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import (
     byte_limit,
@@ -36,7 +37,6 @@ from miniet.releases import DEFAULT_RELEASE, release_of
 from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.report.labels import stage_label
 from miniet.report.run import Chart, Series, Stage, Table, Variant
-from miniet.units import MIB, counted, number, rough_size, size
 
 NAME = "case-study"
 QUESTION = "Why does one overwritten key of 1 MiB use so much memory?"

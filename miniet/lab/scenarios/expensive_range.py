@@ -8,6 +8,7 @@ limit, only the returned pairs use memory; count_only uses none.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from miniet.common.units import MIB, size
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import counts_of, has_stage, leaders, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
@@ -18,7 +19,6 @@ from miniet.lab.target import Setup
 from miniet.report.labels import stage_label
 from miniet.report.run import Series, Stage, Variant
 from miniet.report.series import captures_of
-from miniet.units import MIB, size
 
 NAME = "expensive-range"
 QUESTION = "How much memory do concurrent range requests use?"

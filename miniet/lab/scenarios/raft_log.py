@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from operator import attrgetter
 
+from miniet.common.units import KIB, number, size
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import catchup_entries, leaders, log_source, snapshot_period
@@ -24,7 +25,6 @@ from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Chart, Series, Table, Variant
 from miniet.report.series import captures_of
-from miniet.units import KIB, number, size
 
 NAME = "raft-log"
 QUESTION = "How many entries does the raft log keep, and how large are they?"

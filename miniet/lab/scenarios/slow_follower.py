@@ -12,6 +12,7 @@ to show this. One variant then waits for the next truncation.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from miniet.common.units import KIB, number, size
 from miniet.lab.charts import bar_charts
 from miniet.lab.errors import LabError
 from miniet.lab.figures import (
@@ -33,7 +34,6 @@ from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S
 from miniet.report.run import Chart, Mark, Series, Table, Variant
 from miniet.report.series import captures_of
-from miniet.units import KIB, number, size
 
 NAME = "slow-follower"
 QUESTION = "When does a follower need a snapshot, and what does it cost?"

@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 
+from miniet.common.terminal import escape_lines
+from miniet.common.units import size
 from miniet.report.document import (
     BarChart,
     Block,
@@ -15,8 +17,6 @@ from miniet.report.document import (
     Paragraph,
 )
 from miniet.report.sheet import Column, Sheet
-from miniet.terminal import escape_lines
-from miniet.units import size
 
 _DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")
 _EXPERIMENTAL_FLAG = re.compile(r"--experimental-[a-z-]+")

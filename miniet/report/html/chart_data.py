@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
+from miniet.common.terminal import escape
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import EventKind
 from miniet.memory.records import to_json
@@ -10,7 +11,6 @@ from miniet.report.html.blocks import write_blocks
 from miniet.report.html.page import Age, Track
 from miniet.report.palette import LINE_STYLES
 from miniet.report.series import growth_above
-from miniet.terminal import escape
 
 _INCIDENTS = (EventKind.OOM_KILL, EventKind.SPIKE)
 

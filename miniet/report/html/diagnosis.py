@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from miniet.common.units import counted
 from miniet.doctor.finding import Confidence, Finding, Severity
 from miniet.report import cluster_page as cluster
 from miniet.report.cluster_page import FindingGroup, MemberReport
@@ -11,7 +12,6 @@ from miniet.report.html.page import Age, Badge, Card, Page, Track
 from miniet.report.pages import moment
 from miniet.report.prefixes import keys_page
 from miniet.report.process import container_blocks
-from miniet.units import counted
 
 _SEVERITIES = {
     Severity.STOPPED: Badge("Outage", "critical"),

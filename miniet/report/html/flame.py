@@ -8,12 +8,12 @@ from pathlib import PurePosixPath
 from textwrap import wrap
 from typing import Any
 
+from miniet.common.units import counted, size
 from miniet.doctor.parts import Part
 from miniet.memory.compare import Growth
 from miniet.memory.components import Component
 from miniet.memory.traced import Line
 from miniet.report.palette import COLOURS, PART_OF
-from miniet.units import counted, size
 
 _LINE_CHARACTERS_MIN, _LINES_MAX = 24, 6
 """Enough for any line of miniet, with the comment at its end."""

@@ -3,6 +3,8 @@
 from string import Template
 from typing import Any
 
+from miniet.common.terminal import escape_lines
+from miniet.common.version import MINIET_VERSION
 from miniet.report.doctor_page import ledger_chart
 from miniet.report.html import write_path
 from miniet.report.html.blocks import escape, prose, write_blocks
@@ -17,8 +19,6 @@ from miniet.report.html.flame import flame_json
 from miniet.report.html.lesson import lines_json, write_charts
 from miniet.report.html.page import Badge, Card, Fold, Page
 from miniet.report.palette import COLOURS
-from miniet.terminal import escape_lines
-from miniet.version import MINIET_VERSION
 
 _NO_PLOTLY = (
     "The chart needs Plotly, which is part of miniet's `plots` extra. "

@@ -14,6 +14,7 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, Final, cast
 
+from miniet.common.terminal import get_logger
 from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
 from miniet.server.gateway.json_reader import (
@@ -31,7 +32,6 @@ from miniet.server.rpc.pacer import Pacer
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES, CallObserver
 from miniet.server.rpc.rpc_errors import CallError, Code, Status
 from miniet.server.rpc.workers import Workers
-from miniet.terminal import get_logger
 from miniet.wire.call import timeout_s
 
 logger = get_logger(__name__)

@@ -17,10 +17,10 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from miniet.common.protowire import fields as wire_fields
+from miniet.common.protowire import varint
+from miniet.common.steps import Steps, step_items
 from miniet.pb._pool import class_of, is_repeated
-from miniet.protowire import fields as wire_fields
-from miniet.protowire import varint
-from miniet.steps import Steps, step_items
 
 _BYTES_PER_ITEM: Final = 32
 """Converting this much of a message with short keys is one item of a step."""

@@ -3,7 +3,7 @@
 import asyncio
 from asyncio.tasks import sleep
 
-from miniet.system import glibc
+from miniet.common.system import glibc
 
 _LIBC = glibc()
 

@@ -26,7 +26,9 @@ from miniet.auth import Tokens
 from miniet.backend import Backend
 from miniet.backend.mapped_file import preload
 from miniet.clock import Clock
-from miniet.directories import TemporaryDirectory, make_directory, sync_directory
+from miniet.common.directories import TemporaryDirectory, make_directory, sync_directory
+from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
+from miniet.common.terminal import get_logger
 from miniet.engine import Engine, EngineConfig
 from miniet.engine.compactor import Compactor, PeriodicCompactor, RevisionCompactor
 from miniet.engine.membership import Member
@@ -35,7 +37,6 @@ from miniet.pb import etcdserver_pb2
 from miniet.raft import EntryType, MemoryStorage, Snapshot
 from miniet.raft.codec import decode_conf_change
 from miniet.raft.sizes import NO_LIMIT
-from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.logged_passwords import hash_truncated
 from miniet.server.member.new_cluster import check_voter, leave_others
@@ -46,7 +47,6 @@ from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
 from miniet.server.settings.config import Config
-from miniet.terminal import get_logger
 from miniet.wal import (
     SnapshotFiles,
     TornWriteError,

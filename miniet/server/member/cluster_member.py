@@ -22,6 +22,7 @@ from miniet.backend import (
 )
 from miniet.backend.mapped_file import preload
 from miniet.clock import monotonic
+from miniet.common.terminal import get_logger
 from miniet.engine.errors import NotLeaderError
 from miniet.engine.versions import check_peer_version
 from miniet.errors import DataError
@@ -33,7 +34,6 @@ from miniet.server.member.peer_answers import PeerAnswers
 from miniet.server.member.ports import Network
 from miniet.server.member.received import ReceivedDatabases
 from miniet.server.rpc.workers import in_thread
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

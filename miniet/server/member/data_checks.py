@@ -17,6 +17,7 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from http import HTTPStatus
 
+from miniet.common.terminal import get_logger
 from miniet.engine.request_codec import encode_body
 from miniet.engine.requests import AlarmAction, AlarmRequest, AlarmType
 from miniet.errors import RequestError
@@ -24,7 +25,6 @@ from miniet.mvcc import KvHash
 from miniet.server.errors import StartError
 from miniet.server.member.driver import Driver
 from miniet.server.member.ports import Network
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -5,7 +5,7 @@ so their proposals share one WAL write and one fsync. The fsync runs on a thread
 the event loop applies entries that were committed earlier. For a single request on a
 fast disk, the event loop does the fsync itself.
 
-Long work runs in steps (see `miniet.steps`). Steps that change the state alternate with
+Long work runs in steps (see `miniet.common.steps`). Steps that change the state alternate with
 turns; long reads share the remaining time through a `Pacer`. Compaction, lease expiry
 and watch delivery still run under any write load, and the raft loop waits only for its
 own disk; `tests/simulation/liveness` checks this.
@@ -20,6 +20,8 @@ from typing import Any, Final, TypeVar
 
 from miniet.auth import Identity
 from miniet.clock import monotonic, time
+from miniet.common.steps import Steps, Work, checkpoint
+from miniet.common.terminal import get_logger
 from miniet.engine import Engine
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AnyKind, Request
@@ -32,8 +34,6 @@ from miniet.server.member.ports import Link
 from miniet.server.member.watch_turns import WatchTurns
 from miniet.server.rpc.pacer import Pacer, pause
 from miniet.server.rpc.recorders import Durations
-from miniet.steps import Steps, Work, checkpoint
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

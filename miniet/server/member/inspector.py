@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from miniet.clock import time
+from miniet.common.version import MINIET_VERSION
 from miniet.inspection.disk import list_disk
 from miniet.inspection.live import LiveScan
 from miniet.inspection.model import Inspection
@@ -18,7 +19,6 @@ from miniet.server.member.driver import Driver
 from miniet.server.member.memory import MemoryReader, flags_in_force
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import Config
-from miniet.version import MINIET_VERSION
 
 _POLL_S = 0.001
 

@@ -10,7 +10,8 @@ from importlib import import_module
 from typing import Protocol
 
 from miniet.clock import time
-from miniet.compiled import CompiledError
+from miniet.common.compiled import CompiledError
+from miniet.common.version import MINIET_VERSION
 from miniet.memory import tracing
 from miniet.memory.capture import Capture, Past
 from miniet.memory.counts import Counts
@@ -25,7 +26,6 @@ from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
-from miniet.version import MINIET_VERSION
 
 FRAME_COUNT_MAX = 100
 """Most frames per block that a client may ask for; each makes tracing slower."""

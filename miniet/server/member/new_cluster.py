@@ -7,6 +7,8 @@ Source: etcd v3.6.14 server/etcdserver/bootstrap.go (createConfChangeEnts).
 """
 
 from miniet.backend import Backend
+from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
+from miniet.common.terminal import get_logger
 from miniet.engine.membership import Member
 from miniet.raft import (
     NO_LIMIT,
@@ -19,11 +21,9 @@ from miniet.raft import (
     decode_conf_change,
     encode_conf_change,
 )
-from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.errors import ConfigError
 from miniet.server.member.log_store import LogStore
 from miniet.server.member.takeover import members_of_log
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -11,12 +11,12 @@ on it. It never campaigns: its pre-vote requests are dropped before its term can
 from collections.abc import Sequence
 from typing import Final
 
+from miniet.common.terminal import get_logger
 from miniet.engine.request_codec import decode
 from miniet.engine.requests import MemberAttributesSetRequest
 from miniet.errors import RequestError
 from miniet.raft import Entry, EntryType, Message, MessageType
 from miniet.server.member.cluster_member import ClusterMember
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

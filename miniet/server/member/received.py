@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 
 from miniet.backend import Backend, import_bolt_file, open_tree_file
-from miniet.directories import sync_directory
-from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
+from miniet.common.directories import sync_directory
+from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.rpc.workers import in_thread
 
 

@@ -10,6 +10,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
+from miniet.common.schema import (
+    CLUSTER_BUCKET,
+    CLUSTER_VERSION_KEY,
+    CONSISTENT_INDEX_KEY,
+    MEMBERS_BUCKET,
+    META_BUCKET,
+)
+from miniet.common.terminal import get_logger
 from miniet.engine.v2_tree import member_in_snapshot
 from miniet.engine.versions import check_cluster_version
 from miniet.errors import DataError
@@ -20,16 +28,8 @@ from miniet.raft import (
     MemoryStorage,
     decode_conf_change,
 )
-from miniet.schema import (
-    CLUSTER_BUCKET,
-    CLUSTER_VERSION_KEY,
-    CONSISTENT_INDEX_KEY,
-    MEMBERS_BUCKET,
-    META_BUCKET,
-)
 from miniet.server.member.lost_updates import with_lost_updates
 from miniet.server.settings.config import Config
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

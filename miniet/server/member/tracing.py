@@ -10,10 +10,10 @@ from importlib import import_module
 from threading import Lock
 from tracemalloc import is_tracing
 
+from miniet.common.terminal import get_logger
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.process import ProcessMemory, read_mapped_bytes, read_process
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from miniet.steps import step_items
+from miniet.common.steps import step_items
 from miniet.watch import WatchStream
 
 # The streams may use this many steps' worth of items in one event loop iteration.
@@ -60,7 +60,7 @@ class WatchTurns:
         return False
 
     def spend(self, items: int) -> None:
-        """Count the work of sending, in the items of `miniet.steps`."""
+        """Count the work of sending, in the items of `miniet.common.steps`."""
         self._spent_items += items
 
     def forget(self, stream: WatchStream) -> None:

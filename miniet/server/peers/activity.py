@@ -2,7 +2,7 @@
 
 import asyncio
 
-from miniet.terminal import get_logger
+from miniet.common.terminal import get_logger
 
 logger = get_logger(__name__)
 

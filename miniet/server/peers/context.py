@@ -4,10 +4,10 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from miniet.common.terminal import get_logger
 from miniet.peer import Identity
 from miniet.raft import Message, RaftInvariantError
 from miniet.server.member.ports import Member
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -4,6 +4,7 @@ import asyncio
 from asyncio.tasks import sleep
 from typing import Final
 
+from miniet.common.terminal import get_logger
 from miniet.peer import (
     AppendReader,
     MessageReader,
@@ -23,7 +24,6 @@ from miniet.server.peers.client import (
     connect,
 )
 from miniet.server.peers.context import Context, Urls
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -13,6 +13,7 @@ from collections.abc import (
 from pathlib import Path
 from typing import Any, Final
 
+from miniet.common.terminal import get_logger
 from miniet.peer import Identity, StreamKind
 from miniet.raft import Message
 from miniet.server.member.ports import NO_HEADERS, Answer, Member, SnapshotSource
@@ -27,7 +28,6 @@ from miniet.server.rpc.statistics import NetworkStatistics
 from miniet.server.transport.http_protocol import HttpProtocol
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.port import Port
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

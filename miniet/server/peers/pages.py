@@ -15,6 +15,7 @@ from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
 
+from miniet.common.terminal import get_logger
 from miniet.errors import DataError
 from miniet.pb import lease_pb2, rpc_pb2
 from miniet.peer import (
@@ -37,7 +38,6 @@ from miniet.server.http.messages import (
 from miniet.server.member.ports import Answer
 from miniet.server.peers.context import Context
 from miniet.server.peers.snapshots import read_message, save_database
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -11,12 +11,12 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from miniet.clock import monotonic
+from miniet.common.steps import checkpoint
 from miniet.errors import RequestError
 from miniet.releases import Release
 from miniet.server.rpc.method import Kind, Method
 from miniet.server.rpc.recorders import CallCounters, CallMetrics, CallObserver
 from miniet.server.rpc.rpc_errors import CallError, Code, Status, status_of
-from miniet.steps import checkpoint
 
 
 class MethodCalls:

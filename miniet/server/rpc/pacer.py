@@ -4,7 +4,7 @@ import asyncio
 from asyncio.tasks import sleep
 from typing import TypeVar
 
-from miniet.steps import Steps, Work
+from miniet.common.steps import Steps, Work
 
 T = TypeVar("T")
 

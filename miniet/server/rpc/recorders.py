@@ -15,11 +15,11 @@ from functools import partial
 from itertools import accumulate
 from typing import Final, Protocol
 
+from miniet.common.steps import checkpoint
 from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.requests import Request
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.rpc.statistics import RequestStatistics
-from miniet.steps import checkpoint
 
 LARGE_RESPONSE_BYTES: Final = 64 * 1024
 """Responses of this size or more are counted until their call ends."""

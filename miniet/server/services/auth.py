@@ -16,9 +16,9 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from miniet.auth.errors import AuthenticationFailedError
+from miniet.common.schema import NAME_BYTES_MAX
 from miniet.engine.auth_calls import AuthKind
 from miniet.pb import raft_internal_pb2, rpc_pb2
-from miniet.schema import NAME_BYTES_MAX
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Unchecked, unary
 from miniet.server.rpc.rpc_errors import CallError, Code

@@ -8,6 +8,7 @@ is encoded separately and comes first. `miniet.pb` encodes all other responses.
 from collections.abc import Sequence
 from typing import Final
 
+from miniet.common.protowire import varint
 from miniet.engine.results import (
     DeleteRangeResult,
     OpResult,
@@ -15,7 +16,6 @@ from miniet.engine.results import (
     TxnResult,
 )
 from miniet.mvcc import RangeResult
-from miniet.protowire import varint
 from miniet.watch import WatchResponse
 
 

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from io import BytesIO
 
+from miniet.common.protowire import varint
+from miniet.common.steps import Steps, cost, drain, step_bytes, step_items
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.mvcc import RangeResult
 from miniet.mvcc.bulk import BarePairs
-from miniet.protowire import varint
 from miniet.server.services import convert
-from miniet.steps import Steps, cost, drain, step_bytes, step_items
 from miniet.watch import WatchResponse
 
 

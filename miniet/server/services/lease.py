@@ -17,10 +17,11 @@ from functools import partial
 from typing import Final
 
 from miniet.auth import Identity
+from miniet.common.protowire import varint
+from miniet.common.steps import Steps, drain, sort_steps
 from miniet.engine.quota import LEASE_GRANT_COST_BYTES
 from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
-from miniet.protowire import varint
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming, unary
@@ -29,7 +30,6 @@ from miniet.server.rpc.recorders import Durations
 from miniet.server.services.convert import FIELD_2
 from miniet.server.services.large_responses import append_repeated_steps
 from miniet.server.services.service import Service
-from miniet.steps import Steps, drain, sort_steps
 
 _RENEWALS_MAX: Final = 256
 """The maximum number of concurrent renewals on one stream."""

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
+from miniet.common.steps import Steps
 from miniet.engine.requests import TxnOp
 from miniet.mvcc import ReadTxn
 from miniet.pb import rpc_pb2
@@ -10,7 +11,6 @@ from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call
 from miniet.server.services.callers import Callers
 from miniet.server.services.convert import Headers
-from miniet.steps import Steps
 
 
 class HasRevision(Protocol):

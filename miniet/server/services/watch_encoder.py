@@ -3,10 +3,10 @@
 import asyncio
 from typing import Final
 
+from miniet.common.steps import Steps, cost, finish, step_items
 from miniet.engine import Engine
 from miniet.server.services import convert
 from miniet.server.services.large_responses import watch_response_steps
-from miniet.steps import Steps, cost, finish, step_items
 from miniet.watch import EventBatch, WatchResponse, WatchStream
 from miniet.watch.outbox import Queued, QueuedEvents
 

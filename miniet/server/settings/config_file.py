@@ -12,10 +12,10 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
+from miniet.common.yaml_loader import load_config
 from miniet.server.errors import ConfigError
 from miniet.server.settings.flag import BOOL, DURATION, INT, UINT, UINT32, Kind, choice
 from miniet.server.settings.tls_options import VERSIONS
-from miniet.yaml_loader import load_config
 
 _TLS = (
     "auto-tls",

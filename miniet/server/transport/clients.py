@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
-from miniet.terminal import get_logger
+from miniet.common.terminal import get_logger
 from miniet.wire.token_bucket import TokenBucket
 
 logger = get_logger(__name__)

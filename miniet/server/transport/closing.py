@@ -4,8 +4,8 @@ import asyncio
 import socket
 from contextlib import suppress
 
+from miniet.common.system import keep_from_forks, unsent_bytes
 from miniet.server.transport.clients import Clients
-from miniet.system import keep_from_forks, unsent_bytes
 
 _FIRST_POLL_S, _POLL_S = 0.002, 0.1
 _LINGER_S_MAX = 30.0

@@ -1,7 +1,7 @@
 """File descriptors: how many connections the limit of open files allows."""
 
+from miniet.common.system import open_files_limit
 from miniet.server.errors import StartError
-from miniet.system import open_files_limit
 
 _INT32_MAX = 2**31 - 1
 

@@ -25,6 +25,7 @@ from http import HTTPStatus
 from typing import Final, cast
 
 from miniet.clock import time
+from miniet.common.terminal import get_logger
 from miniet.server.http.access import Access, Headers
 from miniet.server.http.messages import Request, Response, Routes, error_response
 from miniet.server.http.not_found import not_found
@@ -35,7 +36,6 @@ from miniet.server.transport.http_requests import (
     ReceivedRequest,
     RequestReader,
 )
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -22,11 +22,11 @@ from enum import IntEnum
 from types import MappingProxyType
 from typing import Final, Protocol
 
+from miniet.common.terminal import get_logger
 from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.rpc_errors import CallError, Code
-from miniet.terminal import get_logger
 from miniet.wire import CallStarted, Connection
 
 logger = get_logger(__name__)

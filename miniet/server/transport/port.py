@@ -19,6 +19,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import cast
 
+from miniet.common.system import close_listener, keep_from_forks
+from miniet.common.terminal import get_logger
 from miniet.server.errors import StartError
 from miniet.server.transport.client_certificates import check_address
 from miniet.server.transport.clients import Clients
@@ -26,8 +28,6 @@ from miniet.server.transport.descriptors import connections_max
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.tls import Tls
 from miniet.server.transport.tls_alerts import on_handshake_failure
-from miniet.system import close_listener, keep_from_forks
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from miniet.common.terminal import get_logger
 from miniet.server.settings.config import Config
 from miniet.server.settings.tls_options import VERSIONS, openssl_suites
 from miniet.server.transport.client_certificates import ClientCheck
 from miniet.server.transport.tls_alerts import AlertingContext
-from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 

@@ -18,10 +18,10 @@ from websockets.protocol import State
 from websockets.server import ServerProtocol
 from websockets.typing import Subprotocol
 
+from miniet.common.terminal import get_logger
 from miniet.server.http.messages import Request, Route
 from miniet.server.transport.clients import Clients, uses_tls
 from miniet.server.transport.closing import close_when_sent
-from miniet.terminal import get_logger
 
 _CLOSE_S_MAX: Final = 30.0
 """Time for the client to confirm the close; it can still read all messages later."""

@@ -12,9 +12,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from miniet.client import EtcdClient
+from miniet.common.units import KIB
 from miniet.pb import rpc_pb2
 from miniet.releases import CURRENT, DEFAULT_RELEASE
-from miniet.units import KIB
 from tests.conformance.api.conftest import needs_etcd
 from tests.conformance.api.targets import ETCD, MINIET_ON_DISK, running
 from tests.support.served import wait_until

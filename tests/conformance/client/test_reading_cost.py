@@ -12,11 +12,11 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
+from miniet.common.units import MIB
 from miniet.evidence import collect
 from miniet.evidence.endpoint import key_pages
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
-from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.key_shapes import generate_keys
 from tests.support.real_etcd import RealEtcd

@@ -19,9 +19,9 @@ from click.testing import CliRunner
 from miniet.backend.batch_tx import BatchTx
 from miniet.cli.group import main
 from miniet.cluster.member import MINIET
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc.compaction import CompactionJob
 from miniet.mvcc.revision import revision_key
-from miniet.schema import KEY_BUCKET
 from miniet.testing import remote, search, servers
 from miniet.testing.api import (
     Compact,

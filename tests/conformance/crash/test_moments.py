@@ -10,7 +10,7 @@ import pytest
 
 from miniet.backend import Backend
 from miniet.cluster.ports import free_ports
-from miniet.schema import KEY_BUCKET
+from miniet.common.schema import KEY_BUCKET
 from tests.conformance.crash.history import History, state_of
 from tests.conformance.crash.load import Client
 from tests.conformance.crash.test_kill import kill_in_start

@@ -15,8 +15,8 @@ from crc32c import crc32c
 
 import miniet
 from miniet.backend import Backend, BoltSnapshot, hash_buckets
-from miniet.protowire import varint
-from miniet.schema import (
+from miniet.common.protowire import varint
+from miniet.common.schema import (
     AUTH_BUCKET,
     AUTH_REVISION_KEY,
     CONSISTENT_INDEX_KEY,

@@ -8,8 +8,8 @@ import pytest
 import miniet
 from miniet.backend import Backend, BoltSnapshot, import_bolt_file
 from miniet.clock import SystemClock
+from miniet.common.schema import MEMBERS_BUCKET
 from miniet.engine.membership import Member
-from miniet.schema import MEMBERS_BUCKET
 from miniet.server.member.bootstrap import build_member
 from miniet.server.rpc.recorders import Durations
 from tests.conformance.etcd.test_takeover import SOON, program

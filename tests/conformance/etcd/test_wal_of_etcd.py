@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from crc32c import crc32c
 
-from miniet.protowire import fields
+from miniet.common.protowire import fields
 from miniet.raft import codec
 from miniet.raft.messages import Entry, EntryType
 from miniet.wal import (

@@ -9,7 +9,7 @@ from miniet import Config, Server
 from miniet.auth import AuthStore, NoTokens
 from miniet.auth.records import User
 from miniet.backend.tree_file import open_tree_file
-from miniet.schema import AUTH_BUCKET, AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET
+from miniet.common.schema import AUTH_BUCKET, AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET
 from tests.conformance.api.who_may import PASSWORD, set_up
 from tests.support.api_client import ApiClient, Refusal
 from tests.support.binaries import find_binary

@@ -7,9 +7,9 @@ on etcd. Faults hit a follower, so that the same member leads in every run.
 from dataclasses import dataclass
 from random import Random
 
+from miniet.common.units import KIB, MIB
 from miniet.explore.actions import PUT_BYTES_MAX, PUTS_MAX, READERS_MAX
 from miniet.explore.sandbox import QUOTA_BYTES
-from miniet.units import KIB, MIB
 
 ACTION_COUNT = 16
 _REST_S = 300

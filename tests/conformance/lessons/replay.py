@@ -18,6 +18,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from miniet.cluster.cluster import Cluster
 from miniet.cluster.real_etcd import etcd_flags, release_of_binary
+from miniet.common.units import MIB
 from miniet.explore import actions, sandbox
 from miniet.explore.explorer import Explorer
 from miniet.explore.fields import Fields
@@ -28,7 +29,6 @@ from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from miniet.predict.calibration import GIVEN_BACK_S
-from miniet.units import MIB
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from statistics import mean, median
 
-from miniet.units import MIB
+from miniet.common.units import MIB
 
 LARGE_MOVE = 10 * MIB
 

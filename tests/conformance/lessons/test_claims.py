@@ -33,6 +33,7 @@ import pytest
 from miniet.client import ClientError
 from miniet.client.errors import CompactedError
 from miniet.client.slow import SlowClient
+from miniet.common.units import KIB, MIB
 from miniet.explore import actions
 from miniet.explore.fields import Fields
 from miniet.explore.lessons import LESSONS
@@ -47,7 +48,6 @@ from miniet.pb.rpc_pb2 import (
     HashResponse,
 )
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
-from miniet.units import KIB, MIB
 from tests.conformance.lessons.playing import GC_TRACE, measure
 from tests.conformance.lessons.replay import EtcdSandbox, metric, untraced_explorer
 from tests.support.binaries import find_binary

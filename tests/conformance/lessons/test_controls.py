@@ -21,12 +21,12 @@ import pytest
 
 from miniet.client import ClientError
 from miniet.clock import ManualClock
+from miniet.common.units import MIB
 from miniet.engine.compactor import PeriodicCompactor
 from miniet.explore.projection import CONTROLS, Settings, project
 from miniet.memory.process import read_process
 from miniet.predict.simulation import write_seconds
 from miniet.releases import DEFAULT_RELEASE
-from miniet.units import MIB
 from tests.conformance.lessons.replay import EtcdSandbox
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup

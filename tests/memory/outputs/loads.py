@@ -11,8 +11,8 @@ from random import Random
 
 from miniet.client import SlowClient
 from miniet.client.watch import watcher_of
+from miniet.common.units import MIB
 from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest
-from miniet.units import MIB
 
 LOADS = {}
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import strategies as st
 
 from miniet.backend import Backend
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.mvcc import Store
 from miniet.releases import Release
 from miniet.testing.api import DeleteRange, Put, Txn

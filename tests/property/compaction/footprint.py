@@ -21,8 +21,8 @@ from types import CodeType, CoroutineType, MemberDescriptorType, ModuleType
 
 from google.protobuf.message import Message
 
-from miniet import schema
 from miniet.backend import open_tree_file
+from miniet.common import schema
 from miniet.memory.attribution import component_of
 
 _SHARED = type, ModuleType, CodeType, logging.Logger, threading.Thread

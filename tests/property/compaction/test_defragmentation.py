@@ -3,7 +3,7 @@
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.schema import BUCKETS, KEY_BUCKET
+from miniet.common.schema import BUCKETS, KEY_BUCKET
 from tests.property.machines import effort
 from tests.property.shortcuts.member import copied, open_backend
 from tests.support.invariants.messages import difference

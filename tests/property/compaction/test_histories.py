@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import miniet
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 from miniet.testing import histories, remote, search

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 import miniet
-from miniet import protowire
+from miniet.common import protowire
 from miniet.memory.compare import line_growth
 from miniet.memory.components import Component
 from miniet.testing import wire

@@ -1,8 +1,8 @@
 """Describes how a member's state differs from the model."""
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc.kv import KeyValue
 from miniet.mvcc.revision import parse_revision_key
-from miniet.schema import KEY_BUCKET
 from tests.support.retained import retained_by_key
 from tests.support.stores import decoded, everything
 

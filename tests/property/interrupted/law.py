@@ -18,7 +18,7 @@ from unittest.mock import patch
 
 import pytest
 
-from miniet.directories import TemporaryDirectory
+from miniet.common.directories import TemporaryDirectory
 from miniet.server.settings.config import Config
 from miniet.testing.model import Model
 from tests.property.interrupted.rig import PATIENCE_S, Rig, Violation

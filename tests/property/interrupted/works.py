@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 
 from miniet.backend import BoltSnapshot
 from miniet.backend.hash import hash_buckets_steps
+from miniet.common.steps import finish
 from miniet.pb import rpc_pb2
 from miniet.releases import SNAPSHOT_HOLD_S
-from miniet.steps import finish
 from miniet.testing import api
 from tests.property.interrupted.member import SNAPSHOT_COUNT
 from tests.property.interrupted.rig import Rig, Violation

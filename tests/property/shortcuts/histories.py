@@ -5,7 +5,7 @@ from random import Random
 
 from hypothesis import strategies as st
 
-from miniet.steps import step_items
+from miniet.common.steps import step_items
 from miniet.testing.api import Compact, DeleteRange, Grant, Put, Revoke, Txn
 
 FULL_STEP = step_items()

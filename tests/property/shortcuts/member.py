@@ -7,14 +7,14 @@ from tempfile import TemporaryDirectory
 
 from miniet.backend import Backend
 from miniet.clock import ManualClock
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import finish
 from miniet.engine.lease_store import BackendLeaseStore
 from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.mvcc.revision import revision_key, tombstone_key
 from miniet.pb import kv_pb2
 from miniet.releases import release_of
-from miniet.schema import KEY_BUCKET
-from miniet.steps import finish
 from miniet.testing.api import Compact, Grant, Put, Reason, Revoke, Txn
 from miniet.testing.model import Model
 from tests.property.shortcuts.histories import LEASE_IDS

@@ -18,10 +18,8 @@ from miniet.backend.batch_tx import _BULK_COUNT, _KEPT_BYTES_MAX
 from miniet.backend.bolt import BLOB_SIZE_BYTES
 from miniet.backend.bolt_import import _BATCH_BYTES
 from miniet.backend.committer import _EARLY_BYTES, _LARGE_BYTES
-from miniet.checksum import crc32c
-from miniet.errors import InvariantError
-from miniet.pb import auth_pb2
-from miniet.schema import (
+from miniet.common.checksum import crc32c
+from miniet.common.schema import (
     AUTH_ROLES_BUCKET,
     AUTH_USERS_BUCKET,
     BUCKETS,
@@ -29,6 +27,8 @@ from miniet.schema import (
     KEY_BYTES_MAX,
     name_key,
 )
+from miniet.errors import InvariantError
+from miniet.pb import auth_pb2
 from tests.property.machines import effort
 from tests.property.shortcuts.histories import HISTORIES, History, around
 from tests.property.shortcuts.member import copied, open_backend, open_member

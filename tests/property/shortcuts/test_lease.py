@@ -6,9 +6,9 @@ from math import inf
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniet.common.steps import finish
 from miniet.lease.lessor import CHECKPOINT_BATCH
 from miniet.lease.promotion import REVOKE_RATE
-from miniet.steps import finish
 from miniet.testing.api import Grant, Revoke
 from tests.property.machines import effort
 from tests.property.shortcuts.histories import HISTORIES, History

@@ -5,7 +5,9 @@ from itertools import product
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.checksum import crc32c
+from miniet.common.checksum import crc32c
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.steps import finish
 from miniet.mvcc import KvHash
 from miniet.mvcc.bulk import BarePairs
 from miniet.mvcc.hash import _IN_PLACE_RECORDS_MAX, add_records
@@ -15,8 +17,6 @@ from miniet.mvcc.restore import _BULK_COUNT_MIN
 from miniet.mvcc.revision import parse_revision_key
 from miniet.mvcc.store import _HASHES_KEPT
 from miniet.pb import rpc_pb2
-from miniet.schema import KEY_BUCKET
-from miniet.steps import finish
 from miniet.testing.api import Compact, DeleteRange, Put, Range, SortOrder, SortTarget
 from tests.property.machines import effort
 from tests.property.shortcuts.histories import (

@@ -7,8 +7,8 @@ from random import Random
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniet.common.steps import Work
 from miniet.pb import kv_pb2
-from miniet.steps import Work
 from miniet.testing.api import Compact, DeleteRange, Put, Watch
 from miniet.watch import WatchableStore, WatchCreate, WatchResponse
 from miniet.watch.event_batch import WATCHERS_PER_ITEM

@@ -24,6 +24,7 @@ from benchmarks.incidents.client import (
 )
 from benchmarks.workloads.http2 import Connection
 from miniet.client import EtcdClient
+from miniet.common.units import MIB
 from miniet.evidence import Evidence, collect
 from miniet.evidence.disk import stored
 from miniet.evidence.etcd_flags import Settings
@@ -31,7 +32,6 @@ from miniet.evidence.series import ALARMS
 from miniet.pb import rpc_pb2
 from miniet.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.releases import CURRENT, release_of
-from miniet.units import MIB
 from tests.support.ablation.background import draw_kinds, send_background
 from tests.support.ablation.unstored import LOADS, V2_RELEASES, send_unstored
 from tests.support.binaries import find_binary

@@ -3,12 +3,12 @@
 import re
 from dataclasses import replace
 
+from miniet.common.units import MIB
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.finding import Confidence
 from miniet.predict.limit import LEARNT_ENTRIES, Term
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
-from miniet.units import MIB
 
 WITHHELD = "No memory limit is advised"
 DEMAND = re.compile(r"limit (?:is|to) at least (\d+) MiB")

@@ -1,5 +1,6 @@
 """Invariants of the keyIndex and the store."""
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.errors import InvariantError
 from miniet.mvcc.key_index import KeyIndex
 from miniet.mvcc.kv import KeyValue, encode_tombstone
@@ -8,7 +9,6 @@ from miniet.mvcc.restore import read_marks
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.store import Store
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.schema import KEY_BUCKET
 from tests.support.invariants.dispatch import check_invariants
 from tests.support.invariants.messages import check_count, difference, some
 

@@ -2,7 +2,7 @@
 
 from miniet.auth import Access, AuthStore, Identity, SimpleTokens
 from miniet.clock import ManualClock
-from miniet.schema import AUTH_BUCKET, AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET
+from miniet.common.schema import AUTH_BUCKET, AUTH_ROLES_BUCKET, AUTH_USERS_BUCKET
 from tests.support.memory_backend import MemoryBackend
 
 

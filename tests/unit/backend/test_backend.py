@@ -26,9 +26,7 @@ from miniet.backend import (
     KeySizeError,
 )
 from miniet.backend.read_tx import ReadTx
-from miniet.errors import InvariantError
-from miniet.mvcc import ports
-from miniet.schema import (
+from miniet.common.schema import (
     ALARM_BUCKET,
     AUTH_USERS_BUCKET,
     BUCKETS,
@@ -36,6 +34,8 @@ from miniet.schema import (
     KEY_BUCKET,
     META_BUCKET,
 )
+from miniet.errors import InvariantError
+from miniet.mvcc import ports
 from tests.support.invariants import check_invariants
 from tests.support.proc import needs_proc
 from tests.unit.backend.conftest import Opener

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniet.backend import Backend, BoltSnapshot
-from miniet.schema import AUTH_USERS_BUCKET, BUCKETS, KEY_BUCKET, META_BUCKET
+from miniet.common.schema import AUTH_USERS_BUCKET, BUCKETS, KEY_BUCKET, META_BUCKET
 from tests.support.bolt_reader import BoltFile
 
 Contents = dict[bytes, dict[bytes, bytes]]

@@ -17,7 +17,7 @@ from miniet.backend import (
     open_tree_file,
 )
 from miniet.backend.bolt import PAGE, PAGE_SIZE_BYTES
-from miniet.schema import (
+from miniet.common.schema import (
     AUTH_ROLES_BUCKET,
     BUCKETS,
     KEY_BUCKET,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.schema import KEY_BUCKET, LEASE_BUCKET, META_BUCKET
+from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET, META_BUCKET
 from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from miniet.backend import Backend, BackendBusyError, DefragmentError
-from miniet.schema import BUCKETS, KEY_BUCKET, META_BUCKET
+from miniet.common.schema import BUCKETS, KEY_BUCKET, META_BUCKET
 from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 

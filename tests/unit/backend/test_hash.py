@@ -5,7 +5,7 @@ import threading
 from crc32c import crc32c
 
 from miniet.backend import Backend, hash_buckets
-from miniet.schema import (
+from miniet.common.schema import (
     BUCKETS,
     CONSISTENT_INDEX_KEY,
     KEY_BUCKET,

@@ -10,7 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from miniet.backend import Backend, BoltSnapshot, ReadTx
 from miniet.backend.read_tx import Reader
-from miniet.schema import AUTH_USERS_BUCKET, BUCKETS, KEY_BUCKET, META_BUCKET
+from miniet.common.schema import AUTH_USERS_BUCKET, BUCKETS, KEY_BUCKET, META_BUCKET
 from tests.support.bolt_reader import BoltFile
 from tests.support.invariants import check_invariants
 

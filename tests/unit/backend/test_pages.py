@@ -14,7 +14,7 @@ import pytest
 
 from miniet.backend import Backend, BackendDamagedError
 from miniet.backend.pages import check_pages, read_meta
-from miniet.schema import KEY_BUCKET, META_BUCKET
+from miniet.common.schema import KEY_BUCKET, META_BUCKET
 from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from miniet.backend import Backend, BackendDamagedError, BoltSnapshot, open_tree_file
-from miniet.schema import (
+from miniet.common.schema import (
     AUTH_USERS_BUCKET,
     BUCKETS,
     KEY_BUCKET,

@@ -5,6 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import miniet
+from miniet.common.units import MIB
 from miniet.evidence import collect
 from miniet.evidence.model import (
     Form,
@@ -18,7 +19,6 @@ from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
-from miniet.units import MIB
 
 MVCC = "etcd_debugging_mvcc_"
 STARTED_S = 1_740_000_000

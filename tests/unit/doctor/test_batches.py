@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.case import Case
 from miniet.doctor.causes import _counted
 from miniet.doctor.facts import Facts
@@ -15,7 +16,6 @@ from miniet.evidence.merge import merge
 from miniet.evidence.model import Kind
 from miniet.memory.files import Damage, Files
 from miniet.predict.planned_member import pair_bytes
-from miniet.units import MIB
 from tests.support.ablation.rules import DEMAND, WITHHELD
 from tests.unit.doctor.members import page, scraped
 

@@ -8,6 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import miniet
+from miniet.common.units import MIB, parse_size
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Method, Part
 from miniet.evidence.model import (
@@ -17,9 +18,7 @@ from miniet.evidence.model import (
     ProcessFacts,
     RequestGroup,
 )
-from miniet.quantities import parse_size
 from miniet.releases import MAX_REQUEST_BYTES
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     METRICS,
     STARTED_S,

@@ -8,6 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.parts import Method, Part
 from miniet.evidence import EvidenceError, collect
 from miniet.evidence.key_sizes import KeyTally
@@ -17,7 +18,6 @@ from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     page,
     profiled,

@@ -3,8 +3,8 @@
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.parts import Part
-from miniet.units import MIB
 from tests.unit.doctor.members import causes, first, page, profiled, read, scraped
 
 ENCODED = "etcdserverpb.(*RangeResponse).Marshal"

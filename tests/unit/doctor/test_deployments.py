@@ -6,11 +6,11 @@ import pytest
 import yaml
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.setting_forms import setting_steps
 from miniet.evidence import collect, collect_members
 from miniet.evidence.deployment import of_process
 from miniet.evidence.model import Configuration
-from miniet.units import MIB
 from tests.unit.doctor.members import STARTED_S, first, page, read, scraped
 from tests.unit.evidence.bundles import KILL, pack
 from tests.unit.evidence.texts import LOG, SCRAPE, line

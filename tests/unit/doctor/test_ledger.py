@@ -11,11 +11,11 @@ from hypothesis import strategies as st
 
 import miniet
 from miniet.cli.group import main
+from miniet.common.units import MIB
 from miniet.doctor.ledger import ledger_of
 from miniet.doctor.parts import Part
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
-from miniet.units import MIB
 from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.doctor.members import METRICS, causes, first, profiled, read, scraped
 

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.evidence.model import MemberStatus, WalFacts
 from miniet.evidence.series import ALARM, ALARMS
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write
-from miniet.units import MIB
 from miniet.view.form import submit
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.evidence.disk.stored import read_wal
 from miniet.pb.etcdserver_pb2 import Request
@@ -13,7 +14,6 @@ from miniet.predict.limit import Term
 from miniet.raft import Entry, EntryType
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write
-from miniet.units import MIB
 from tests.unit.doctor.members import page, scraped, with_default_flags
 from tests.unit.doctor.reports import readings_of
 from tests.unit.doctor.test_background import (

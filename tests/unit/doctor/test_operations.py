@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.finding import Severity
 from miniet.doctor.parts import Part
 from miniet.evidence.model import HeapProfile, HeapStack, RequestGroup
 from miniet.memory.health import Health, Member
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     STARTED_S,
     causes,

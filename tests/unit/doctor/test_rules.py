@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.evidence.model import (
     Configuration,
     Context,
@@ -20,7 +21,6 @@ from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.predict.raft_log import LogLength
 from miniet.releases import release_of
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     causes,
     first,

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.evidence.model import (
     Configuration,
@@ -20,7 +21,6 @@ from miniet.memory.files import Files
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.predict.limit import Situation, Term
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     configured,
     first,

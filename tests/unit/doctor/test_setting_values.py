@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.case import Case
 from miniet.doctor.facts import Facts
 from miniet.doctor.remedies import regular_compaction
 from miniet.evidence import collect
 from miniet.evidence.model import ProcessFacts
-from miniet.units import MIB
 from tests.unit.doctor.members import configured, first, read, scraped
 from tests.unit.evidence.texts import line
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.case import Case
 from miniet.doctor.finding import by_hand
 from miniet.doctor.step_memory import with_precondition
@@ -18,7 +19,6 @@ from miniet.predict.limit import Situation
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
 from miniet.report.text import write
-from miniet.units import MIB
 from tests.unit.doctor.members import (
     configured,
     page,

@@ -1,6 +1,6 @@
+from miniet.common.schema import ALARM_BUCKET
 from miniet.engine.alarms import Alarms
 from miniet.engine.requests import AlarmAction, AlarmRequest, AlarmType
-from miniet.schema import ALARM_BUCKET
 from tests.support.memory_backend import MemoryBackend
 
 NONE, NOSPACE, CORRUPT = AlarmType

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from miniet.common.schema import MEMBERS_BUCKET
 from miniet.engine.conf_changes import (
     addition_of_member,
     promotion_of_member,
@@ -25,7 +26,6 @@ from miniet.engine.results import DoneResult, PutResult
 from miniet.engine.waiters import ignore
 from miniet.pb import rpc_pb2
 from miniet.raft import ConfChange, Message
-from miniet.schema import MEMBERS_BUCKET
 from tests.support.engine_cluster import EngineCluster, member
 from tests.support.stores import pairs
 

@@ -1,9 +1,9 @@
 import pytest
 
+from miniet.common.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.engine.consistent_index import ConsistentIndex
 from miniet.errors import DataError
 from miniet.raft import ConfState
-from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from tests.support.memory_backend import MemoryBackend
 
 

@@ -2,12 +2,12 @@
 
 import pytest
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.engine.requests import RequestKind
 from miniet.mvcc.errors import StoreDamagedError, StorePoisonedError
 from miniet.mvcc.revision import revision_key
 from miniet.pb import rpc_pb2
 from miniet.raft import Snapshot
-from miniet.schema import KEY_BUCKET
 from tests.support.engine_rig import EngineRig
 from tests.support.small_steps import small_steps
 

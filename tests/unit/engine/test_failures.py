@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
+from miniet.common.schema import LEASE_BUCKET
 from miniet.engine.requests import RequestKind
 from miniet.errors import DataError, InvariantError, RequestError
 from miniet.lease import LeaseNotFoundError
 from miniet.pb import rpc_pb2
-from miniet.schema import LEASE_BUCKET
 from tests.support.engine_rig import EngineRig
 
 

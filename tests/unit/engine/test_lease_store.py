@@ -1,9 +1,9 @@
 import pytest
 
+from miniet.common.schema import LEASE_BUCKET
 from miniet.engine.lease_store import BackendLeaseStore
 from miniet.errors import DataError
 from miniet.pb import lease_pb2
-from miniet.schema import LEASE_BUCKET
 from tests.support.memory_backend import MemoryBackend
 
 EXAMPLE_ID = 0x7BA4A2041717B80A

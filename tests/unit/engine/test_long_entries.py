@@ -2,10 +2,10 @@
 
 import pytest
 
+from miniet.common.steps import Work, finish
 from miniet.engine.requests import RequestKind
 from miniet.errors import InvariantError
 from miniet.pb import rpc_pb2
-from miniet.steps import Work, finish
 from miniet.watch import WatchCreate
 from tests.support.engine_rig import EngineRig
 from tests.support.small_steps import small_steps

@@ -1,14 +1,14 @@
 import pytest
 
-from miniet.engine.membership import Member, Membership
-from miniet.errors import DataError
-from miniet.raft import ConfChange, ConfChangeType
-from miniet.schema import (
+from miniet.common.schema import (
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,
     MEMBERS_BUCKET,
     MEMBERS_REMOVED_BUCKET,
 )
+from miniet.engine.membership import Member, Membership
+from miniet.errors import DataError
+from miniet.raft import ConfChange, ConfChangeType
 from tests.support.engine_rig import CLUSTER_ID, MEMBER
 from tests.support.memory_backend import MemoryBackend
 

@@ -5,6 +5,7 @@ from google.protobuf.message import DecodeError, Message
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniet.common.protowire import fields, varint
 from miniet.engine.auth_calls import AuthKind
 from miniet.engine.errors import InvalidSortOptionError
 from miniet.engine.request_codec import (
@@ -36,7 +37,6 @@ from miniet.engine.requests import (
 )
 from miniet.mvcc import RangeQuery, SortOrder, SortTarget
 from miniet.pb import membership_pb2, raft_internal_pb2, rpc_pb2
-from miniet.protowire import fields, varint
 
 REQUEST_ID = 0x7BA4A2041717B80A
 

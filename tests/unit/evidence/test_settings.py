@@ -2,8 +2,8 @@
 
 import pytest
 
+from miniet.common.units import MIB
 from miniet.evidence import EvidenceError, collect_members
-from miniet.units import MIB
 from tests.unit.evidence.texts import COMPOSE, DESCRIBED, POD, UNIT
 
 IMAGE = "example.test/etcd:v3.5.17"

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniet.common.units import MIB
 from miniet.evidence.endpoint.small_scan import scan_keys
 from miniet.evidence.etcd_flags import Settings
 from miniet.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
-from miniet.units import MIB
 from tests.unit.doctor.members import scraped
 
 

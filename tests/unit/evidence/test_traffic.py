@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from miniet.common.units import MIB
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.traffic import Traffic, estimate_payload
 from miniet.memory.counts import Counts
 from miniet.releases import release_of
-from miniet.units import MIB
 
 
 def traffic(*, puts, put_bytes, revision, entries, last):

@@ -9,10 +9,10 @@ from random import Random
 
 import pytest
 
+from miniet.common.units import KIB, MIB
 from miniet.errors import MinietError
 from miniet.explore.projection import CONTROLS, Settings, project
 from miniet.explore.projector import Projector
-from miniet.units import KIB, MIB
 
 
 def points_of(settings):

@@ -7,13 +7,13 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
+from miniet.common.units import MIB
 from miniet.explore.lessons import LESSONS
 from miniet.explore.projection import project
 from miniet.lab import Options
 from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study
 from miniet.predict import predict_capture
-from miniet.units import MIB
 from tests.conformance.lessons.histories import history_of
 from tests.conformance.lessons.replay import BOXES, untraced_explorer
 

@@ -10,13 +10,13 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
+from miniet.common.keys import key_text
+from miniet.common.system import reserve_port
 from miniet.explore import readers, sandbox
 from miniet.explore.lessons import LESSONS
 from miniet.explore.projection import CONTROLS
 from miniet.explore.server import ExploreServer
-from miniet.keys import key_text
 from miniet.pb import rpc_pb2
-from miniet.system import reserve_port
 from tests.conformance.lessons.replay import untraced_explorer
 
 PUT = {"action": "put", "key": "foo", "size": "1"}

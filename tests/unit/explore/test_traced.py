@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from miniet.common.units import KIB, MIB
 from miniet.explore.explorer import exploring
 from miniet.memory.attribution import ROOT
-from miniet.units import KIB, MIB
 
 pytestmark = [pytest.mark.extended, pytest.mark.traced]
 

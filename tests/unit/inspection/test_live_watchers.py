@@ -1,10 +1,10 @@
 """Watchers are listed with their state and the events that wait for them."""
 
+from miniet.common.steps import finish
 from miniet.inspection.holders import Amount
 from miniet.inspection.live_watchers import WatcherScan
 from miniet.inspection.model import Size
 from miniet.inspection.selection import Selection
-from miniet.steps import finish
 from tests.support.watch_rig import Rig
 
 

@@ -8,7 +8,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 import miniet
-from miniet.keys import key_text
+from miniet.common.keys import key_text
 
 KEYS = [
     b"\x1b[2J\x9b\r\nforged line",

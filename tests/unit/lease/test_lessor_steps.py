@@ -5,9 +5,9 @@ from math import inf
 import pytest
 
 from miniet.clock import ManualClock
+from miniet.common.steps import Work, finish
 from miniet.engine.lease_store import BackendLeaseStore
 from miniet.lease import Lessor
-from miniet.steps import Work, finish
 from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.small_steps import small_steps

@@ -14,10 +14,10 @@ from queue import Queue
 import lmdb
 import pytest
 
+from miniet.common.protowire import varint
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.tracing import TracingError, read_traced, read_traced_apart
-from miniet.protowire import varint
 from miniet.raft import Entry, MemoryStorage
 from tests.support.served import wait_until
 

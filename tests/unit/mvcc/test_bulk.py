@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.mvcc import KeyValue, StoreDamagedError
 from miniet.mvcc.bulk import BarePairs, decode_columns
 from miniet.mvcc.revision import revision_key
 from miniet.pb import rpc_pb2
-from miniet.schema import KEY_BUCKET
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 from tests.support.small_steps import small_steps

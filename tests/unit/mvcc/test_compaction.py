@@ -2,10 +2,10 @@ from itertools import pairwise
 
 import pytest
 
+from miniet.common.schema import META_BUCKET
+from miniet.common.steps import step_items
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeResult, Store
 from miniet.mvcc.revision import revision_key
-from miniet.schema import META_BUCKET
-from miniet.steps import step_items
 from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (

@@ -6,8 +6,8 @@ import pytest
 
 import miniet
 from miniet.backend import mapped_file, read_tx
+from miniet.common.steps import finish
 from miniet.mvcc import KeyValue, RangeQuery, Store, ports, records
-from miniet.steps import finish
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import compact, put

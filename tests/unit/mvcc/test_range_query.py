@@ -3,6 +3,7 @@ from typing import Any
 
 import pytest
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.errors import InvariantError
 from miniet.mvcc import (
     CompactedError,
@@ -15,7 +16,6 @@ from miniet.mvcc import (
 )
 from miniet.mvcc.revision import revision_key
 from miniet.releases import Release, release_of
-from miniet.schema import KEY_BUCKET
 from tests.support.lease_stub import LeaseStub
 from tests.support.stores import (
     ETCD_3_4,

@@ -2,10 +2,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from miniet.common.schema import KEY_BUCKET, META_BUCKET
 from miniet.mvcc import KeyValue, Store, StoreDamagedError
 from miniet.mvcc.kv import encode_tombstone
 from miniet.mvcc.revision import revision_key, tombstone_key
-from miniet.schema import KEY_BUCKET, META_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend

@@ -2,6 +2,7 @@ from collections.abc import Callable
 
 import pytest
 
+from miniet.common.schema import KEY_BUCKET
 from miniet.errors import InvariantError
 from miniet.mvcc import (
     CompactedError,
@@ -15,7 +16,6 @@ from miniet.mvcc import (
     WriteTxn,
 )
 from miniet.mvcc.revision import revision_key
-from miniet.schema import KEY_BUCKET
 from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub, NoSuchLeaseError
 from tests.support.memory_backend import MemoryBackend

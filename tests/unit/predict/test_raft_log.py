@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from miniet.common.units import MIB
 from miniet.predict.raft_log import LogLength, Replication, WriteRate, advise_flags
 from miniet.releases import LogPosition, release_of
-from miniet.units import MIB
 
 FLAG = "snapshot-catchup-entries"
 DEFAULT = LogLength.of(release_of("3.6"), {})

@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
+from miniet.common.units import KIB, MIB
 from miniet.predict import GoModel, Workload, profile_of
 from miniet.predict.bolt_file import BoltFile
 from miniet.predict.collector import Collector
 from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.simulation import Simulation
-from miniet.units import KIB, MIB
 
 
 def loaded(puts=16, size=MIB):

@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.predict import command
+from miniet.common.units import MIB
 from miniet.predict import Workload
-from miniet.units import MIB
 
 LOAD = {
     "puts": 3e6,

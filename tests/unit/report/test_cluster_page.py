@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import miniet
+from miniet.common.units import MIB
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding, by_hand
 from miniet.doctor.ledger import Ledger
@@ -14,7 +15,6 @@ from miniet.memory.counts import Counts
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.html.diagnosis import diagnosis_page
-from miniet.units import MIB
 from tests.unit.doctor.members import scraped
 
 

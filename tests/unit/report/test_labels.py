@@ -2,12 +2,12 @@ from dataclasses import fields
 
 import pytest
 
+from miniet.common.units import MIB
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory
 from miniet.report.labels import field_label, stage_label
 from miniet.report.sheet import Scale
-from miniet.units import MIB
 
 
 def test_every_reported_field_has_its_own_label():

@@ -1,6 +1,6 @@
 import pytest
 
-from miniet.units import counted, duration, number, percent, signed_size, size
+from miniet.common.units import counted, duration, number, percent, signed_size, size
 
 MIB = 1 << 20
 

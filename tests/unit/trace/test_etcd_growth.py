@@ -4,10 +4,10 @@ from collections import Counter
 
 import pytest
 
+from miniet.common.units import MIB
 from miniet.memory.counts import Counts
 from miniet.trace.etcd_growth import Burst, Read, buffer_bytes, peak_growth
 from miniet.trace.key_tally import range_name
-from miniet.units import MIB
 
 FAN_OUTS = [
     (178, 819_604, 10, 130),

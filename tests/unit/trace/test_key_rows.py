@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
+from miniet.common.units import KIB, MIB
 from miniet.trace.key_rows import choose_names, table_names
 from miniet.trace.key_tally import Kind
-from miniet.units import KIB, MIB
 from tests.unit.trace.test_key_table import Recorder, series
 
 TEAMS = b"auth batch ci docs etl mail ops pay render search video web".split()

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniet.keys import prefix_range
+from miniet.common.keys import prefix_range
 from miniet.mvcc import TreeIndex
 from miniet.trace import layout
 from miniet.trace.key_table import key_table, labels

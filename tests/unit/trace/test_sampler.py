@@ -7,13 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniet.common.units import KIB, MIB
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.traced import Line
 from miniet.trace import marks, sampler
 from miniet.trace.samples import MAPPED
-from miniet.units import KIB, MIB
 
 SERVER, BACKEND, WATCH = Component.SERVER, Component.BACKEND, Component.WATCH
 

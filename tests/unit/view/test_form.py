@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
+from miniet.common.units import MIB
 from miniet.evidence.model import Configuration, Context, Form, Setting
-from miniet.units import MIB
 from miniet.view.form import submit
 from tests.unit.doctor.members import scraped
 

@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
+from miniet.common.units import MIB
 from miniet.doctor.case import Case
 from miniet.doctor.timeline import EventKind
 from miniet.doctor.what_if import present_scenario
 from miniet.evidence.model import WalFacts
 from miniet.memory.health import Alarm, Health
-from miniet.units import MIB
 from miniet.view import history
 from tests.unit.doctor.members import scraped, with_default_flags
 from tests.unit.view.watched import KEYS, Watched

@@ -1,8 +1,8 @@
 from collections.abc import Iterator
 from random import Random
 
+from miniet.common.steps import finish
 from miniet.mvcc import Event, EventType
-from miniet.steps import finish
 from miniet.watch import WatchCreate, Watcher
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.outbox import Outbox

@@ -4,7 +4,7 @@ from itertools import pairwise
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from miniet.protowire import varint
+from miniet.common.protowire import varint
 from miniet.watch.messages import _ENVELOPE_BYTES_MAX, WatchResponse
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.steps import Work
+from miniet.common.steps import Work
 from tests.support.small_steps import small_steps
 from tests.support.watch_rig import Rig
 

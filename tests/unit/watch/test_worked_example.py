@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from miniet.steps import finish
+from miniet.common.steps import finish
 from tests.docs.examples import ROOT
 from tests.support.watch_rig import Rig
 

@@ -11,7 +11,7 @@ function element(tag, properties = {}, ...children) {
   return node;
 }
 
-/** Format bytes like `miniet.units.size`. */
+/** Format bytes like `miniet.common.units.size`. */
 function size(bytes) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;

@@ -11,11 +11,11 @@ from google.protobuf.message import Message
 from hypothesis import given
 from hypothesis import strategies as st
 
+from miniet.common.steps import finish
 from miniet.pb import rpc_pb2, v3election_pb2, v3lock_pb2
 from miniet.server.gateway import json_writer
 from miniet.server.gateway.json_reader import read_first
 from miniet.server.gateway.json_writer import json_steps, to_json
-from miniet.steps import finish
 from tests.support.small_steps import small_steps
 
 MODULES: tuple[Any, ...] = (rpc_pb2, v3lock_pb2, v3election_pb2)

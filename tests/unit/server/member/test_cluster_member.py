@@ -9,13 +9,13 @@ import pytest
 from miniet import AsyncServer, Config, Server
 from miniet.backend import mapped_file
 from miniet.cluster.ports import free_ports
+from miniet.common.schema import META_BUCKET
+from miniet.common.steps import step_items
 from miniet.engine import Engine
 from miniet.peer import Identity, encode_message, encode_snapshot_head
 from miniet.raft import ConfState, Message, MessageType, Snapshot
-from miniet.schema import META_BUCKET
 from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers.client import request
-from miniet.steps import step_items
 from tests.support.api_client import ApiClient
 from tests.support.proc import needs_proc
 from tests.support.raft_member import wait_until

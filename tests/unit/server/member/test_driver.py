@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from miniet.clock import Clock, ManualClock, SystemClock
+from miniet.common.steps import step_items
 from miniet.engine.errors import EmptyKeyError, RequestTimeoutError, StoppedError
 from miniet.engine.requests import RequestKind
 from miniet.engine.results import DoneResult
@@ -30,7 +31,6 @@ from miniet.server.member.driver import Driver, settle
 from miniet.server.member.log_store import MemoryLog
 from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
-from miniet.steps import step_items
 
 WAIT_S = 10
 

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from miniet import AsyncServer
+from miniet.common.steps import step_items
 from miniet.engine.errors import NoLeaderError, RequestTimeoutError
 from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
 from miniet.server.member.leader_calls import LeaderCalls
-from miniet.steps import step_items
 from tests.support.engine_cluster import EngineCluster
 
 

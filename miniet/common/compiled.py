@@ -31,7 +31,7 @@ def source_spec(name: str, directory: str) -> ModuleSpec | None:
 
 def is_compiled() -> bool:
     """Tell whether the core was compiled."""
-    spec = find_spec("miniet.protowire")
+    spec = find_spec("miniet.common.protowire")
     return spec is not None and str(spec.origin).endswith(tuple(EXTENSION_SUFFIXES))
 
 

@@ -12,7 +12,7 @@ from tempfile import gettempdir, mkdtemp
 from typing import Final
 from weakref import finalize
 
-from miniet.system import IS_UNIX, lock_file, memory_directory, sync_file
+from miniet.common.system import IS_UNIX, lock_file, memory_directory, sync_file
 
 DIRECTORY_MODE: Final = 0o700
 _PREFIX: Final = "miniet-"

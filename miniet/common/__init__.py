@@ -1,0 +1,9 @@
+"""Small modules that all layers share. They import nothing else from miniet.
+
+- Storage: `checksum`, `dict_like`, `keys`, `protowire`, `schema`, `steps`.
+- The operating system: `directories`, `system`.
+- Text: `commands`, `terminal`, `units`, `yaml_loader`.
+- This installation: `compiled`, `version`.
+
+Memory that they allocate is attributed to the component that calls them.
+"""
