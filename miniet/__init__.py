@@ -10,7 +10,7 @@ Three ways to use miniet:
         node.put("key", "value")
         print(node)
 
-Each structure has a package. `miniet.node` connects them; read that module first.
+Each structure has a package. `node/toy_node.py` connects them; read that file first.
 
     raft        the raft log: `MemoryStorage`
     mvcc        the keyIndex (etcd's treeIndex), its generations, and compaction
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
-    from miniet.node import ToyNode
+    from miniet.node.toy_node import ToyNode
     from miniet.server.errors import (
         ConfigError,
         NotRunningError,

@@ -40,6 +40,12 @@ ALIASES: dict[str, str] = {
     "miniet.units": "miniet.common.units",
     "miniet.version": "miniet.common.version",
     "miniet.yaml_loader": "miniet.common.yaml_loader",
+    "miniet.node_estimate": "miniet.node.estimate",
+    "miniet.node_events": "miniet.node.events",
+    "miniet.node_limits": "miniet.node.limits",
+    "miniet.node_requests": "miniet.node.requests",
+    "miniet.node_settings": "miniet.node.settings",
+    "miniet.demo.toy_node": "miniet.node.grpc_server",
 }
 """Each old path, and its new one. A package's row covers all of its modules."""
 

@@ -1,6 +1,10 @@
-"""What `miniet demo` runs, and the toy node's program.
+"""What `miniet demo` runs.
 
-`toy_node` serves a `miniet.ToyNode` over gRPC, and `five_structures` grows and frees
-each structure of a server. Both are written to be copied. `screens` prints one load in
-detail, and `page` draws them all. `tracing` makes their traces cheaper.
+`five_structures` grows and frees each structure of a server, and is written to be
+copied. `screens` prints one load in detail, and `page` draws them all. `tracing` makes
+their traces cheaper.
 """
+
+from miniet.compat.deprecated import keep_old_names
+
+keep_old_names(globals())

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack
 from typing import TYPE_CHECKING
 
-from miniet.node import ToyNode
+from miniet.node.toy_node import ToyNode
 from miniet.releases import Release, release_of
 from miniet.testing.api import History, Range, RangeAnswer, Reason, Request
 from miniet.testing.counterexample import issue_notes, violation_text

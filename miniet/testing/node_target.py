@@ -5,8 +5,8 @@ from contextlib import closing, contextmanager
 from typing import Never
 
 from miniet.client.errors import ClientError
-from miniet.node import ToyNode
-from miniet.node_limits import unsupported
+from miniet.node.limits import unsupported
+from miniet.node.toy_node import ToyNode
 from miniet.pb import kv_pb2
 from miniet.testing import wire
 from miniet.testing.api import (

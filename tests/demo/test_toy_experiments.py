@@ -11,8 +11,8 @@ import pytest
 
 from miniet.client import EtcdClient
 from miniet.common.units import KIB, MIB
-from miniet.demo import toy_node
 from miniet.memory.process import read_process
+from miniet.node import grpc_server as toy_node
 from tests.demo.test_toy_node import changed_copy
 from tests.support.binaries import find_binary
 

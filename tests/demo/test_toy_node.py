@@ -14,7 +14,7 @@ import pytest
 
 from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.common.units import KIB, MIB
-from miniet.demo import toy_node
+from miniet.node import grpc_server as toy_node
 from miniet.pb.rpc_pb2 import RangeRequest
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import TOY_NODE, assert_shows
@@ -22,7 +22,7 @@ from tests.support.api_client import ApiClient, CallRefused, path_of
 from tests.support.binaries import find_binary
 from tests.support.toy_node import COMMAND, ToyNode
 
-SOURCE = (ROOT / "miniet/demo/toy_node.py").read_text("utf-8")
+SOURCE = (ROOT / "miniet/node/grpc_server.py").read_text("utf-8")
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +46,7 @@ def changed_copy(directory, changes, name="my_node.py"):
 
 
 def test_only_the_error_table_of_the_full_server_is_imported():
-    script = "import sys, miniet.demo.toy_node; print(*sys.modules)"
+    script = "import sys, miniet.node.grpc_server; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", script], text=True)
     loaded = re.findall(r"miniet\.((?:server|wire|wal|embedded)\S*)", modules)
     assert sorted(loaded) == ["server", "server.rpc", "server.rpc.rpc_errors"]

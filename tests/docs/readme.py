@@ -29,7 +29,7 @@ SMALLER = {
     "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",
 }
 INLINE = {
-    "python -m miniet.demo.toy_node": "",
+    "python -m miniet.node": "",
     "miniet doctor": "localhost:2379",
     "miniet check compaction": "--seed=1 --histories=1",
     "miniet inspect": "localhost:2379",

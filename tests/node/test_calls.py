@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 
 import miniet
-import miniet.node
+import miniet.node.toy_node
 from miniet.client import ClientError, CompactedError, EtcdClient
 from miniet.pb import rpc_pb2
 from tests.support.invariants import check_invariants
@@ -51,7 +51,7 @@ def test_print_has_a_line_for_each_structure(node):
 
 
 def test_structures_follow_later_calls(node):
-    names = miniet.node.STRUCTURES
+    names = miniet.node.toy_node.STRUCTURES
     structures = [getattr(node, name) for name in names]
     assert list(map(len, structures)) == [1, 0, 0, 0, 0]
     node.watch("key")
@@ -145,7 +145,7 @@ def test_truncation_keeps_the_catchup_entries(setting, kept):
 
 
 def test_hint_for_a_limit_in_bytes_works():
-    source = inspect.getsource(miniet.node)
+    source = inspect.getsource(miniet.node.toy_node)
     hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
     replaced = (
         "applied >= rule.next_snapshot(self._position)",

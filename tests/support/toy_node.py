@@ -5,7 +5,7 @@ import re
 import subprocess
 import sys
 
-COMMAND = (sys.executable, "-m", "miniet.demo.toy_node")
+COMMAND = (sys.executable, "-m", "miniet.node")
 
 
 class ToyNode:

@@ -1,6 +1,6 @@
 """Serve a `miniet.ToyNode`, and print its memory. It is an example to copy, not an API.
 
-    python -m miniet.demo.toy_node [HOST:PORT]
+    python -m miniet.node [HOST:PORT]
 
 It prints a row of sizes in MiB whenever one changes. To see each column grow and
 shrink, type these commands into another shell, in order, one line at a time.
@@ -52,14 +52,14 @@ asked, and before it has read everything. If nothing grows in 10 s, vary the 0.2
 
 entries, raft log, RSS: the log has a copy of each recent write, and none of the above
 has freed it. Only further writes do: past 5,100 entries, the oldest are dropped. That
-takes minutes, unless you lower CATCHUP_ENTRIES in your own version of this file.
+takes minutes, unless you lower CATCHUP_ENTRIES in your copy of node/grpc_server.py.
 RSS is the whole process: Python, its libraries, and every size here except the file.
   grow:   for n in $(seq 30); do put_mib toy; done
   shrink: for n in $(seq 5100); do etcdctl put toy v; done
 
-miniet/node.py has the node itself. The full server, `miniet serve`, has its own gRPC
-server, because grpcio is slower and keeps connections in C, where tracemalloc cannot
-see them.
+miniet/node/toy_node.py has the node itself. The full server, `miniet serve`, has its
+own gRPC server, because grpcio is slower and keeps connections in C, where tracemalloc
+cannot see them.
 """
 
 import asyncio
@@ -86,9 +86,9 @@ from miniet.common.units import MIB
 from miniet.errors import RequestError
 from miniet.memory.process import read_process
 from miniet.memory.structures import heap_sizes
-from miniet.node import ToyNode
-from miniet.node_limits import unsupported
-from miniet.node_requests import fields, reject_unsupported, status_of
+from miniet.node.limits import unsupported
+from miniet.node.requests import fields, reject_unsupported, status_of
+from miniet.node.toy_node import ToyNode
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.kv_pb2 import Event
 
@@ -410,7 +410,7 @@ def on_signal(stop: asyncio.Event, number: int, frame: object) -> None:
     stop.set()
 
 
-if __name__ == "__main__":
+def run() -> None:
     if "--help" in sys.argv or "-h" in sys.argv:
         print(__doc__, end="")
         sys.exit()
@@ -423,3 +423,7 @@ if __name__ == "__main__":
         signal(number, partial(on_signal, stop))
     address = " ".join(sys.argv[1:]) or "localhost:2379"  # `listen` rejects extra words
     asyncio.run(main(address, stop))
+
+
+if __name__ == "__main__":
+    run()

@@ -21,19 +21,16 @@ from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import count
 from random import Random
-from threading import get_native_id
 from typing import Any, Never, Self, cast
 from weakref import WeakValueDictionary
 
 from google.protobuf.message import Message
 
-from miniet import clock, lease, mvcc, node_settings, raft, releases, watch
-from miniet import node_requests as messages
+from miniet import clock, lease, mvcc, raft, releases, watch
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
 from miniet.client.calls import Calls, Response, check_request, interval
 from miniet.client.errors import ClientError, error_of
-from miniet.common import system
 from miniet.common.steps import finish
 from miniet.engine import request_codec, txn, validation
 from miniet.engine.errors import RequestTooLargeError
@@ -46,17 +43,13 @@ from miniet.engine.requests import (
     PutRequest,
     TxnRequest,
 )
-from miniet.errors import MinietError, RequestError
+from miniet.errors import RequestError
 from miniet.memory.counts import Counts
 from miniet.memory.structures import NodeSizes, measure
-from miniet.node_estimate import EtcdEstimate
-from miniet.node_events import Events
-from miniet.node_limits import (
-    PointsToServer,
-    adapt_remedy,
-    unknown_argument,
-    unsupported,
-)
+from miniet.node import limits, settings
+from miniet.node import requests as messages
+from miniet.node.estimate import EtcdEstimate
+from miniet.node.events import Events
 from miniet.pb import rpc_pb2 as pb
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 
@@ -66,7 +59,7 @@ ELECTION_TIMEOUT_S = 1
 _live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
 
 
-class ToyNode(Calls, PointsToServer):
+class ToyNode(Calls, limits.PointsToServer):
     """One etcd member without a network, for experiments and property-based tests.
 
         with miniet.ToyNode() as node:
@@ -100,19 +93,16 @@ class ToyNode(Calls, PointsToServer):
         snapshot_catchup_entries: int = releases.CATCHUP_ENTRIES,
         **other: Never,
     ) -> None:
-        if other:
-            raise unknown_argument(next(iter(other)))
-        if reason := system.unsupported("the toy node"):
-            raise MinietError(reason)
-        release = node_settings.emulated(emulate)
-        self._truncation = node_settings.truncation(
+        limits.check_can_start(other)
+        release = settings.emulated(emulate)
+        self._truncation = settings.truncation(
             release, snapshot_count, snapshot_catchup_entries
         )
         self._position = releases.LogPosition()  # indexes of the last raft snapshots
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
         self._lease_ids = count(1)
-        self._failure = ""  # why the last call did not finish
+        self._guard = limits.CallGuard(self._file)
         _live_nodes[id(self)] = self
 
         self.raft_log = raft.MemoryStorage()
@@ -208,7 +198,7 @@ class ToyNode(Calls, PointsToServer):
                 preload(self.backend.path)  # etcd makes the whole new file resident
                 return pb.DefragmentResponse()
         name = type(request).__name__
-        raise NotImplementedError(unsupported(f"this {name}"))
+        raise NotImplementedError(limits.unsupported(f"this {name}"))
 
     def _propose(self, request: InternalRaftRequest) -> Any:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
@@ -312,7 +302,7 @@ class ToyNode(Calls, PointsToServer):
             start_revision: the first revision to report; by default, the next write.
         """
         if isinstance(key, Iterable) and not isinstance(key, str | bytes):
-            raise NotImplementedError(unsupported("a list of watchers"))
+            raise NotImplementedError(limits.unsupported("a list of watchers"))
         start, end = interval(key, b"", prefix)
         request = pb.WatchCreateRequest(start_revision=start_revision)
         with self._calling():
@@ -362,7 +352,7 @@ class ToyNode(Calls, PointsToServer):
         Raises:
             RuntimeError: tracemalloc is off, or miniet is compiled.
         """
-        self._require_open()
+        self._guard.require_open()
         measured = measure(self.backend.path, self.backend.size_bytes)
         counts = Counts.of_parts(
             raft=self._raft.statistics(),
@@ -377,7 +367,7 @@ class ToyNode(Calls, PointsToServer):
         self._file.close()
 
     def __enter__(self) -> Self:
-        self._require_open()
+        self._guard.require_open()
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -391,27 +381,7 @@ class ToyNode(Calls, PointsToServer):
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
-        """Wrap a call: run `_tick` afterwards, and record any failure to finish."""
-        self._require_open()
-        if self._failure:  # without a WAL, the node cannot repair half of a write
-            raise RuntimeError(
-                f"an earlier call {self._failure}; create a new toy node"
-            )
-        self._failure = "was interrupted"  # overwritten below, except after Ctrl-C etc.
-        try:
+        """Wrap a call: check that the node can take it, and run step 7 afterwards."""
+        with self._guard:
             yield
             self._tick()
-        except (RequestError, NotImplementedError):  # a rejection leaves a valid state
-            self._failure = ""
-            raise
-        except Exception as error:
-            adapt_remedy(error)
-            self._failure = f"failed ({type(error).__name__}: {error})"
-            raise
-        self._failure = ""
-
-    def _require_open(self) -> None:
-        if not self._file.close.alive:
-            raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
-        if get_native_id() != self._file.thread_id:
-            raise RuntimeError(unsupported("other threads or processes"))

@@ -1,9 +1,15 @@
-"""What the toy node leaves to `Server`, and the errors that say so."""
+"""What the toy node leaves to `Server`, and the guards that enforce it."""
 
+from collections.abc import Iterable
 from dataclasses import fields
+from threading import get_native_id
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from miniet.backend.errors import BackendFailedError, BackendFullError
+from miniet.backend.temporary import TemporaryBackend
+from miniet.client.errors import ClientError
+from miniet.common import system
+from miniet.errors import MinietError, RequestError
 
 # Listed here, because `hasattr(node, name)` must not import grpcio and the server.
 # tests/node/test_calls.py compares the lists with the real classes.
@@ -26,6 +32,14 @@ def unsupported(feature: str) -> str:
     return f"the toy node does not support {feature}; use miniet.Server"
 
 
+def check_can_start(unknown_arguments: Iterable[str]) -> None:
+    """Reject arguments that `ToyNode` lacks, and platforms that it cannot run on."""
+    for name in unknown_arguments:
+        raise unknown_argument(name)
+    if reason := system.unsupported("the toy node"):
+        raise MinietError(reason)
+
+
 def unknown_argument(name: str) -> TypeError:
     """Return the error for a keyword argument that `ToyNode` lacks."""
     from miniet.server.settings.config import Config  # slow, and rarely needed
@@ -41,6 +55,42 @@ def adapt_remedy(error: Exception) -> None:
         error.remedy = "store less, or raise the limit on address space (ulimit -v)"
     elif isinstance(error, BackendFailedError) and error.remedy:
         error.remedy = error.remedy.removesuffix(", then restart")
+
+
+class CallGuard:
+    """Surrounds each call of a node, and refuses further calls if one did not finish.
+
+    Without a WAL, the node cannot repair half of a write.
+    """
+
+    def __init__(self, file: TemporaryBackend) -> None:
+        self._file = file
+        self._failure = ""  # why the last call did not finish
+
+    def require_open(self) -> None:
+        """Raise an error if the node is closed, or belongs to another thread."""
+        if not self._file.close.alive:
+            raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
+        if get_native_id() != self._file.thread_id:
+            raise RuntimeError(unsupported("other threads or processes"))
+
+    def __enter__(self) -> None:
+        self.require_open()
+        if self._failure:
+            raise RuntimeError(
+                f"an earlier call {self._failure}; create a new toy node"
+            )
+        self._failure = "was interrupted"  # stays after Ctrl-C and the like
+
+    def __exit__(
+        self, kind: object, error: BaseException | None, trace: object
+    ) -> None:
+        # A rejected request leaves a valid state.
+        if error is None or isinstance(error, RequestError | NotImplementedError):
+            self._failure = ""
+        elif isinstance(error, Exception):
+            adapt_remedy(error)
+            self._failure = f"failed ({type(error).__name__}: {error})"
 
 
 class PointsToServer:

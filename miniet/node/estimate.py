@@ -9,7 +9,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.structures import EtcdSizes
 from miniet.mvcc import TreeIndex
 from miniet.mvcc.key_index import KeyIndex
-from miniet.node_requests import ENTRY_HEADER_BYTES
+from miniet.node.requests import ENTRY_HEADER_BYTES
 from miniet.predict import GoModel, profile_of
 from miniet.predict.history import KeyArray
 from miniet.predict.live_heap import REVISION_BYTES

@@ -7,7 +7,7 @@ from typing import Self
 
 from miniet.client.calls import Event, event_of
 from miniet.client.errors import ClientError, CompactedError
-from miniet.node_limits import PointsToServer
+from miniet.node.limits import PointsToServer
 from miniet.pb import kv_pb2
 from miniet.watch import WatchResponse, WatchStream
 

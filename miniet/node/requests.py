@@ -8,7 +8,7 @@ from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnRes
 from miniet.errors import RequestError
 from miniet.lease import Lessor
 from miniet.mvcc import RangeResult, Store
-from miniet.node_limits import unsupported
+from miniet.node.limits import unsupported
 from miniet.pb import rpc_pb2 as pb
 from miniet.releases import BASE_RELEASE, MAX_REQUEST_BYTES
 from miniet.server.rpc import rpc_errors

@@ -1,0 +1,24 @@
+"""The toy node: etcd's five structures in one object. Start with `toy_node.py`.
+
+    toy_node     `ToyNode`: the numbered steps of a request
+    requests     converts results and errors to etcd's messages
+    events       the client's end of a watch
+    settings     the constructor's arguments
+    limits       what the node leaves to `Server`, and the guards that enforce it
+    estimate     the heap that etcd would need for the same contents
+    grpc_server  serves a node to etcdctl: `python -m miniet.node`
+
+Storage logic does not belong here; the node shares it with the full server.
+"""
+
+from typing import Any
+
+from miniet.node import toy_node
+from miniet.node.toy_node import STRUCTURES, ToyNode
+
+__all__ = ["STRUCTURES", "ToyNode"]
+
+
+def __getattr__(name: str) -> Any:
+    """Forward other names to `toy_node`, which was released as `miniet.node`."""
+    return getattr(toy_node, name)
