@@ -18,8 +18,8 @@ from large_store import ALL, Session, fill, key
 
 from miniet.client import EtcdClient
 from miniet.common.compiled import build_name
-from miniet.inspection.files import inspect_files
-from miniet.inspection.selection import LIMIT, LIMIT_MAX, Selection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import LIMIT, LIMIT_MAX, Selection
 
 ROWS = {
     "first": Selection(None, False, LIMIT),

@@ -24,7 +24,7 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.etcd import TIMEOUT_S
 from miniet.cluster.cluster import Cluster
 from miniet.memory.counts import Counts
-from miniet.predict import MemoryLimit, Workload, memory_limit, profile_of
+from miniet.memory.predict import MemoryLimit, Workload, memory_limit, profile_of
 from miniet.server.errors import StartError
 
 MIB = 1 << 20

@@ -15,8 +15,14 @@ from pathlib import Path
 from typing import Any
 
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, PlannedMember, Prediction, Profile, profile_of
-from miniet.predict.planned_member import FILE_BYTES_MIN
+from miniet.memory.predict import (
+    GoModel,
+    PlannedMember,
+    Prediction,
+    Profile,
+    profile_of,
+)
+from miniet.memory.predict.planned_member import FILE_BYTES_MIN
 from miniet.releases import CATCHUP_ENTRIES
 
 DATA = Path(__file__).parent / "data"

@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.server import Server
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
-    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
+    from miniet.memory.inspection.model import Inspection
     from miniet.node.toy_node import ToyNode
     from miniet.server.errors import (
         ConfigError,
@@ -86,7 +86,7 @@ _MODULES = {
     "miniet.cluster.member": ("Member",),
     "miniet.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
-    "miniet.inspection.model": ("Inspection",),
+    "miniet.memory.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
     "miniet.node": ("ToyNode",),
     "miniet.server.settings.config": ("Config",),

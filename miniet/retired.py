@@ -10,10 +10,10 @@ from miniet.errors import RequestError
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.go_memory import GoMemory
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.profiles import Profile
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
-from miniet.predict import profile_of
-from miniet.predict.profiles import Profile
 from miniet.raft import ConfState
 from miniet.releases import BASE_RELEASE
 from miniet.report.document import Figure

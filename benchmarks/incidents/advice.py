@@ -15,7 +15,7 @@ from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Confidence, Finding, How
 from miniet.evidence import collect
 from miniet.evidence.merge import merge
-from miniet.predict import MemoryLimit
+from miniet.memory.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
 from .cgroup import memory_limit, tighten

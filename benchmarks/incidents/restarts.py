@@ -6,7 +6,7 @@ from pathlib import Path
 import miniet
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding, How
-from miniet.predict import MemoryLimit
+from miniet.memory.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
 from .incident import Incident

@@ -10,9 +10,9 @@ from miniet.cli.reading import credentials_options, wal_dir_option
 from miniet.cli.target import choose_endpoint, drop_userinfo, is_path, progress
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.errors import MinietError
-from miniet.inspection.files import inspect_files
-from miniet.inspection.model import Inspection
-from miniet.inspection.selection import LIMIT, LIMIT_MAX, Selection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.inspection.selection import LIMIT, LIMIT_MAX, Selection
 
 
 @click.command("inspect")

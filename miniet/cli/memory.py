@@ -25,8 +25,8 @@ from miniet.errors import MinietError
 from miniet.evidence import set_tracing
 from miniet.evidence.endpoint.capture import read_snapshot
 from miniet.memory.capture import Capture
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
-from miniet.predict.prediction import Prediction
 from miniet.report import text
 from miniet.report.html.memory import diff_page, memory_page
 from miniet.report.live import view

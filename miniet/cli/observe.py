@@ -20,11 +20,12 @@ from miniet.common import commands
 from miniet.common.commands import Etcdctl, Placeholder, ShellCommand
 from miniet.common.system import unsupported
 from miniet.common.units import counted, size
-from miniet.datadir import read
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.errors import MinietError
 from miniet.evidence import collect
 from miniet.memory.capture import Capture
+from miniet.memory.datadir import read
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.records import to_json
@@ -32,7 +33,6 @@ from miniet.observer import Observer, Plan, plan_of
 from miniet.observer.counts import with_learner_counts
 from miniet.observer.entry import parent_directory
 from miniet.observer.observer import NAME
-from miniet.predict.prediction import Prediction
 from miniet.report import text
 from miniet.report.document import Block, Command, Document, Facts, Paragraph
 from miniet.report.live import view

@@ -29,8 +29,7 @@ from miniet.evidence import Evidence
 from miniet.evidence.formats.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
-from miniet.memory.records import to_json
-from miniet.predict import (
+from miniet.memory.predict import (
     GoModel,
     MemoryLimit,
     Profile,
@@ -40,9 +39,10 @@ from miniet.predict import (
     profile_of,
     under_release,
 )
-from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
-from miniet.predict.workload import SIZES
-from miniet.predict.workload_limit import workload_limit
+from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
+from miniet.memory.predict.workload import SIZES
+from miniet.memory.predict.workload_limit import workload_limit
+from miniet.memory.records import to_json
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
 from miniet.report import text
 from miniet.report.document import Document, Paragraph

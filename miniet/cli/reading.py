@@ -20,7 +20,7 @@ from miniet.errors import MinietError
 from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.options import no_progress
 from miniet.memory.capture import Capture
-from miniet.predict import GoModel, Prediction, model_of, step_capture
+from miniet.memory.predict import GoModel, Prediction, model_of, step_capture
 
 target_argument = targets("target")
 sources_argument = targets("sources", many=True)

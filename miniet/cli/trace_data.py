@@ -11,7 +11,7 @@ from miniet.backend import BackendDamagedError, is_bolt_file, open_tree_file
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
 from miniet.common.units import size
-from miniet.datadir.place import Place, has_lost_database
+from miniet.memory.datadir.place import Place, has_lost_database
 from miniet.raft import MemoryStorage
 from miniet.releases import release_of
 from miniet.server.errors import ConfigError

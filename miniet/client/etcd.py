@@ -23,7 +23,7 @@ from miniet.common.keys import to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
 
 if TYPE_CHECKING:
-    from miniet.inspection.model import Inspection
+    from miniet.memory.inspection.model import Inspection
 
 TIMEOUT_S = 30.0
 """Default timeout of a call."""
@@ -202,7 +202,7 @@ class EtcdClient(Calls):
         Raises:
             ClientError: with the code UNIMPLEMENTED if the server is a real etcd.
         """
-        from miniet.inspection.model import Inspection
+        from miniet.memory.inspection.model import Inspection
 
         request = memory_pb2.InspectRequest(
             key=to_bytes(key or b""), prefix=prefix, limit=limit

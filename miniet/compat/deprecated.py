@@ -46,6 +46,9 @@ ALIASES: dict[str, str] = {
     "miniet.node_requests": "miniet.node.requests",
     "miniet.node_settings": "miniet.node.settings",
     "miniet.demo.toy_node": "miniet.node.grpc_server",
+    "miniet.datadir": "miniet.memory.datadir",
+    "miniet.inspection": "miniet.memory.inspection",
+    "miniet.predict": "miniet.memory.predict",
 }
 """Each old path, and its new one. A package's row covers all of its modules."""
 

@@ -9,9 +9,9 @@ from miniet import Server
 from miniet.common.units import counted, size
 from miniet.demo.five_structures import CATCHUP_ENTRIES, STRUCTURES, new_server
 from miniet.demo.tracing import trace_only_marks
-from miniet.inspection import layout
-from miniet.inspection.render import table_lines
 from miniet.memory.components import Component
+from miniet.memory.inspection import layout
+from miniet.memory.inspection.render import table_lines
 from miniet.memory.traced import Line
 
 _WIDTH = 79

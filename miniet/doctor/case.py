@@ -18,8 +18,8 @@ from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.process import ProcessMemory
-from miniet.predict.prediction import Prediction
 from miniet.releases import Release, release_of
 
 _Part = TypeVar("_Part")

@@ -16,8 +16,8 @@ from miniet.doctor.thresholds import (
     STUCK_RANGES,
     UNUSUAL_FACTOR,
 )
-from miniet.predict.calibration import READ_COPIES
-from miniet.predict.limit import is_learnt
+from miniet.memory.predict.calibration import READ_COPIES
+from miniet.memory.predict.limit import is_learnt
 
 _COUNTS = {
     Part.WATCHERS: ("Watchers", "watcher_count"),

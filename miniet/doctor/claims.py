@@ -26,9 +26,9 @@ from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.go_numbers import go_integer
-from miniet.predict import calibration as fitted
-from miniet.predict.history import History
-from miniet.predict.live_heap import live_heap
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.history import History
+from miniet.memory.predict.live_heap import live_heap
 
 _TOKEN_BYTES = 170
 """A simple token, its user name, and their entries in two maps."""

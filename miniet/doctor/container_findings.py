@@ -16,7 +16,7 @@ from miniet.doctor.thresholds import (
     PINNED_BYTES_MIN,
 )
 from miniet.doctor.usage import is_large
-from miniet.predict.limit import CACHE_BYTES, rounded_limit
+from miniet.memory.predict.limit import CACHE_BYTES, rounded_limit
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
 

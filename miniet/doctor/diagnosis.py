@@ -32,9 +32,9 @@ from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.doctor.timeline import Timeline
 from miniet.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
+from miniet.memory.predict import MemoryLimit
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
-from miniet.predict import MemoryLimit
-from miniet.predict.prediction import Prediction
 
 
 @dataclass(frozen=True, slots=True)

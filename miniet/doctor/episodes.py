@@ -23,7 +23,7 @@ from miniet.doctor.thresholds import (
     SUDDEN_S,
 )
 from miniet.evidence.series import AFTER_OOM_KILL, OOM_KILLS
-from miniet.predict.calibration import READ_COPIES
+from miniet.memory.predict.calibration import READ_COPIES
 
 _PEAKS_MAX = 8
 """Each costs two diagnoses, and lower peaks mostly repeat the causes of higher ones."""

@@ -25,11 +25,11 @@ from miniet.doctor.thresholds import (
     NOISE_BYTES,
 )
 from miniet.evidence.model import KeySize, RecordSizes, RequestGroup
-from miniet.predict.calibration import (
+from miniet.memory.predict.calibration import (
     BATCH_OPERATIONS,
     READ_COPIES,
 )
-from miniet.predict.limit import DEFRAGMENTED_COPIES
+from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 _RECORD_BYTES = 50
 """What bbolt and the KeyValue message add to each stored key and value."""

@@ -9,7 +9,7 @@ from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import GOGC_MIN, LIMIT_SHARE
 from miniet.doctor.usage import is_large
-from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
+from miniet.memory.predict.limit import CACHE_BYTES, STEP_BYTES
 
 _DEFAULT_GOGC = 100
 _GOAL_SHARE = 0.97

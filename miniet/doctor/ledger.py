@@ -17,8 +17,8 @@ from miniet.doctor.parts import Entry, Method, Part, Suspect
 from miniet.doctor.peak import Spike, spike_of
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
+from miniet.memory.predict import calibration as fitted
 from miniet.memory.process import ProcessMemory
-from miniet.predict import calibration as fitted
 
 _GO = "Go statistics"
 _INPUTS = {

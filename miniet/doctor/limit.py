@@ -46,9 +46,9 @@ from miniet.doctor.thresholds import LIMIT_SHARE, NOISE_BYTES, RECENT_S
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
-from miniet.predict import MemoryLimit, limit_of, under_release
-from miniet.predict.calibration import SEGMENT_BYTES
-from miniet.predict.limit import (
+from miniet.memory.predict import MemoryLimit, limit_of, under_release
+from miniet.memory.predict.calibration import SEGMENT_BYTES
+from miniet.memory.predict.limit import (
     DEFRAGMENTED_COPIES,
     LEARNT_ENTRIES,
     MARGIN,
@@ -57,7 +57,12 @@ from miniet.predict.limit import (
     Term,
     rounded_limit,
 )
-from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
+from miniet.memory.predict.raft_log import (
+    CATCH_UP,
+    SNAPSHOT_COUNT,
+    LogLength,
+    Replication,
+)
 from miniet.releases import CURRENT, release_of
 
 

@@ -13,7 +13,7 @@ from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, Suspect
 from miniet.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.predict import calibration as fitted
+from miniet.memory.predict import calibration as fitted
 
 _SLACK = 1.2
 """How far a busy heap exceeds the collector's goal, through fragmentation."""

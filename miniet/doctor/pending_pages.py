@@ -5,7 +5,7 @@ they look like live data, and every write makes the file grow.
 """
 
 from miniet.doctor.facts import Facts
-from miniet.predict.planned_member import pair_bytes
+from miniet.memory.predict.planned_member import pair_bytes
 
 _FREE_SHARE_MAX = 0.02
 """While freed pages are pending, writes use up all others."""

@@ -18,8 +18,8 @@ from miniet.doctor.thresholds import (
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.evidence.entry_sizes import outlier_count
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
-from miniet.predict.raft_log import (
+from miniet.memory.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
+from miniet.memory.predict.raft_log import (
     CATCH_UP,
     TARGET_BYTES,
     LogLength,

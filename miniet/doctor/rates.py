@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.series import has_restarted, time_of
-from miniet.predict.raft_log import RESTART_S, WriteRate
+from miniet.memory.predict.raft_log import RESTART_S, WriteRate
 
 _BURST_FACTOR = 2
 """The mean since startup includes quiet periods, so expect this multiple of it."""

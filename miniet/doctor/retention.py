@@ -8,8 +8,8 @@ from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding
 from miniet.doctor.thresholds import WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
-from miniet.predict.calibration import BATCH_OPERATIONS
-from miniet.predict.planned_member import pair_bytes
+from miniet.memory.predict.calibration import BATCH_OPERATIONS
+from miniet.memory.predict.planned_member import pair_bytes
 from miniet.releases import QUOTA_BYTES
 
 HOUR_S = 3600

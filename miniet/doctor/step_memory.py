@@ -10,7 +10,12 @@ from dataclasses import replace
 from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Finding
 from miniet.doctor.member_facts import DEFAULT_HEAP_FACTOR
-from miniet.predict.limit import DEFRAGMENTED_COPIES, MemoryLimit, Situation, Term
+from miniet.memory.predict.limit import (
+    DEFRAGMENTED_COPIES,
+    MemoryLimit,
+    Situation,
+    Term,
+)
 
 _TOMBSTONE_BYTES = 128
 """A deleted key's new arrays of two generations and two revisions, until compaction."""

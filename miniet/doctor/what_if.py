@@ -1,7 +1,7 @@
 """Predict a diagnosed member's peak memory under another workload or configuration.
 
 The prediction starts from the ledger. The raft log and list responses are calculated
-from the scenario; every other part changes by as much as the model of `miniet.predict`
+from the scenario; every other part changes by as much as the model of `miniet.memory.predict`
 does. So memory that the model cannot see, such as a leak, stays in the prediction.
 """
 
@@ -26,12 +26,18 @@ from miniet.evidence.model import Form
 from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
-from miniet.predict import GoModel, MemoryLimit, Profile, memory_limit, profile_of
-from miniet.predict import calibration as fitted
-from miniet.predict.go_sizes import size_class
-from miniet.predict.limit import LEARNT_ENTRIES, Observed, Situation
-from miniet.predict.planned_member import pair_bytes, request_bytes
-from miniet.predict.raft_log import (
+from miniet.memory.predict import (
+    GoModel,
+    MemoryLimit,
+    Profile,
+    memory_limit,
+    profile_of,
+)
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.go_sizes import size_class
+from miniet.memory.predict.limit import LEARNT_ENTRIES, Observed, Situation
+from miniet.memory.predict.planned_member import pair_bytes, request_bytes
+from miniet.memory.predict.raft_log import (
     CATCH_UP,
     RESTART_READS_WAL,
     SNAPSHOT_COUNT,

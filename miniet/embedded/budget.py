@@ -9,9 +9,9 @@ adds the backend's growth, resident or not.
 """
 
 from miniet.common.units import parse_size, signed_size, size
-from miniet.datadir.log import writes_of
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
+from miniet.memory.datadir.log import writes_of
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.kv import decode_key_value

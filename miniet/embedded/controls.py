@@ -21,8 +21,8 @@ from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
 
 if TYPE_CHECKING:
-    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
+    from miniet.memory.inspection.model import Inspection
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.trace.memory_trace import MemoryTrace
 

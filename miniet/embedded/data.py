@@ -132,7 +132,7 @@ def restore(snapshot: Path, database: Path) -> None:
         DataError: the file is damaged or is not a snapshot.
         OSError: the file cannot be read.
     """
-    from miniet.datadir.snapshot_checksum import verify_checksum
+    from miniet.memory.datadir.snapshot_checksum import verify_checksum
 
     shutil.copyfile(snapshot, database)
     try:

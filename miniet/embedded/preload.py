@@ -51,7 +51,9 @@ def preload_tracer() -> None:
 
 def preload_controls() -> None:
     """Import what the client and the results of a server's controls need."""
-    _preload("miniet.client.channel", "miniet.inspection.layout", *_CONTROL_LIBRARIES)
+    _preload(
+        "miniet.client.channel", "miniet.memory.inspection.layout", *_CONTROL_LIBRARIES
+    )
     if _PROTOBUF_CHOICE in sys.modules:
         _preload(*_PROTOBUF_USERS)
 

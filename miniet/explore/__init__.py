@@ -12,7 +12,7 @@ actions    validates an action, runs it and describes the result
 sandbox    the members, their clients and a paused put
 readers    clients that the user can stall: watchers and ranges
 members    inspects one member after each change
-rss        replays a member's requests in `miniet.predict.simulation`
+rss        replays a member's requests in `miniet.memory.predict.simulation`
 projection simulates a larger load, whose settings the reader can change
 projector  the process that runs the projection
 

@@ -8,10 +8,10 @@ from miniet.cluster.member import Member
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.explore.rss import Rss, RssModel
-from miniet.inspection import Inspection
-from miniet.inspection.files import inspect_files
-from miniet.inspection.model import RaftLog
-from miniet.inspection.selection import Selection
+from miniet.memory.inspection import Inspection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.model import RaftLog
+from miniet.memory.inspection.selection import Selection
 
 
 @dataclass(frozen=True)

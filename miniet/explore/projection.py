@@ -21,10 +21,10 @@ from miniet.common.units import KIB, MIB, counted, duration, number, rough_size
 from miniet.engine.compactor import PeriodicCompactor
 from miniet.explore.fields import Fields
 from miniet.explore.rss import SPREAD, graph_points, rss_range
-from miniet.predict import profile_of
-from miniet.predict.planned_member import BOOT_ENTRIES
-from miniet.predict.raft_log import SNAPSHOT_COUNT, LogLength, log_flags
-from miniet.predict.simulation import Sample, Simulation, write_seconds
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.planned_member import BOOT_ENTRIES
+from miniet.memory.predict.raft_log import SNAPSHOT_COUNT, LogLength, log_flags
+from miniet.memory.predict.simulation import Sample, Simulation, write_seconds
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, QUOTA_BYTES, Release
 
 _GIB: Final = 1024 * MIB

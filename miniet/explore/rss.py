@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from math import ceil
 from typing import Any, Final, Self
 
-from miniet.inspection import Inspection
 from miniet.memory.counts import Counts
-from miniet.predict import Profile
-from miniet.predict.live_heap import requests
-from miniet.predict.simulation import Sample, Simulation
+from miniet.memory.inspection import Inspection
+from miniet.memory.predict import Profile
+from miniet.memory.predict.live_heap import requests
+from miniet.memory.predict.simulation import Sample, Simulation
 from miniet.releases import LogPosition, Truncation
 from miniet.server.rpc.statistics import ServerStatistics
 

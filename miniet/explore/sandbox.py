@@ -27,9 +27,9 @@ from miniet.errors import MinietError, RequestError
 from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.rss import RssModel
+from miniet.memory.predict import profile_of
 from miniet.memory.stacks import Lines
 from miniet.pb import rpc_pb2
-from miniet.predict import profile_of
 from miniet.releases import DEFAULT_RELEASE, release_of
 
 SNAPSHOT_COUNT = 12

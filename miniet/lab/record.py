@@ -6,11 +6,11 @@ from dataclasses import replace
 from miniet.client import ClientError, EtcdClient
 from miniet.client.calls import LONG_TIMEOUT_S
 from miniet.evidence import read_capture
-from miniet.inspection.model import Inspection
 from miniet.lab.figures import byte_limit
 from miniet.lab.target import Server
 from miniet.memory.capture import Capture
-from miniet.predict import GoModel, model_of, step_capture
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.predict import GoModel, model_of, step_capture
 from miniet.report.run import Stage
 
 _ITEMS = 8

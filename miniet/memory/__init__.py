@@ -15,6 +15,10 @@ Terms: *payload* is client data that is still stored; *mapped* is the resident p
 the backend; *baseline* is RSS before the first request; *unexplained* is RSS that
 no other row accounts for.
 
-This package reads a component by its name and by the fields of its statistics. It
-imports no component.
+These modules import no component; they read one by its name and its statistics.
+Three subpackages build on them:
+
+    predict     estimates a real etcd's memory from counts or from a workload
+    datadir     reads a data directory or a snapshot file, without a server
+    inspection  lists the contents of the five structures
 """

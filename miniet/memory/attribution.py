@@ -1,12 +1,12 @@
 """Find the component that a traced block belongs to, from the block's frames.
 
 A block is attributed by its innermost frame that lies in a component's package. All
-other frames are skipped: the standard library, other libraries, `pb`, `client`, `lab`,
-`cli`, tests, and miniet's top-level modules. So the nodes of a `SortedDict` are
-attributed to the component that fills it. A block without such a frame is unattributed.
-Blocks that `memory` or `trace` allocates are also unattributed, so that measuring a
-server does not add to its size. A module's code is not attributed to the component that
-first imports it.
+other frames are skipped: the standard library, other libraries, tests, and miniet's
+other packages, such as `common`. So the nodes of a `SortedDict` are attributed to the
+component that fills it. A block without such a frame is unattributed. Blocks that a
+module directly in `memory` or `trace` allocates are also unattributed, so that
+measuring a server does not add to its size. A module's code is not attributed to the
+component that first imports it.
 
 A block thus belongs to the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
@@ -54,8 +54,7 @@ _FILE = itemgetter(0)
 
 ROOT = Path(__file__).parents[2]
 """The directory that holds the `miniet` package."""
-_MEASURING = tuple(f"{ROOT / 'miniet' / name}{os.sep}" for name in ("memory", "trace"))
-_UNOWNED = (*_MEASURING, "<frozen importlib.")
+_MEASURING = {str(ROOT / "miniet" / name) for name in ("memory", "trace")}
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
@@ -143,7 +142,7 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
             component = Component.SERVER  # the record of a put
         if component is not None:
             return component, frame
-        if frame[0].startswith(_UNOWNED):
+        if _is_measuring(frame[0]) or frame[0].startswith("<frozen importlib."):
             return None
     for user, paths in _claimed.items():
         if shown_path(frames[0][0]).startswith(paths):
@@ -166,7 +165,7 @@ def is_measurement(frames: Sequence[Frame]) -> bool:
 
 @lru_cache(maxsize=4096)
 def _is_measuring(file: str) -> bool:
-    return file.startswith(_MEASURING)
+    return file.rpartition(os.sep)[0] in _MEASURING
 
 
 @lru_cache(maxsize=4096)

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
+from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.history import KeyArray
+from miniet.memory.predict.live_heap import REVISION_BYTES
 from miniet.memory.structures import EtcdSizes
 from miniet.mvcc import TreeIndex
 from miniet.mvcc.key_index import KeyIndex
 from miniet.node.requests import ENTRY_HEADER_BYTES
-from miniet.predict import GoModel, profile_of
-from miniet.predict.history import KeyArray
-from miniet.predict.live_heap import REVISION_BYTES
 from miniet.releases import Release
 
 # Tracking a shorter array would take more memory than its compaction frees in Python.
@@ -20,7 +20,7 @@ _FOLLOWED_REVISIONS_MIN = 8
 
 
 class EtcdEstimate:
-    """Applies the model of `miniet.predict` to a node, from its last startup on.
+    """Applies the model of `miniet.memory.predict` to a node, from its last startup on.
 
     etcd's compaction only re-slices a key's array of revisions. The array keeps its
     size until it is full, even through later compactions. The model's counts describe

@@ -6,13 +6,13 @@ from dataclasses import replace
 from miniet.common.units import MIB, percent
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component, GoComponent
-from miniet.predict.component_bytes import (
+from miniet.memory.predict.component_bytes import (
     go_bytes,
     measured_bytes,
     predicted_bytes,
     profile_bytes,
 )
-from miniet.predict.prediction import Band, Prediction
+from miniet.memory.predict.prediction import Band, Prediction
 from miniet.report.sheet import Column, Scale, Sheet
 
 _BAND = (

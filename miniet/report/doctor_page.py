@@ -10,8 +10,8 @@ from miniet.doctor.limit import LIMIT_KINDS, limit_text
 from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.memory.capture import Capture, Source
-from miniet.predict.limit import MemoryLimit, Term
-from miniet.predict.prediction import Prediction
+from miniet.memory.predict.limit import MemoryLimit, Term
+from miniet.memory.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
 from miniet.report.limit import (
     flags_text,

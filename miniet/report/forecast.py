@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from miniet.common.units import counted, rough_size, size
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.predict import Band, Prediction
-from miniet.predict.raft_log import LogLength
+from miniet.memory.predict import Band, Prediction
+from miniet.memory.predict.raft_log import LogLength
 from miniet.releases import release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.labels import stage_label

@@ -6,9 +6,9 @@ from dataclasses import replace
 from miniet.common.units import MIB, counted, rough_size, size
 from miniet.doctor.limit import limit_text
 from miniet.memory.components import GoComponent
-from miniet.predict import MemoryLimit
-from miniet.predict.limit import CACHE_BYTES, STEP_BYTES, Saving, Situation, Term
-from miniet.predict.raft_log import SNAPSHOT_COUNT
+from miniet.memory.predict import MemoryLimit
+from miniet.memory.predict.limit import CACHE_BYTES, STEP_BYTES, Saving, Situation, Term
+from miniet.memory.predict.raft_log import SNAPSHOT_COUNT
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet

@@ -6,8 +6,8 @@ from miniet.common.units import duration, number, size
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.prefix_table import PrefixTable
-from miniet.predict.prediction import Prediction
 from miniet.report.doctor_page import ledger_chart
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.held import held_sheet

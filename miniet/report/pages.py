@@ -8,7 +8,7 @@ from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
-from miniet.predict.prediction import Prediction
+from miniet.memory.predict.prediction import Prediction
 from miniet.report.costs import component_sheet, process_of_go_sheet
 from miniet.report.document import (
     Block,

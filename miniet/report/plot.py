@@ -16,7 +16,7 @@ from miniet.compat.deprecated import keep_old_names
 from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component
-from miniet.predict.prediction import Band
+from miniet.memory.predict.prediction import Band
 from miniet.report.labels import stage_label
 from miniet.report.palette import COLOURS
 from miniet.report.run import BYTES, Chart, Run, Variant

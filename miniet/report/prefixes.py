@@ -8,9 +8,9 @@ from miniet.doctor.thresholds import FLOOR_BYTES
 from miniet.evidence.model import KeyFacts, KeySize
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
+from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.prefix_table import KUBERNETES, PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
-from miniet.predict import GoModel, profile_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
 

@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from miniet.common.units import number, rough_size, size
-from miniet.inspection.model import Inspection
 from miniet.memory.capture import Capture
-from miniet.predict.prediction import Prediction
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.predict.prediction import Prediction
 
 BYTES = "bytes"
 

@@ -8,10 +8,10 @@ from miniet.compat.deprecated import keep_old_names
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
-from miniet.inspection.model import Inspection
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.predict import Band
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.predict import Band
 from miniet.report.labels import stage_label
 from miniet.report.palette import COLOURS
 from miniet.report.run import Series, Variant

@@ -8,8 +8,8 @@ from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
+from miniet.memory.predict.prediction import Prediction
 from miniet.memory.process import ProcessMemory
-from miniet.predict.prediction import Prediction
 from miniet.report.costs import error_text
 from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant

@@ -54,8 +54,8 @@ else:
     NEW_EVENT_LOOP = uvloop.new_event_loop
 
 if TYPE_CHECKING:
-    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
+    from miniet.memory.inspection.model import Inspection
     from miniet.memory.process import ProcessMemory
     from miniet.server.cluster import ClusterPort, Joined
     from miniet.server.member.memory import MemoryReader
@@ -197,7 +197,7 @@ class Node:
         """
         # The first import takes too long for the event loop.
         await in_thread(partial(import_module, "miniet.server.member.inspector"))
-        from miniet.inspection.selection import Selection
+        from miniet.memory.inspection.selection import Selection
         from miniet.server.member.inspector import inspect_member
 
         self._check_running()

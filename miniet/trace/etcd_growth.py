@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from miniet.common.units import MIB
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
-from miniet.predict.process import stacks
+from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.process import stacks
 from miniet.trace.key_tally import Name
 
 GARBAGE_FACTOR = 2

@@ -9,8 +9,8 @@ import miniet
 from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.evidence import collect
+from miniet.memory.predict.limit import Term
 from miniet.pb.rpc_pb2 import TxnRequest
-from miniet.predict.limit import Term
 from tests.support.binaries import find_binary
 
 pytestmark = pytest.mark.etcd

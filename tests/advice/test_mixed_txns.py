@@ -7,7 +7,7 @@ import pytest
 import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence import collect
-from miniet.predict.limit import LEARNT_ENTRIES, Term
+from miniet.memory.predict.limit import LEARNT_ENTRIES, Term
 from miniet.releases import CURRENT
 from tests.advice.test_entry_count import cluster_of, guarded_txn
 

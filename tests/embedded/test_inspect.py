@@ -13,10 +13,10 @@ from miniet.client import ClientError
 from miniet.client.slow import SlowClient
 from miniet.client.watch import watcher_of
 from miniet.common.units import KIB, MIB
-from miniet.inspection import live_store
-from miniet.inspection.files import inspect_files
-from miniet.inspection.selection import Selection
 from miniet.memory.components import Component
+from miniet.memory.inspection import live_store
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import Selection
 from miniet.pb import rpc_pb2
 from tests.support.proc import needs_proc
 from tests.support.served import wait_until

@@ -13,12 +13,12 @@ import pytest
 
 from miniet.common.units import KIB
 from miniet.engine.requests import RequestKind
-from miniet.inspection.model import Structure
-from miniet.inspection.sizes import sizes
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
+from miniet.memory.inspection.model import Structure
+from miniet.memory.inspection.sizes import sizes
 from miniet.pb import rpc_pb2
 from miniet.watch import WatchCreate
 from tests.support.driven_member import driven_member

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 import miniet
 from miniet.client import ClientError
 from miniet.common.keys import key_text
-from miniet.inspection.files import inspect_files
-from miniet.inspection.selection import Selection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import Selection
 from miniet.releases import release_of
 from miniet.testing.api import DeleteRange, Put, Refused, Txn
 from miniet.testing.model import Model, in_range

@@ -6,8 +6,8 @@ import pytest
 
 from miniet.client import EtcdClient
 from miniet.evidence.endpoint.raft_log import LogRule
-from miniet.predict import PlannedMember, profile_of
-from miniet.predict.raft_log import LogLength
+from miniet.memory.predict import PlannedMember, profile_of
+from miniet.memory.predict.raft_log import LogLength
 from miniet.releases import CURRENT, LogPosition, release_of
 from tests.support.binaries import find_binary
 from tests.support.engine_rig import EngineRig

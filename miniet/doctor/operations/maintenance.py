@@ -6,7 +6,7 @@ from miniet.common.units import counted, size, utc
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
-from miniet.predict.limit import DEFRAGMENTED_COPIES
+from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 
 def _defragmentation(facts: Facts) -> Activity:

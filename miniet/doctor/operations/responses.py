@@ -14,7 +14,7 @@ from miniet.doctor.thresholds import (
     STUCK_RANGES,
 )
 from miniet.evidence.model import RequestGroup
-from miniet.predict.calibration import READ_COPIES
+from miniet.memory.predict.calibration import READ_COPIES
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
 """Round page sizes, from Kubernetes' own down."""

@@ -8,14 +8,10 @@ from contextlib import closing, suppress
 from itertools import compress
 from pathlib import Path
 
-from miniet import datadir
 from miniet.backend import BackendDamagedError, open_tree_file
 from miniet.common.protowire import LENGTH_DELIMITED, read_varint
 from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET
 from miniet.common.system import is_in_memory
-from miniet.datadir.place import find_place
-from miniet.datadir.reader import read_without_database
-from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
 from miniet.evidence.endpoint.raft_log import list_snapshots
 from miniet.evidence.entry_sizes import (
@@ -38,6 +34,10 @@ from miniet.evidence.model import (
     WalWrites,
 )
 from miniet.evidence.options import Options
+from miniet.memory import datadir
+from miniet.memory.datadir.place import find_place
+from miniet.memory.datadir.reader import read_without_database
+from miniet.memory.datadir.revisions import RevisionCounter, lease_set
 from miniet.wal.segment import list_segments
 from miniet.wal.sizes import entry_heads, entry_sizes
 

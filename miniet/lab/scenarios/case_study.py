@@ -30,9 +30,9 @@ from miniet.lab.target import BYTE_LIMIT_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
-from miniet.predict.profiles import Profile
-from miniet.predict.raft_log import LogLength, log_flags
+from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.profiles import Profile
+from miniet.memory.predict.raft_log import LogLength, log_flags
 from miniet.releases import DEFAULT_RELEASE, release_of
 from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.report.labels import stage_label

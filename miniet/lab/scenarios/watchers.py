@@ -19,8 +19,8 @@ from miniet.lab.subject import Subject
 from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
-from miniet.predict import profile_of
-from miniet.predict.process import stacks
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.process import stacks
 from miniet.releases import release_of
 from miniet.report.run import Chart, Series, Stage, Variant
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
-from miniet.predict.prediction import Prediction
+from miniet.memory.predict.prediction import Prediction
 from miniet.report.document import Document
 from miniet.report.html.flame import Flame, growth_flames
 from miniet.report.html.page import Page

@@ -7,8 +7,8 @@ from typing import Literal
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Part
 from miniet.doctor.timeline import Timeline
-from miniet.inspection.model import Inspection
-from miniet.predict import Band
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.predict import Band
 from miniet.report.document import Block
 from miniet.report.html.flame import Flame
 from miniet.report.run import Chart

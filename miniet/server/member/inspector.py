@@ -7,12 +7,12 @@ from pathlib import Path
 
 from miniet.clock import time
 from miniet.common.version import MINIET_VERSION
-from miniet.inspection.disk import list_disk
-from miniet.inspection.live import LiveScan
-from miniet.inspection.model import Inspection
-from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
+from miniet.memory.inspection.disk import list_disk
+from miniet.memory.inspection.live import LiveScan
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.inspection.selection import Selection
 from miniet.memory.process import read_mapped_bytes
 from miniet.server.member.bootstrap import BuiltMember, wal_directory_of
 from miniet.server.member.driver import Driver

@@ -251,10 +251,12 @@ class MemoryReader:
     async def _unread(self) -> tuple[int, int]:
         """Count the events that only etcd would have read, and their bytes."""
         # The first import takes too long for the event loop.
-        await in_thread(partial(import_module, "miniet.inspection.live_watchers"))
-        from miniet.inspection.holders import Amount
-        from miniet.inspection.live_watchers import WatcherScan
-        from miniet.inspection.selection import Selection
+        await in_thread(
+            partial(import_module, "miniet.memory.inspection.live_watchers")
+        )
+        from miniet.memory.inspection.holders import Amount
+        from miniet.memory.inspection.live_watchers import WatcherScan
+        from miniet.memory.inspection.selection import Selection
 
         scan = WatcherScan(self._driver.engine.watch, Selection(None, False, 1))
         await self._driver.run(scan.backlog_steps(backlog := Amount()))

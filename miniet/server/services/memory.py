@@ -11,7 +11,7 @@ from miniet.server.rpc.workers import in_thread
 from miniet.server.services.callers import Callers
 
 if TYPE_CHECKING:
-    from miniet.inspection.model import Inspection
+    from miniet.memory.inspection.model import Inspection
     from miniet.server.member.memory import MemoryReader
 
 

@@ -28,7 +28,7 @@ from miniet.evidence.endpoint.etcd_counts import count
 from miniet.evidence.endpoint.etcd_server import EtcdServer
 from miniet.evidence.endpoint.go_heap import read_heap
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
+from miniet.memory.predict import GoModel, profile_of
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

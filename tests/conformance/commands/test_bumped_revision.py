@@ -8,7 +8,7 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.datadir import read
+from miniet.memory.datadir import read
 from miniet.pb import rpc_pb2
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd

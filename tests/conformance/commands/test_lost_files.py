@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.datadir import read
+from miniet.memory.datadir import read
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import NotReady

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from miniet.datadir import read
 from miniet.memory.capture import Source
+from miniet.memory.datadir import read
 from miniet.memory.prefixes import PrefixTally
 from tests.support.api_client import ApiClient
 from tests.support.binaries import find_binary

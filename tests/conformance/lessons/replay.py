@@ -24,11 +24,11 @@ from miniet.explore.explorer import Explorer
 from miniet.explore.fields import Fields
 from miniet.explore.lessons import LESSONS
 from miniet.explore.sandbox import ROWS, Sandbox
-from miniet.inspection.files import inspect_files
-from miniet.inspection.selection import Selection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import Selection
+from miniet.memory.predict.calibration import GIVEN_BACK_S
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
-from miniet.predict.calibration import GIVEN_BACK_S
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
 

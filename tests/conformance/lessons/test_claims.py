@@ -38,8 +38,8 @@ from miniet.explore import actions
 from miniet.explore.fields import Fields
 from miniet.explore.lessons import LESSONS
 from miniet.explore.projection import project
-from miniet.inspection.files import inspect_files
-from miniet.inspection.selection import Selection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.selection import Selection
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import (
     AuthUserAddRequest,

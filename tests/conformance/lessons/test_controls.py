@@ -24,8 +24,8 @@ from miniet.clock import ManualClock
 from miniet.common.units import MIB
 from miniet.engine.compactor import PeriodicCompactor
 from miniet.explore.projection import CONTROLS, Settings, project
+from miniet.memory.predict.simulation import write_seconds
 from miniet.memory.process import read_process
-from miniet.predict.simulation import write_seconds
 from miniet.releases import DEFAULT_RELEASE
 from tests.conformance.lessons.replay import EtcdSandbox
 from tests.support.binaries import find_binary

@@ -10,7 +10,7 @@ from statistics import median
 import pytest
 
 from miniet.explore.lessons import LESSONS
-from miniet.inspection import Inspection
+from miniet.memory.inspection import Inspection
 from miniet.releases import CURRENT, DEFAULT_RELEASE
 from tests.conformance.lessons.replay import replay
 from tests.support.binaries import find_binary

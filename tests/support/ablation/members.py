@@ -29,8 +29,8 @@ from miniet.evidence import Evidence, collect
 from miniet.evidence.disk import stored
 from miniet.evidence.etcd_flags import Settings
 from miniet.evidence.series import ALARMS
+from miniet.memory.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.pb import rpc_pb2
-from miniet.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.releases import CURRENT, release_of
 from tests.support.ablation.background import draw_kinds, send_background
 from tests.support.ablation.unstored import LOADS, V2_RELEASES, send_unstored

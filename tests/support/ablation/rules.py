@@ -6,7 +6,7 @@ from dataclasses import replace
 from miniet.common.units import MIB
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.finding import Confidence
-from miniet.predict.limit import LEARNT_ENTRIES, Term
+from miniet.memory.predict.limit import LEARNT_ENTRIES, Term
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from miniet.backend import Backend, BackendDamagedError, open_tree_file
-from miniet.datadir import read
 from miniet.memory.capture import Capture
+from miniet.memory.datadir import read
 from tests.unit.datadir.test_reader import snapshot_of
 
 PAGE = 4096

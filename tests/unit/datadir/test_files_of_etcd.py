@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.datadir import read
+from miniet.memory.datadir import read
 from miniet.memory.prefixes import PrefixTally
 from tests.unit.datadir.data.make import DATA
 

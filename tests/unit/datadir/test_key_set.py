@@ -3,7 +3,7 @@
 import random
 import sys
 
-from miniet.datadir.key_set import KeySet
+from miniet.memory.datadir.key_set import KeySet
 
 
 def test_key_is_new_once() -> None:

@@ -7,8 +7,8 @@ import os
 import pytest
 
 from miniet.backend import BackendDamagedError
-from miniet.datadir import NoDataError, NotADatabaseError, log, read
-from miniet.datadir.place import find_place
+from miniet.memory.datadir import NoDataError, NotADatabaseError, log, read
+from miniet.memory.datadir.place import find_place
 from miniet.wal import WalContents, WalMissingError
 from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.datadir.test_reader import snapshot_of

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from miniet.backend import Backend, BackendDamagedError, BoltSnapshot
-from miniet.datadir import NoDataError, read
 from miniet.memory.capture import Capture, Source
+from miniet.memory.datadir import NoDataError, read
 from miniet.memory.prefixes import PrefixCounts, PrefixTally
 from tests.support.fingerprint import fingerprint
 from tests.unit.datadir.conftest import counts_of_start

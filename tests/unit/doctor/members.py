@@ -15,7 +15,7 @@ from miniet.evidence.model import (
     LogEvent,
     Setting,
 )
-from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
+from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page

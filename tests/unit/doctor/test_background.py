@@ -10,8 +10,8 @@ from miniet.doctor.causes import _writes
 from miniet.doctor.facts import Facts
 from miniet.evidence.disk.stored import read_wal
 from miniet.evidence.logfiles.digest import read_log
+from miniet.memory.predict.limit import Term
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
-from miniet.predict.limit import Term
 from miniet.raft import Entry
 from tests.support.ablation.background import KINDS, NOT_DRAWN
 from tests.unit.doctor.members import (

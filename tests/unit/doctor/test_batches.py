@@ -15,7 +15,7 @@ from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.merge import merge
 from miniet.evidence.model import Kind
 from miniet.memory.files import Damage, Files
-from miniet.predict.planned_member import pair_bytes
+from miniet.memory.predict.planned_member import pair_bytes
 from tests.support.ablation.rules import DEMAND, WITHHELD
 from tests.unit.doctor.members import page, scraped
 

@@ -8,9 +8,9 @@ import miniet
 from miniet.common.units import MIB
 from miniet.doctor.facts import Facts
 from miniet.evidence.disk.stored import read_wal
+from miniet.memory.predict.limit import Term
 from miniet.pb.etcdserver_pb2 import Request
 from miniet.pb.raft_pb2 import ConfChange
-from miniet.predict.limit import Term
 from miniet.raft import Entry, EntryType
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.text import write

@@ -12,7 +12,7 @@ from miniet.doctor.container_findings import page_cache
 from miniet.doctor.finding import Severity
 from miniet.doctor.remedies import apply, change_settings, regular_compaction
 from miniet.evidence.model import HeapProfile, HeapStack
-from miniet.predict.limit import Term
+from miniet.memory.predict.limit import Term
 from tests.unit.doctor.members import causes, configured, first, page, read, scraped
 from tests.unit.doctor.test_clients import ENCODED
 from tests.unit.doctor.test_container import contained

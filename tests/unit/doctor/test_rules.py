@@ -17,9 +17,9 @@ from miniet.evidence.model import (
     Share,
     WalFacts,
 )
+from miniet.memory.predict.raft_log import LogLength
 from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.prefixes import PrefixCounts
-from miniet.predict.raft_log import LogLength
 from miniet.releases import release_of
 from tests.unit.doctor.members import (
     causes,

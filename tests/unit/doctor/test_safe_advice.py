@@ -18,9 +18,9 @@ from miniet.evidence.model import (
 )
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
+from miniet.memory.predict.limit import Situation, Term
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
-from miniet.predict.limit import Situation, Term
 from tests.unit.doctor.members import (
     configured,
     first,

@@ -13,9 +13,9 @@ from miniet.doctor.finding import by_hand
 from miniet.doctor.step_memory import with_precondition
 from miniet.doctor.what_if import present_scenario, what_if
 from miniet.evidence.model import KeyFacts, RecordSizes
+from miniet.memory.predict.limit import Situation
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
-from miniet.predict.limit import Situation
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
 from miniet.report.text import write

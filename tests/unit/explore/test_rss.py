@@ -13,7 +13,7 @@ from miniet.explore.projection import project
 from miniet.lab import Options
 from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study
-from miniet.predict import predict_capture
+from miniet.memory.predict import predict_capture
 from tests.conformance.lessons.histories import history_of
 from tests.conformance.lessons.replay import BOXES, untraced_explorer
 

@@ -1,10 +1,10 @@
 """Watchers are listed with their state and the events that wait for them."""
 
 from miniet.common.steps import finish
-from miniet.inspection.holders import Amount
-from miniet.inspection.live_watchers import WatcherScan
-from miniet.inspection.model import Size
-from miniet.inspection.selection import Selection
+from miniet.memory.inspection.holders import Amount
+from miniet.memory.inspection.live_watchers import WatcherScan
+from miniet.memory.inspection.model import Size
+from miniet.memory.inspection.selection import Selection
 from tests.support.watch_rig import Rig
 
 

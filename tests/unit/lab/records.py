@@ -7,8 +7,8 @@ from typing import Any
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
+from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.process import ProcessMemory
-from miniet.predict import GoModel, profile_of
 from miniet.report.run import Stage, Variant
 
 MIB = 1 << 20

@@ -9,8 +9,8 @@ from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.health import Health, Member
+from miniet.memory.predict import GoModel, predict_capture, profile_of, under_release
 from miniet.memory.process import ProcessMemory
-from miniet.predict import GoModel, predict_capture, profile_of, under_release
 
 MIB = 2**20
 CAPTURE = Capture(

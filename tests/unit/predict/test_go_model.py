@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
-from miniet.predict.go_model import WIDTH_MAX
+from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.go_model import WIDTH_MAX
 
 MIB = 2**20
 LOADED = Counts(

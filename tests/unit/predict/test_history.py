@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from miniet.memory.counts import Counts
-from miniet.predict import profile_of
-from miniet.predict.history import History
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.history import History
 
 KEYS = 1_000
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from miniet.memory.counts import Counts
-from miniet.predict import MemoryLimit, Workload, memory_limit, profile_of
-from miniet.predict.limit import Observed, Situation
+from miniet.memory.predict import MemoryLimit, Workload, memory_limit, profile_of
+from miniet.memory.predict.limit import Observed, Situation
 
 MIB = 2**20
 

@@ -6,8 +6,8 @@ import pytest
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
-from miniet.predict.prediction import Band
+from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.prediction import Band
 
 MIB = 2**20
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from miniet.memory.counts import Counts
-from miniet.predict.mapped_pages import MappedPages
+from miniet.memory.predict.mapped_pages import MappedPages
 
 MIB = 2**20
 LOADED = Counts(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniet.predict import PlannedMember, profile_of
-from miniet.predict.planned_member import BOOT_ENTRIES, pair_bytes
+from miniet.memory.predict import PlannedMember, profile_of
+from miniet.memory.predict.planned_member import BOOT_ENTRIES, pair_bytes
 
 MIB = 2**20
 

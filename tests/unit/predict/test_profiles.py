@@ -2,7 +2,7 @@ import pytest
 
 from miniet.memory.components import COUNTERPARTS, Component, GoComponent
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, profile_of
+from miniet.memory.predict import GoModel, profile_of
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.common.units import MIB
-from miniet.predict.raft_log import LogLength, Replication, WriteRate, advise_flags
+from miniet.memory.predict.raft_log import (
+    LogLength,
+    Replication,
+    WriteRate,
+    advise_flags,
+)
 from miniet.releases import LogPosition, release_of
 
 FLAG = "snapshot-catchup-entries"

@@ -7,11 +7,11 @@ from random import Random
 import pytest
 
 from miniet.common.units import KIB, MIB
-from miniet.predict import GoModel, Workload, profile_of
-from miniet.predict.bolt_file import BoltFile
-from miniet.predict.collector import Collector
-from miniet.predict.planned_member import BOOT_ENTRIES
-from miniet.predict.simulation import Simulation
+from miniet.memory.predict import GoModel, Workload, profile_of
+from miniet.memory.predict.bolt_file import BoltFile
+from miniet.memory.predict.collector import Collector
+from miniet.memory.predict.planned_member import BOOT_ENTRIES
+from miniet.memory.predict.simulation import Simulation
 
 
 def loaded(puts=16, size=MIB):

@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from miniet.predict import Workload, profile_of
-from miniet.predict.workload import parse_size
+from miniet.memory.predict import Workload, profile_of
+from miniet.memory.predict.workload import parse_size
 
 
 def names(workload: Workload) -> list[str]:

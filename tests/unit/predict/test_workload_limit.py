@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from miniet.cli.predict import command
 from miniet.common.units import MIB
-from miniet.predict import Workload
+from miniet.memory.predict import Workload
 
 LOAD = {
     "puts": 3e6,

@@ -6,11 +6,11 @@ from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
+from miniet.memory.predict.prediction import Band, Prediction
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Line, Traced
-from miniet.predict.prediction import Band, Prediction
 from miniet.report.run import Run, Stage, Table, Variant
 
 MIB = 1 << 20

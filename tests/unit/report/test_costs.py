@@ -1,6 +1,6 @@
 import pytest
 
-from miniet.predict.prediction import Band
+from miniet.memory.predict.prediction import Band
 from miniet.report.costs import error_text
 
 MIB = 1 << 20

@@ -10,7 +10,7 @@ from miniet.doctor.finding import Finding
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm
-from miniet.predict.prediction import Prediction
+from miniet.memory.predict.prediction import Prediction
 from tests.unit.report.ill_members import (
     AT_QUOTA,
     AUTOMATIC,

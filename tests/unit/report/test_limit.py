@@ -1,7 +1,7 @@
 """The page on the memory limit: what it says, and that its YAML can be pasted."""
 
 from miniet.memory.counts import Counts
-from miniet.predict import memory_limit, profile_of
+from miniet.memory.predict import memory_limit, profile_of
 from miniet.report import text
 from miniet.report.limit import limit_page, limit_verdict, settings
 

@@ -1,0 +1,192 @@
+"""Counts revisions as the index and the lessor of a started server would hold them.
+
+Records come newest first: the first record of a key is its current value, all later
+records are its history. So it is enough to remember which keys were seen (`KeySet`).
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from miniet.common.protowire import read_varint
+from miniet.memory.datadir.key_set import KeySet
+from miniet.memory.datadir.visitor import Visitor
+from miniet.memory.prefixes import PrefixTally
+from miniet.mvcc.revision import parse_revision_key
+
+_KEY_TAG: Final = 0x0A
+_TOMBSTONE_KEY_BYTES: Final = 18
+_MAIN_BYTES: Final = 8
+
+_AFTER_KEY: Final = re.compile(
+    rb"\x10NUMBER\x18NUMBER\x20NUMBER(?:\x2a(NUMBER))?".replace(
+        b"NUMBER", rb"[\x80-\xff]*[\x00-\x7f]"
+    )
+)
+"""Fields of `mvccpb.KeyValue` after the key: three numbers, then the value's size."""
+_LEASE_TAG: Final = 0x30
+
+
+@dataclass(slots=True)
+class KeyCounts:
+    """Counts of the keys that a server holds after a start; fields as in `Counts`."""
+
+    key_count: int = 0
+    index_key_count: int = 0
+    index_key_bytes: int = 0
+    index_generation_count: int = 0
+    index_revision_count: int = 0
+    newest_revision: int = 1
+    keyed_lease_count: int = 0
+    attached_key_count: int = 0
+    attached_key_bytes: int = 0
+
+
+class RevisionCounter:
+    """Counts records, newest first.
+
+    Args:
+        compacted: revision of the last finished compaction; -1 without any. If a key
+            was deleted at or before it, only the deletion may be left of the key.
+        keeps_deletes: whether a start puts such deletions into the index.
+        leases: ids of the existing leases, 8 bytes each.
+    """
+
+    def __init__(
+        self,
+        compacted: int,
+        *,
+        keeps_deletes: bool,
+        leases: KeySet,
+        tally: PrefixTally | None,
+        visitor: Visitor | None = None,
+    ) -> None:
+        self._visitor = visitor
+        self.counts = KeyCounts()
+        self._compacted = compacted
+        self._keeps_deletes = keeps_deletes
+        self._leases = leases
+        self._tally = tally
+        self._keys = KeySet()
+        self._keyed_leases = KeySet()
+
+    def add(self, revision: bytes, record: bytes) -> None:
+        """Count one record.
+
+        Raises:
+            ValueError: `record` is not a valid record of a key.
+        """
+        if not record and len(revision) != _TOMBSTONE_KEY_BYTES:
+            return  # written by `etcdutl snapshot restore --bump-revision`
+        name, end = _read_name(record)
+        if len(revision) == _TOMBSTONE_KEY_BYTES:
+            is_last = self._add_deletion(revision, name)
+            if self._visitor is not None:
+                self._visitor.record(revision, record, name, is_last)
+            return
+        found = _AFTER_KEY.match(record, end)
+        if found is None:
+            raise ValueError("the database record is not a key-value pair")
+        value_bytes = 0 if found[1] is None else read_varint(found[1], 0)[0]
+        value_end = found.end() + value_bytes
+        if value_end > len(record):
+            raise ValueError("the key-value record is truncated inside its value")
+        counts = self.counts
+        counts.index_revision_count += 1
+        is_newest = self._keys.add(name)
+        if is_newest:
+            if counts.newest_revision == 1:
+                counts.newest_revision = _main(revision)
+            counts.key_count += 1
+            self._add_index_key(name)
+        is_leased = is_newest and value_end < len(record)
+        if is_leased:
+            is_leased = self._attach(name, record, value_end)
+        if self._visitor is not None:
+            self._visitor.record(revision, record, name, is_newest)
+        if self._tally is None:
+            return
+        row = self._tally.row(name)
+        if is_newest:
+            row.key_count += 1
+            row.key_bytes += len(name)
+            row.value_bytes += value_bytes
+            row.leased_key_count += is_leased
+            self._tally.note_value(name, value_bytes)
+        else:
+            self._tally.note_history(name, value_bytes)
+            row.old_revision_count += 1
+            row.old_revision_bytes += len(name) + value_bytes
+
+    def _add_deletion(self, revision: bytes, name: bytes) -> bool | None:
+        """Count a tombstone; return `is_newest` as `Visitor.record` takes it."""
+        counts = self.counts
+        main = _main(revision)
+        if counts.newest_revision == 1:
+            counts.newest_revision = main
+        if main <= self._compacted and not self._keeps_deletes:
+            return None
+        counts.index_revision_count += 1
+        counts.index_generation_count += 1
+        is_newest = self._keys.add(name)
+        if is_newest:
+            self._add_index_key(name)
+        if self._tally is not None:
+            row = self._tally.row(name)
+            row.deleted_key_count += is_newest
+            row.deleted_key_bytes += is_newest * len(name)
+            row.old_revision_count += 1
+            row.old_revision_bytes += len(name)
+        return is_newest
+
+    def _add_index_key(self, name: bytes) -> None:
+        counts = self.counts
+        counts.index_key_count += 1
+        counts.index_key_bytes += len(name)
+        counts.index_generation_count += 1
+
+    def _attach(self, name: bytes, record: bytes, position: int) -> bool:
+        """Count a key with a lease; return False if the lease no longer exists."""
+        if record[position] != _LEASE_TAG:
+            raise ValueError("the key-value record has an unknown field")
+        lease = read_varint(record, position + 1)[0].to_bytes(8, "big")
+        if lease not in self._leases:
+            return False
+        counts = self.counts
+        counts.keyed_lease_count += self._keyed_leases.add(lease)
+        counts.attached_key_count += 1
+        counts.attached_key_bytes += len(name)
+        return True
+
+
+def lease_set(ids: Iterable[bytes]) -> tuple[KeySet, int]:
+    """Return a set of the lease ids, and their number."""
+    leases = KeySet()
+    return leases, sum(map(leases.add, ids))
+
+
+def is_revision(key: bytes) -> bool:
+    """Tell whether `key` is an encoded revision, a key of the bucket `key`."""
+    try:
+        parse_revision_key(key)
+    except ValueError:
+        return False
+    return True
+
+
+def _read_name(record: bytes) -> tuple[bytes, int]:
+    """Return the key of a record, and the position after it."""
+    if len(record) < 3 or record[0] != _KEY_TAG:
+        raise ValueError("the key-value record has no key")
+    size, start = record[1], 2
+    if size > 127:
+        size, start = read_varint(record, 1)
+    end = start + size
+    if end > len(record):
+        raise ValueError("the key-value record is truncated inside its key")
+    return record[start:end], end
+
+
+def _main(revision: bytes) -> int:
+    return int.from_bytes(revision[:_MAIN_BYTES], "big")

@@ -1,0 +1,92 @@
+"""`BoltFile`: simulates the size and the resident part of bbolt's file, per commit.
+
+bbolt writes with system calls, and reads through a memory map. So a page counts toward
+RSS only once it has been read.
+
+Source: bbolt 1.4, node.go (split, spill) and db.go (allocate, grow).
+"""
+
+from collections import deque
+from collections.abc import Sequence
+
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.mapped_pages import defragmented_length
+
+LEAF_VALUES = 3
+"""The last leaf has two to four values, however large: bbolt splits it at five."""
+REUSED_SHARE = 0.6
+"""The share of a freed leaf that is reused, fitted to measurements. It is below 1
+because a leaf needs adjacent pages."""
+TOUCHED_SHARE = 1.3
+"""Bytes that become resident per byte read, fitted to measurements. Linux maps whole
+runs of cached pages, not only the page that was read."""
+
+
+class BoltFile:
+    """The backend of a new member. Sizes are bytes.
+
+    Args:
+        step: how far the file grows beyond its last page.
+    """
+
+    def __init__(self, step: int) -> None:
+        self.size = 0.0
+        """The size of all pages that were ever written: etcd's DbSize."""
+        self.resident = 0.0
+        self.length = float(step)
+        """The file size that `ls` shows, including the unused space at the end."""
+        self._step = step
+        self._opened = self._free = self._leaf_max = 0.0
+        self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
+
+    @property
+    def leaf(self) -> float:
+        """The size of the last leaf, to which each new revision is appended."""
+        return sum(self._leaf)
+
+    @property
+    def resident_range(self) -> tuple[int, int]:
+        """The lower and upper bounds of `resident`, which depends on commit timing."""
+        most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened)
+        least = min(self._opened, self.size - self._free)
+        return round(least), round(most + fitted.FAULT_BYTES)
+
+    def commit(self, values: Sequence[float]) -> None:
+        """Read the last leaf, and write it to other pages with the new values."""
+        written = self.leaf + sum(values)
+        reused = min(self._free, written)
+        self.size += written - reused
+        self._free += REUSED_SHARE * self.leaf - reused
+        if self.size > self.length:
+            self.length = self.size + self._step
+        self._touch(TOUCHED_SHARE * (self.leaf + fitted.FAULT_BYTES))
+        self._leaf.extend(values)
+        self._leaf_max = max(self._leaf_max, self.leaf)
+
+    def read(self, share: float) -> None:
+        """Simulate reading a fraction of the records, which makes them resident."""
+        self._touch(min(1, share) * max(0, self.size - self.resident))
+
+    def compact(self, in_use: float, read_share: float = 1) -> None:
+        """Read the records up to a revision, and free the pages of the old ones."""
+        self.read(read_share)
+        self._free = max(self._free, self.size - in_use)
+        while self.leaf > in_use:
+            self._leaf.popleft()
+
+    def replace(self, size: float, *, is_defragmented: bool) -> None:
+        """Replace the file with a defragmented copy or the leader's snapshot."""
+        if is_defragmented:
+            self.size, self._free = size, 0
+            self.length = defragmented_length(round(size), self._step)
+        else:  # the leader's file has an old copy of its last leaf, too
+            self._free = self.leaf
+            self.size = self.length = size + self.leaf
+        self.open()
+
+    def open(self) -> None:
+        """Map the whole file, even its unused end (`MAP_POPULATE`)."""
+        self.resident = self._opened = self.length
+
+    def _touch(self, size: float) -> None:
+        self.resident = min(self.resident + size, max(self.size, self._opened))

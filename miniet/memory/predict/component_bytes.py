@@ -1,0 +1,32 @@
+"""Bytes of a component in etcd: predicted, or measured by its heap profile."""
+
+from collections.abc import Sequence
+
+from miniet.memory.capture import Capture
+from miniet.memory.components import COUNTERPARTS, Component
+from miniet.memory.predict.prediction import Band, Prediction
+
+
+def go_bytes(prediction: Prediction | None, component: Component) -> Band | None:
+    """Return the predicted bytes of a component in etcd."""
+    return predicted_bytes(prediction, COUNTERPARTS[component])
+
+
+def profile_bytes(capture: Capture, component: Component) -> int | None:
+    """Return the bytes of a component by Go's heap profile."""
+    return measured_bytes(capture, COUNTERPARTS[component])
+
+
+def measured_bytes(capture: Capture, parts: Sequence[str]) -> int | None:
+    """Return the bytes of Go components in the heap profile."""
+    if capture.go is None or capture.go.bytes_by_component is None:
+        return None
+    return sum(capture.go.bytes_by_component.get(part, 0) for part in parts)
+
+
+def predicted_bytes(prediction: Prediction | None, parts: Sequence[str]) -> Band | None:
+    """Return the predicted bytes of Go components."""
+    if prediction is None:
+        return None
+    bands = [prediction.components.get(part, Band(0, 0, 0)) for part in parts]
+    return sum(bands, Band(0, 0, 0))

@@ -1,0 +1,221 @@
+"""`GoModel`: predict an etcd's memory, step by step through the process's life."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Self
+
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
+from miniet.memory.go_numbers import go_integer
+from miniet.memory.predict.heap_pages import HeapPages
+from miniet.memory.predict.history import History
+from miniet.memory.predict.live_heap import around, exactly, live_heap
+from miniet.memory.predict.mapped_pages import MappedPages
+from miniet.memory.predict.prediction import Band, Prediction
+from miniet.memory.predict.process import (
+    burst,
+    churn,
+    dropped,
+    heap_in_use,
+    outside_heap,
+    settled_bytes,
+    stacks,
+)
+from miniet.memory.predict.profiles import Profile
+
+PROFILE_NOISE = 0.15
+"""Error of a component's size in a heap profile, which is sampled; for 20 MiB."""
+_POWERS = {None: 0, "K": 10, "M": 20, "G": 30, "T": 40}
+WIDTH_MAX = 2.4
+"""Highest ratio of high to low in a band of RSS: a wider band would say nothing."""
+
+
+class GoModel:
+    """Model of one etcd process: call `step` with its counts at each later moment.
+
+    ::
+
+        model = GoModel(profile_of("3.4"))
+        model.step(loaded)
+        model.step(compacted)
+        model.step(compacted, idle_s=60)
+
+    With a single step, the model assumes the shortest way to the counts: one load and
+    one compaction. Memory: a few numbers.
+    """
+
+    def __init__(
+        self,
+        profile: Profile,
+        *,
+        gogc: int = 100,
+        madvdontneed: int | None = None,
+        peer_count: int = 0,
+        snapshot_count: int | None = None,
+        go_limit_bytes: int | None = None,
+    ) -> None:
+        """Begin with a process that has just been started.
+
+        Args:
+            gogc: the process's GOGC variable.
+            madvdontneed: the setting in its GODEBUG, 0 or 1; None for the default.
+            peer_count: other members of its cluster.
+            snapshot_count: its --snapshot-count; None for the release's default.
+            go_limit_bytes: its GOMEMLIMIT; None for no limit.
+        """
+        self._profile = profile
+        self._peer_count = peer_count
+        self._rule = profile.release.truncation(snapshot_count or None)
+        keeps = profile.go.keeps_freed_pages
+        if madvdontneed is not None:
+            keeps = madvdontneed == 0
+        self._history = History(profile)
+        self._heap = HeapPages(
+            gogc,
+            keeps_freed=keeps,
+            kept_share=profile.go.kept_share,
+            limit_bytes=go_limit_bytes if profile.go.has_memory_limit else None,
+        )
+        self._mapped = MappedPages(profile.release.file_step_bytes)
+        self._before = Counts()
+        self._is_restarted = False
+        self._rested_s = 0.0
+
+    @classmethod
+    def of_flags(
+        cls, profile: Profile, flags: Mapping[str, str], *, peer_count: int = 0
+    ) -> Self:
+        """Begin with a process that has the flags and variables of a `Capture`.
+
+        A setting that is missing, or that Go would refuse, has its default.
+        """
+        settings = flags.get("GODEBUG", "").split(",")
+        debug = dict(setting.partition("=")[::2] for setting in settings)
+        return cls(
+            profile,
+            gogc=parse_gogc(flags.get("GOGC", "")) or 100,
+            madvdontneed=go_integer(debug.get("madvdontneed", "")),
+            peer_count=peer_count,
+            snapshot_count=go_integer(flags.get("snapshot-count", "")) or None,
+            go_limit_bytes=parse_go_limit(flags.get("GOMEMLIMIT", "")),
+        )
+
+    def restart(self) -> None:
+        """Restart the process on its data; the next counts are its first."""
+        self._history.restart()
+        self._heap.restart()
+        self._mapped.restart()
+        self._before = Counts()
+        self._is_restarted = True
+        self._rested_s = 0.0
+
+    def collect(self) -> None:
+        """Force a garbage collection, as a heap profile with gc=1 does."""
+        self._heap.collect()
+
+    def page_out(self) -> None:
+        """Let the kernel take back the pages of the backend's file."""
+        self._mapped.page_out()
+
+    def step(
+        self,
+        counts: Counts,
+        *,
+        idle_s: float = 0.0,
+        measured: Mapping[str, int] | None = None,
+        mapped_bytes: int | None = None,
+        unknown: Sequence[str] = (),
+        is_defragmented: bool = False,
+    ) -> Prediction:
+        """Predict the memory of the process at its next moment.
+
+        Args:
+            counts: the counts now.
+            idle_s: seconds without load right before.
+            measured: live bytes of components from a heap profile; they replace what
+                the counts would give.
+            mapped_bytes: resident bytes of the backend's file, if they are known.
+            unknown: components whose counts are not known; their figures and all
+                totals are lower bounds.
+            is_defragmented: whether the backend was defragmented since the startup.
+                Only the first step needs it; later ones see the new file.
+        """
+        before = self._before
+        is_restarted = self._is_restarted
+        work = churn(counts, before, is_restarted=is_restarted)
+        self._rested_s = idle_s + (0.0 if work.likely else self._rested_s)
+        self._history.see(counts, is_restarted=is_restarted, rested_s=self._rested_s)
+        components = live_heap(
+            counts, self._profile, self._history, peer_count=self._peer_count
+        )
+        for key, size in (measured or {}).items():
+            components[key] = around(size, PROFILE_NOISE)
+        live = sum(components.values(), Band(0, 0, 0))
+        heap = self._heap.step(
+            live,
+            dropped=(
+                Band(0, 0, 0) if is_restarted else dropped(counts, before, self._rule)
+            ),
+            burst=burst(counts, before, self._profile, is_restarted=is_restarted),
+            churn=work,
+            settled_bytes=settled_bytes(counts, before, self._rule, work),
+            stacks=stacks(counts, self._profile),
+            idle_s=idle_s,
+        )
+        is_first = is_restarted or not before.backend_opened_bytes
+        is_new = counts.backend_opened_bytes != before.backend_opened_bytes
+        mapped = self._mapped.step(
+            counts,
+            is_opened=is_first,
+            is_defragmented=is_defragmented if is_first else is_new,
+        )
+        if mapped_bytes is not None:
+            mapped = exactly(mapped_bytes)
+        self._before, self._is_restarted = counts, False
+        return Prediction(
+            profile=self._profile.name,
+            components=components,
+            live_heap=live,
+            heap_in_use=heap_in_use(live, heap),
+            mapped=mapped,
+            resident=_narrow(
+                heap
+                + outside_heap(counts, heap, self._profile, peer_count=self._peer_count)
+                + mapped
+            ),
+            unknown=tuple(unknown),
+            notes=tuple(self._notes(unknown)),
+        )
+
+    def _notes(self, unknown: Sequence[str]) -> Iterator[str]:
+        if unknown:
+            names = ", ".join(GoComponent(key).label for key in unknown)
+            yield (
+                f"No data is available for {names}, so the predicted live heap and "
+                "RSS are lower bounds."
+            )
+        if self._profile.note:
+            yield self._profile.note
+
+
+def parse_gogc(text: str) -> int | None:
+    """Read GOGC: 100 if it is unset or invalid, None if it is off.
+
+    Go's metrics report `off` as an unsigned -1, and GOGC is a 32-bit number.
+    """
+    number = go_integer(text) or 100
+    return None if text == "off" or not 0 < number < 1 << 31 else number
+
+
+def parse_go_limit(text: str) -> int | None:
+    """Read GOMEMLIMIT: `800MiB`, `1073741824`; None for `off` and for invalid texts."""
+    found = re.fullmatch(r"(\d+)(?:B|([KMGT])iB)?", text, re.ASCII)
+    return None if found is None else int(found[1]) << _POWERS[found[2]]
+
+
+def _narrow(band: Band) -> Band:
+    if band.high <= WIDTH_MAX * band.low:
+        return band
+    half = WIDTH_MAX**0.5
+    low = max(band.low, min(band.likely / half, band.high / WIDTH_MAX))
+    return Band(round(low), max(round(low), band.likely), round(low * WIDTH_MAX))

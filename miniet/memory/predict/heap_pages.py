@@ -1,0 +1,168 @@
+"""`HeapPages`: predict how much of Go's heap is resident.
+
+    live heap ──► garbage up to the goal ──► pages the heap has ever needed,
+                  live x (1 + GOGC / 100)    less those given back
+
+The result depends on earlier steps: a heap that was large once keeps its pages until a
+collection frees them and the scavenger gives them back. With MADV_FREE the pages stay
+resident until the kernel needs them.
+"""
+
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.prediction import Band
+
+NOTHING = Band(0, 0, 0)
+
+
+def heap_goal(live: float, gogc: int = 100) -> float:
+    """Return the heap size at which the next collection ends."""
+    share = gogc / 100
+    return max(live * (1 + share), fitted.HEAP_MIN_BYTES * share)
+
+
+class HeapPages:
+    """Resident pages of Go's heap, followed from step to step."""
+
+    __slots__ = (
+        "_churn",
+        "_gogc",
+        "_is_collected",
+        "_keeps_freed",
+        "_kept_share",
+        "_limit_bytes",
+        "_peak",
+        "_rest_s",
+    )
+
+    def __init__(
+        self,
+        gogc: int,
+        *,
+        keeps_freed: bool,
+        kept_share: float,
+        limit_bytes: int | None = None,
+    ) -> None:
+        """Begin with a process that has just been started.
+
+        Args:
+            gogc: the GOGC variable: garbage allowed, in percent of the live heap.
+            keeps_freed: freed pages stay resident (MADV_FREE).
+            kept_share: if not, the share of freed pages that is still resident some
+                seconds later.
+            limit_bytes: GOMEMLIMIT; Go collects garbage before the heap passes it.
+        """
+        self._gogc = gogc
+        self._keeps_freed = keeps_freed
+        self._kept_share = kept_share
+        self._limit_bytes = limit_bytes
+        self.restart()
+
+    def restart(self) -> None:
+        """Begin with a new process: forget all earlier steps."""
+        self._peak = NOTHING
+        self._churn = NOTHING  # allocated since the last forced collection
+        self._is_collected = False
+        self._rest_s = 0.0
+
+    def collect(self) -> None:
+        """Force a collection from outside: it frees the garbage but keeps its pages."""
+        self._is_collected = True
+        self._churn = NOTHING
+
+    def goal(self, live: float) -> float:
+        """Return `heap_goal`, or less if GOMEMLIMIT requires it."""
+        goal = heap_goal(live, self._gogc)
+        if self._limit_bytes is None:
+            return goal
+        return min(goal, max(live, self._limit_bytes))
+
+    def step(
+        self,
+        live: Band,
+        *,
+        dropped: Band,
+        burst: Band,
+        churn: Band,
+        settled_bytes: int | None = None,
+        stacks: Band = NOTHING,
+        idle_s: float = 0.0,
+    ) -> Band:
+        """Predict the resident heap, including stacks, which are on the heap's pages.
+
+        Args:
+            live: live heap now.
+            dropped: memory that was live during the load and is free now.
+            burst: memory that was live only for a moment.
+            churn: bytes allocated since the last step.
+            settled_bytes: the part of `churn` that was allocated after `dropped` was
+                freed; None for all.
+            stacks: stacks of goroutines now.
+            idle_s: seconds without load right before.
+        """
+        self._rest_s = idle_s if churn.likely else self._rest_s + idle_s
+        has_rested = self._rest_s >= fitted.FORCED_COLLECTION_S
+        self._churn = NOTHING if has_rested else self._churn + churn
+        settled = churn.likely if settled_bytes is None else settled_bytes
+        collections = settled / max(live.likely, fitted.HEAP_MIN_BYTES)
+        kept = self._kept_share ** (collections / fitted.SCAVENGED_COLLECTIONS)
+        dropped = Band(dropped.low, round(kept * dropped.likely), dropped.high)
+        fresh = self._fresh(live, dropped, burst, churn) + stacks
+        is_collected = self._is_collected or has_rested or churn.likely > live.likely
+        if is_collected:
+            left = self._left(live + stacks, kept, idle_s)
+        else:  # perhaps no collection has run
+            low = min(self._peak.low, live.low)
+            left = Band(low, self._peak.likely, self._peak.high)
+        self._peak = Band(
+            max(fresh.low, left.low),
+            max(fresh.likely, left.likely),
+            max(fresh.high, left.high),
+        )
+        self._is_collected = False
+        return self._peak
+
+    def _fresh(self, live: Band, dropped: Band, burst: Band, now: Band) -> Band:
+        """Estimate the pages needed since the last forced collection: up to the goal.
+
+        The low figure assumes that a collection ended right before the bytes in `now`
+        were allocated.
+        """
+        low, likely, high = fitted.LOADED_SHARE
+        churn = self._churn
+        most = live + dropped
+        loaded = Band(
+            round(min(low * self.goal(live.low), live.low + now.low)),
+            round(min(likely * self.goal(most.likely), most.likely + churn.likely)),
+            round(
+                min(
+                    high * self.goal(most.high) + fitted.LOADED_BYTES,
+                    most.high + churn.high,
+                )
+            ),
+        )
+        if not burst.high:
+            return loaded
+        low, likely = fitted.BURST_SHARE
+        return Band(
+            max(loaded.low, round(live.low + low * burst.low)),
+            max(loaded.likely, round(live.likely + likely * burst.likely)),
+            max(loaded.high, round(self.goal(live.high + burst.high))),
+        )
+
+    def _left(self, live: Band, kept: float, idle_s: float) -> Band:
+        """Estimate how many of the earlier pages are resident after a collection."""
+        peak = self._peak
+        if self._keeps_freed:
+            return peak
+        if self._rest_s >= fitted.GIVEN_BACK_S or (
+            self._is_collected and idle_s >= fitted.COLLECTED_REST_S
+        ):
+            low, likely, high = fitted.QUIET_SHARE
+            return Band(
+                round(min(peak.low, low * live.low)),
+                round(min(peak.likely, likely * live.likely)),
+                round(min(peak.high, high * live.high)),
+            )
+        kept *= self._kept_share
+        likely = max(min(peak.likely, self.goal(live.likely)), kept * peak.likely)
+        return Band(min(peak.low, live.low), round(likely), peak.high)

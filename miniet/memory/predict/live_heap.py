@@ -1,0 +1,268 @@
+"""Predict the live heap of each component: Go's heap right after a collection.
+
+There is one function per component. It takes counts and the `History` of earlier
+counts, and returns a `Band`. The formulas follow etcd's data structures with the sizes
+of Go; fitted constants are in `calibration.py`.
+"""
+
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.go_sizes import (
+    PAGE_BYTES,
+    channel_bytes,
+    grown_capacity,
+    map_bytes,
+    mean_capacity,
+    size_class,
+)
+from miniet.memory.predict.history import History
+from miniet.memory.predict.prediction import Band
+from miniet.memory.predict.profiles import Profile
+
+SLOT_BYTES = 48
+"""Key and value of a pair in the backend's buffers: two slice headers."""
+BUFFER_SLOTS_MIN = 512
+BUCKET_COUNT = 2
+"""The buckets `key` and `meta`, which have a read and a write buffer each."""
+REVISION_BYTES = 16
+GENERATION_BYTES = 48
+KEY_INDEX_BYTES = 64
+BACKEND_KEY_BYTES = 18
+"""Capacity of an encoded revision."""
+PAIR_EXTRA_BYTES = 12
+"""Tags, lengths and revisions in an encoded key-value."""
+LEASE_BYTES = 112 + 48 + 96
+"""A `Lease`, its map of items and its channel."""
+
+
+def live_heap(
+    counts: Counts, profile: Profile, history: History, *, peer_count: int = 0
+) -> dict[str, Band]:
+    """Predict the live heap of every component, in the order of `GoComponent`.
+
+    Args:
+        peer_count: other members of the cluster.
+    """
+    connections = _connections(counts, profile)
+    if peer_count:
+        connections += _peers(counts, profile, peer_count)
+    return {
+        GoComponent.RAFT: raft_log(counts, profile, history),
+        GoComponent.MVCC: key_index(counts, profile, history),
+        GoComponent.BACKEND: backend(counts, profile, history),
+        GoComponent.LEASE: leases(counts, profile),
+        GoComponent.WATCH: watchers(counts, profile),
+        GoComponent.CONNECTIONS: connections,
+        GoComponent.REQUESTS: requests(counts, profile),
+        GoComponent.WAL: exactly(fitted.WAL_BYTES),
+        GoComponent.FIXED: around(fitted.FIXED_BYTES, 0.04) + _closed(counts, history),
+    }
+
+
+def empty_heap(profile: Profile, peer_count: int) -> int:
+    """Predict the live heap of a member that has no data and one client."""
+    counts = Counts(connection_count=1)
+    parts = live_heap(counts, profile, History(profile), peer_count=peer_count)
+    return sum(band.likely for band in parts.values()) + fitted.STACK_BYTES
+
+
+def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
+    """Predict the raft log: the data of its entries, and the array that holds them.
+
+    The function treats all entries as mean entries. If their sizes differ, the data
+    takes between its payload and a seventh more, and never a page more per entry.
+    """
+    count = counts.raft_entry_count
+    if not count:
+        return exactly(0)
+    payload = counts.raft_payload_bytes
+    data = count * size_class(payload / count, profile.go)
+    release = profile.release
+    objects = count * release.entry_object_bytes
+    slots = history.log_slots * release.entry_slot_bytes + objects
+    least = payload + (count + 1) * release.entry_slot_bytes + objects
+    return exactly(counts.raft_unstable_payload_bytes) + Band(
+        round(least),
+        round(max(least, data + slots)),
+        round(
+            max(data, min(1.15 * payload, payload + PAGE_BYTES * count)) + 1.15 * slots
+        ),
+    )
+
+
+def key_index(counts: Counts, profile: Profile, history: History) -> Band:
+    """Predict the treeIndex: keys, keyIndexes, generations, revisions and the B-tree.
+
+    The function treats all keys as mean keys. Compaction only re-slices the arrays of
+    keys that still exist: an array keeps its size until it must grow (`KeyArray`).
+    """
+    keys = counts.index_key_count
+    if not keys:
+        return exactly(0)
+    go = profile.go
+    generations = mean_capacity(
+        0, counts.index_generation_count / keys, GENERATION_BYTES, go
+    )
+    fixed = keys * (
+        size_class(counts.index_key_bytes / keys, go)
+        + KEY_INDEX_BYTES
+        + GENERATION_BYTES * generations
+    )
+    arrays = REVISION_BYTES * history.array_count * history.array_slots
+    low, likely, high = (
+        round(keys * profile.release.tree_item_bytes * share)
+        for share in fitted.TREE_SHARE
+    )
+    exact = REVISION_BYTES * counts.index_revision_count
+    return Band(
+        round(fixed + min(arrays, exact) + low),
+        round(fixed + arrays + likely),
+        round(fixed + 1.1 * arrays + high),
+    )
+
+
+def backend(counts: Counts, profile: Profile, history: History) -> Band:
+    """Predict the backend: slots of its buffers, their old pairs, bbolt's free list.
+
+    A commit resets the buffers by setting a counter. So the keys and values of the
+    largest batch stay until new pairs overwrite them (`History.stale_count`).
+    """
+    go = profile.go
+    slots = BUFFER_SLOTS_MIN * (2 * BUCKET_COUNT - 1) + buffer_slots(
+        history.buffer_count
+    )
+    stale = 0.0
+    if history.stale_count:
+        pair = history.stale_bytes / history.stale_count + PAIR_EXTRA_BYTES
+        stale = history.stale_count * (
+            size_class(pair, go) + size_class(BACKEND_KEY_BYTES, go)
+        )
+    free_bytes = counts.backend_size_bytes - counts.backend_in_use_bytes
+    free = max(0, free_bytes) / 4096 * fitted.FREE_PAGE_BYTES
+    least = slots * SLOT_BYTES + 0.7 * free
+    return Band(
+        round(least + (0 if history.is_stale_gone else 0.5 * stale)),
+        round(slots * SLOT_BYTES + (0 if history.is_stale_gone else stale) + free),
+        round(slots * SLOT_BYTES + 2 * stale + 1.4 * free),
+    )
+
+
+def buffer_slots(pair_count: int) -> int:
+    """Return the length of a bucket's buffer that has held `pair_count` pairs."""
+    slots = BUFFER_SLOTS_MIN
+    while slots < pair_count:
+        slots = slots * 3 // 2
+    return slots
+
+
+def leases(counts: Counts, profile: Profile) -> Band:
+    """Predict leases, the expiry heap, attached keys, and maps that never shrink."""
+    go = profile.go
+    element = size_class(profile.release.lease_element_bytes, go)
+    queued = counts.lease_heap_element_count
+    heap = queued * element + 8 * grown_capacity(0, queued, 8, go)
+    by_id = map_bytes(max(counts.lease_count_max, counts.lease_count), 8, 8, go)
+    total = counts.lease_count * LEASE_BYTES + heap + 2 * by_id
+    keys = counts.attached_key_count
+    by_key = max(counts.attached_key_count_max, keys)
+    if by_key:
+        total += map_bytes(by_key, 16, 8, go)
+    if keys:
+        each = keys / max(1, counts.keyed_lease_count)
+        items = map_bytes(each, 16, 0, go) - map_bytes(0, 16, 0, go)
+        total += counts.keyed_lease_count * items
+        total += keys * size_class(counts.attached_key_bytes / keys, go)
+    return around(total, 0.1)
+
+
+def watchers(counts: Counts, profile: Profile) -> Band:
+    """Predict watch streams with their channels, watchers, and events that wait.
+
+    A release with `shares_history` keeps all the history that it has read for slow
+    watchers. This is known from its source and an operator's report, not measured.
+    """
+    go = profile.go
+    channel = channel_bytes(profile.release.watch_channel_slots, 48, go)
+    streams = counts.stream_count * (fitted.STREAM_BYTES + channel)
+    on_keys = counts.watcher_count - counts.range_watcher_count
+    distinct = on_keys
+    if counts.watched_key_count:
+        distinct = min(on_keys, counts.watched_key_count + counts.slow_watcher_count)
+    entry = fitted.SWISS_MAP_ENTRY_BYTES * go.has_swiss_maps
+    held = (
+        on_keys * (fitted.KEY_WATCHER_BYTES + entry)
+        + distinct * (fitted.WATCHED_KEY_BYTES + entry)
+        + counts.range_watcher_count * (fitted.RANGE_WATCHER_BYTES + 2 * entry)
+        + counts.watcher_count * profile.release.watcher_span_bytes
+    )
+    events = counts.pending_event_count * profile.release.event_bytes
+    if counts.held_event_count:
+        payload = counts.held_event_bytes / counts.held_event_count
+        each = profile.release.key_value_bytes + size_class(payload, go)
+        is_shared = counts.pending_event_count > counts.held_event_count
+        copies = fitted.EVENT_COPIES if is_shared and is_catching_up(counts) else 1.0
+        events += round(copies * counts.held_event_count * each)
+    if profile.release.shares_history and is_catching_up(counts):
+        events = max(events, counts.backend_in_use_bytes)
+    return around(streams + held, 0.1) + around(events, 0.3)
+
+
+def requests(counts: Counts, profile: Profile) -> Band:
+    """Predict range responses not yet taken, and responses that streams encode ahead.
+
+    While a range response is built, its decoded values exist too: twice its size.
+    """
+    ranges = counts.response_in_flight_bytes
+    blocked = min(
+        counts.stream_count,
+        -(-counts.pending_response_count // profile.release.watch_channel_slots),
+    )
+    ahead = 0.0
+    if blocked:
+        per_response = counts.pending_event_count / counts.pending_response_count
+        size = counts.held_event_bytes / max(1, counts.held_event_count)
+        ahead = blocked * max(
+            fitted.SEND_QUOTA_BYTES, fitted.BLOCKED_RESPONSES * per_response * size
+        )
+    return Band(ranges, ranges, 2 * ranges) + around(ahead, 0.3)
+
+
+def is_catching_up(counts: Counts) -> bool:
+    """Tell whether watchers read history: their responses then have many events."""
+    return counts.pending_event_count > 2 * counts.pending_response_count
+
+
+def exactly(value: float) -> Band:
+    """Return a band whose three figures are equal."""
+    return Band(round(value), round(value), round(value))
+
+
+def around(value: float, share: float) -> Band:
+    """Return a band from `value` less `share` of it to `value` plus `share` of it."""
+    return Band(round(value * (1 - share)), round(value), round(value * (1 + share)))
+
+
+def _closed(counts: Counts, history: History) -> Band:
+    """Predict the memory that closed connections, streams and watchers still take."""
+    channels = counts.connection_count + counts.stream_count
+    closed = history.channel_count_max - channels
+    canceled = history.watcher_count_max - counts.watcher_count
+    total = closed * fitted.CLOSED_BYTES + canceled * fitted.CANCELED_WATCHER_BYTES
+    return around(total, 0.3)
+
+
+def _connections(counts: Counts, profile: Profile) -> Band:
+    is_new = profile.release.returns_write_buffers
+    total = counts.connection_count * fitted.CONNECTION_BYTES[is_new]
+    total += counts.stream_count * fitted.HTTP_STREAM_BYTES[is_new]
+    return around(total, 0.05)
+
+
+def _peers(counts: Counts, profile: Profile, peer_count: int) -> Band:
+    """Predict each peer's message channels, and buffers as large as the mean entry."""
+    entry = counts.raft_payload_bytes / max(1, counts.raft_entry_count)
+    buffers = 4 * size_class(entry, profile.go)
+    return around(
+        peer_count * (fitted.PEER_BYTES * profile.release.entry_slot_bytes / 72), 0.5
+    ) + (around(peer_count * buffers, 0.9))

@@ -1,0 +1,215 @@
+"""Estimate allocations between two moments, and a process's memory outside the heap.
+
+churn      all allocated bytes: they decide whether collections have run
+dropped    memory that was live during the load and is free now
+burst      memory that was live only for a moment: range responses while they are built,
+           large transactions, a defragmentation
+"""
+
+from dataclasses import replace
+
+from miniet.memory.counts import Counts
+from miniet.memory.predict import calibration as fitted
+from miniet.memory.predict.live_heap import around, is_catching_up
+from miniet.memory.predict.prediction import Band
+from miniet.memory.predict.profiles import Profile
+from miniet.releases import LogPosition, Truncation
+
+NOTHING = Band(0, 0, 0)
+
+
+def churn(counts: Counts, before: Counts, *, is_restarted: bool) -> Band:
+    """Estimate how many bytes were allocated between two moments.
+
+    Args:
+        is_restarted: the process was started in between, and has read the log back.
+    """
+    put_bytes = max(0, counts.put_bytes_total - before.put_bytes_total)
+    read_bytes = max(0, counts.backend_read_bytes - before.backend_read_bytes)
+    operations = max(
+        counts.put_total - before.put_total,
+        counts.raft_last_index - before.raft_last_index,
+        counts.index_revision_count - before.index_revision_count,
+        0,
+    )
+    watchers = abs(counts.watcher_count - before.watcher_count)
+    connections = abs(counts.connection_count - before.connection_count)
+    likely = (
+        fitted.PUT_COPIES * put_bytes
+        + fitted.READ_COPIES * read_bytes
+        + fitted.CALL_BYTES * operations
+        + fitted.WATCH_CALL_BYTES * watchers
+        + fitted.CONNECT_BYTES * connections
+        + fitted.CALL_BYTES * abs(counts.stream_count - before.stream_count)
+        + fitted.READ_COPIES * counts.raft_payload_bytes * is_restarted
+    )
+    return Band(round(likely / 2), round(likely), round(2 * likely))
+
+
+def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
+    """Estimate the memory that was live during the load and is free now.
+
+    This is the memory of entries that were cut from the log, and memory that was only
+    needed to make new watchers.
+    """
+    watchers = max(0, counts.watcher_count - before.watcher_count)
+    total = watchers * fitted.NEW_WATCHER_BYTES
+    count = counts.raft_entry_count
+    if before.raft_first_index < counts.raft_first_index and count:
+        mean = counts.raft_payload_bytes / count
+        # The counts show how many catch-up entries the last truncation has kept.
+        kept = max(0, count - _since_truncation(counts, rule))
+        longest = replace(rule, catchup_entries=kept).longest
+        new = counts.raft_last_index - before.raft_last_index
+        added = min(new, max(0, longest - before.raft_entry_count))
+        most = max(
+            before.raft_payload_bytes + added * mean,
+            min(before.raft_entry_count + new, longest) * mean,
+        )
+        total += max(0, round(most) - counts.raft_payload_bytes)
+    return Band(0, total, round(1.2 * total))
+
+
+def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) -> int:
+    """Estimate how much of `work` was allocated after the log's old entries were cut.
+
+    Most releases cut the log at a snapshot, so all old entries go at once. A release
+    with `memory_snapshot_count` cuts it often: the old entries are gone when the first
+    entry is a new one.
+    """
+    new = counts.raft_last_index - before.raft_last_index
+    if new <= 0 or counts.raft_first_index <= before.raft_first_index:
+        return work.likely
+    if rule.memory_snapshot_count:
+        after = counts.raft_first_index - before.raft_last_index
+    else:
+        after = _since_truncation(counts, rule)
+    return round(work.likely * min(1.0, max(0, after) / new))
+
+
+def burst(
+    counts: Counts, before: Counts, profile: Profile, *, is_restarted: bool
+) -> Band:
+    """Estimate the memory that was live for a moment between `before` and `counts`."""
+    return (
+        _ranges(counts, before, profile)
+        + _catch_up(counts, before)
+        + _transaction(counts, before, profile)
+        + (_replay(counts) if is_restarted else _defragmentation(counts, before))
+    )
+
+
+def stacks(counts: Counts, profile: Profile) -> Band:
+    """Predict the stacks of all goroutines."""
+    is_new = profile.release.returns_write_buffers
+    total = (
+        fitted.STACK_BYTES
+        + counts.connection_count * fitted.CONNECTION_STACK_BYTES[is_new]
+        + counts.stream_count * fitted.STREAM_STACK_BYTES[is_new]
+    )
+    return Band(round(0.8 * total), total, round(1.3 * total))
+
+
+def outside_heap(
+    counts: Counts, heap: Band, profile: Profile, *, peer_count: int
+) -> Band:
+    """Predict anonymous pages outside the heap, and the program's pages.
+
+    Buffers that were never filled count in the heap but are not resident, so the
+    function subtracts them.
+    """
+    release = profile.release
+    low, likely, high = fitted.RUNTIME_BYTES
+    untouched = fitted.UNTOUCHED_BYTES + peer_count * fitted.PEER_BYTES
+    untouched += (
+        counts.connection_count
+        * fitted.UNTOUCHED_CONNECTION_BYTES[release.returns_write_buffers]
+    )
+    share, program = fitted.RUNTIME_SHARE, release.program_bytes
+    return Band(
+        round(share * heap.low + low + program - untouched),
+        round(share * heap.likely + likely + program - untouched / 2),
+        round(share * heap.high + high + program),
+    )
+
+
+def heap_in_use(live: Band, heap: Band) -> Band:
+    """Predict the size of the spans in use, which hold live objects and garbage."""
+    low, likely, high = fitted.SPAN_SHARE
+    quiet = round(likely * live.likely + fitted.SPAN_BYTES)
+    return Band(
+        round(low * live.low),
+        max(quiet, round((quiet + heap.likely) / 2)),
+        max(round(high * live.high) + fitted.SPAN_BYTES, heap.high),
+    )
+
+
+def _since_truncation(counts: Counts, rule: Truncation) -> int:
+    """Return the entries since the last snapshot. Counts show only those on disk."""
+    on_disk, last = counts.raft_snapshot_index, counts.raft_last_index
+    if not rule.memory_snapshot_count:
+        return last - on_disk
+    now = rule.advance(LogPosition(on_disk, on_disk, on_disk), last)
+    return last - now.snapshot_index
+
+
+def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
+    """Estimate the memory of range responses that were built and taken.
+
+    A response takes twice its size: decoded values and their encoding. If the highest
+    sum of responses at once has not risen, the counts do not say whether later reads
+    were at once. The same holds for values that were read to return only keys.
+    """
+    most = counts.response_in_flight_bytes_max
+    gone = max(0, 2 * most - counts.response_in_flight_bytes)
+    read = max(0, counts.backend_read_bytes - before.backend_read_bytes)
+    unseen = read if profile.release.reads_values_for_keys else 0
+    if most > before.response_in_flight_bytes_max:
+        return Band(gone, gone, max(gone, unseen))
+    return Band(0, min(gone, read), max(unseen, min(gone, 2 * read)))
+
+
+def _catch_up(counts: Counts, before: Counts) -> Band:
+    """Estimate the memory of history that was decoded for slow watchers.
+
+    etcd decodes all the remaining history to send its first 1,000 events.
+    """
+    if not (is_catching_up(counts) or is_catching_up(before)):
+        return NOTHING
+    return around(1.2 * counts.backend_in_use_bytes, 0.5)
+
+
+def _transaction(counts: Counts, before: Counts, profile: Profile) -> Band:
+    """Estimate the list of changes of a large transaction.
+
+    A commit with more operations than a batch was a single transaction.
+    """
+    count = counts.backend_last_commit_count
+    if count <= fitted.BATCH_OPERATIONS or count == before.backend_last_commit_count:
+        return NOTHING
+    release = profile.release
+    change = 2 * release.key_value_bytes + release.event_bytes
+    return around(count * change, 0.5)
+
+
+def _defragmentation(counts: Counts, before: Counts) -> Band:
+    """Estimate the memory of a defragmentation, which copies 10,000 pairs per batch.
+
+    The pages of a batch stay in memory until the batch is committed.
+    """
+    opened = counts.backend_opened_bytes
+    pairs = counts.index_revision_count
+    if opened == before.backend_opened_bytes or not before.backend_opened_bytes:
+        return NOTHING
+    batch = round(opened * min(1.0, fitted.BATCH_OPERATIONS / max(1, pairs)))
+    return Band(batch, 2 * batch, 3 * batch)
+
+
+def _replay(counts: Counts) -> Band:
+    """Estimate the memory of WAL entries that a start reads back and does not need.
+
+    They are in the same segment as the last snapshot, but before it.
+    """
+    if not counts.raft_snapshot_index:
+        return NOTHING
+    return Band(0, fitted.SEGMENT_BYTES // 2, fitted.SEGMENT_BYTES)

@@ -1,0 +1,90 @@
+"""`Profile`: an etcd release together with the Go that it is built with.
+
+`miniet.releases` has the differences between etcd releases; this module adds Go's.
+"""
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from miniet.compat.deprecated import keep_old_names, moved_attribute
+from miniet.memory.predict.go_sizes import Go, go_of
+from miniet.releases import NEWEST_RELEASE, Release, release_of
+
+MEASURED = ("3.4.23", "3.5.1", "3.5.33", "3.6.14", "3.7.1")
+"""Releases whose memory was measured (`calibration.py`)."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile:
+    """One release of etcd, built with one release of Go."""
+
+    release: Release
+    """The release's rules, and the sizes of its structs."""
+    go: Go
+    note: str = ""
+    """A sentence for the user if no such release was measured; else empty."""
+
+    @property
+    def name(self) -> str:
+        """The version of etcd: `3.5.14`."""
+        return self.release.name
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether the model was calibrated on this release or an equivalent one."""
+        return not self.note
+
+    log = moved_attribute("log", "release")
+    entry_bytes = moved_attribute("entry_bytes", "release.entry_slot_bytes")
+    event_bytes = moved_attribute("event_bytes", "release.event_bytes")
+    key_value_bytes = moved_attribute("key_value_bytes", "release.key_value_bytes")
+    lease_element_bytes = moved_attribute(
+        "lease_element_bytes", "release.lease_element_bytes"
+    )
+    tree_item_bytes = moved_attribute("tree_item_bytes", "release.tree_item_bytes")
+    watch_channel_slots = moved_attribute(
+        "watch_channel_slots", "release.watch_channel_slots"
+    )
+
+
+@lru_cache
+def profile_of(version: str, *, go: str = "") -> Profile:
+    """Find the profile of a version: `3.4.9`, `3.5`, `etcd 3.5.1`.
+
+    An etcd newer than all known releases gets the profile of the newest known release,
+    with a note that says so.
+
+    Args:
+        go: the Go that etcd was built with, as `1.19.8`; empty for the Go of the
+            official binaries.
+    Raises:
+        ValueError: the text is no version of etcd from 3.3 on.
+    """
+    release = release_of(version)
+    if release.is_known:
+        return Profile(
+            release=release, go=go_of(go or release.go), note=_unmeasured(release)
+        )
+    newest = profile_of(NEWEST_RELEASE, go=go)
+    note = (
+        f"etcd {release.name} is newer than this version of miniet; the prediction "
+        f"uses the model of etcd {newest.name}."
+    )
+    return replace(newest, note=note)
+
+
+def _unmeasured(release: Release) -> str:
+    """Return a note if no release with the same sizes and rules was measured."""
+    measured = [release_of(name) for name in MEASURED]
+    for other in measured:
+        alike = replace(release, patch=other.patch, go=other.go)
+        if replace(alike, catch_up_flag=other.catch_up_flag) == other:
+            return ""
+    near = [other.name for other in measured if other.minor == release.minor]
+    return (
+        f"etcd {release.name} itself was not measured. The prediction is based on its "
+        f"source code and on measurements of {' and '.join(near) or measured[0].name}."
+    )
+
+
+keep_old_names(globals())
