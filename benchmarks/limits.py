@@ -22,7 +22,7 @@ from pathlib import Path
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.etcd import TIMEOUT_S
-from miniet.cluster.cluster import Cluster
+from miniet.embedded.cluster.cluster import Cluster
 from miniet.memory.counts import Counts
 from miniet.memory.predict import MemoryLimit, Workload, memory_limit, profile_of
 from miniet.server.errors import StartError

@@ -21,9 +21,9 @@ from urllib.request import ProxyHandler, build_opener
 
 from miniet import Cluster, MinietError, ToyNode
 from miniet.client import SlowClient
-from miniet.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.units import KIB, MIB, size
+from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.memory.process import read_process
 
 EXPERIMENTS = {}

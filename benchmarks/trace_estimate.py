@@ -21,8 +21,8 @@ from urllib.request import urlopen
 
 import miniet
 from miniet.client import ClientError, EtcdClient, SlowClient
-from miniet.cluster.ports import free_ports
 from miniet.common.units import MIB, parse_size
+from miniet.embedded.cluster.ports import free_ports
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import WatchCreateRequest
 

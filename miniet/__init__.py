@@ -35,10 +35,10 @@ from miniet.compat.importing import PackagePath, listed_names
 if TYPE_CHECKING:
     from miniet import client as client
     from miniet import evidence as evidence
-    from miniet.cluster.cluster import Cluster
-    from miniet.cluster.member import Member
     from miniet.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
+    from miniet.embedded.cluster.cluster import Cluster
+    from miniet.embedded.cluster.member import Member
     from miniet.embedded.server import Server
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.memory.capture import Capture
@@ -82,8 +82,8 @@ __all__ = [
 ]
 
 _MODULES = {
-    "miniet.cluster.cluster": ("Cluster",),
-    "miniet.cluster.member": ("Member",),
+    "miniet.embedded.cluster.cluster": ("Cluster",),
+    "miniet.embedded.cluster.member": ("Member",),
     "miniet.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.memory.inspection.model": ("Inspection",),

@@ -45,7 +45,6 @@ _API_MODULES = tuple(
     f"miniet.{name}"
     for name in (
         "client",
-        "cluster",
         "embedded",
         "common.keys",
         "pytest_plugin",
@@ -134,7 +133,7 @@ def etcd(
     used = "is_running", "reset", "_link"
     _check_override("etcd", "etcd_server", etcd_server, "Server", *used)
     if _binary(pytestconfig):
-        from miniet.cluster.real_etcd import RealEtcd
+        from miniet.embedded.cluster.real_etcd import RealEtcd
 
         if not isinstance(etcd_server, RealEtcd):
             pytest.skip(
@@ -238,8 +237,8 @@ def pytest_runtest_makereport(
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
         report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {reason}"
-    elif report.failed and "miniet.cluster.member" in sys.modules:
-        from miniet.cluster.logs import log_ends
+    elif report.failed and "miniet.embedded.cluster.member" in sys.modules:
+        from miniet.embedded.cluster.logs import log_ends
 
         report.sections += log_ends(_fixture_values(item))
 
@@ -397,7 +396,7 @@ def _new_server(
         # MemberAdd opens the peer port, and parallel workers cannot share port 2380.
         settings.setdefault("listen_peer_urls", "http://127.0.0.1:0")
     if binary:
-        from miniet.cluster.real_etcd import RealEtcd
+        from miniet.embedded.cluster.real_etcd import RealEtcd
 
         return RealEtcd(binary, *arguments, **settings)
     return miniet.Server(*arguments, **settings)
@@ -409,7 +408,7 @@ def _new_cluster(
     _check_pytest()
     if "command" not in settings:
         if binary := _binary(options):
-            from miniet.cluster.real_etcd import real_cluster
+            from miniet.embedded.cluster.real_etcd import real_cluster
 
             return real_cluster(binary, *arguments, **settings)
         settings.setdefault("emulate", options.getini("etcd_emulate"))

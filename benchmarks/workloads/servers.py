@@ -16,8 +16,8 @@ import grpc
 from google.protobuf.message import Message
 
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
 from miniet.common.compiled import INTERPRETED_VARIABLE
+from miniet.embedded.cluster.ports import free_ports
 from miniet.embedded.hosting.process import Process
 from miniet.pb import rpc_pb2
 

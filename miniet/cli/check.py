@@ -14,10 +14,10 @@ from miniet.cli.bounds import hide_bounds
 from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.clock import monotonic
-from miniet.cluster.member import MINIET
 from miniet.common.commands import join
 from miniet.common.system import unsupported
 from miniet.common.terminal import escape
+from miniet.embedded.cluster.member import MINIET
 from miniet.errors import MinietError
 from miniet.releases import CURRENT
 from miniet.testing.api import Compact

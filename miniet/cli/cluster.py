@@ -10,11 +10,11 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.signals import exit_on_signals
-from miniet.cluster.cluster import MINIET, Address, Cluster
-from miniet.cluster.events import Events, look
-from miniet.cluster.member import Member
 from miniet.common.commands import join
 from miniet.common.terminal import escape_lines
+from miniet.embedded.cluster.cluster import MINIET, Address, Cluster
+from miniet.embedded.cluster.events import Events, look
+from miniet.embedded.cluster.member import Member
 from miniet.errors import MinietError
 
 _LOOK_PERIOD_S = 0.25

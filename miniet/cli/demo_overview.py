@@ -11,11 +11,11 @@ import click
 
 from miniet.cli.html_report import save_report
 from miniet.cli.lab import progress_line
-from miniet.cluster.member import Member
 from miniet.common.commands import quote
 from miniet.common.units import number
 from miniet.demo import five_structures, page
 from miniet.demo.tracing import trace_only_marks, use_one_frame
+from miniet.embedded.cluster.member import Member
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study

@@ -49,6 +49,7 @@ ALIASES: dict[str, str] = {
     "miniet.datadir": "miniet.memory.datadir",
     "miniet.inspection": "miniet.memory.inspection",
     "miniet.predict": "miniet.memory.predict",
+    "miniet.cluster": "miniet.embedded.cluster",
 }
 """Each old path, and its new one. A package's row covers all of its modules."""
 
@@ -58,7 +59,10 @@ MOVED_MODULES: dict[str, list[str]] = {
     "miniet.cluster.gate_faults": ["miniet.embedded.gate_faults"],
     "miniet.cluster.gates": ["miniet.embedded.gates"],
     "miniet.engine.parts": ["miniet.engine.engine"],
-    "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
+    "miniet.lab.child": [
+        "miniet.embedded.cluster.member",
+        "miniet.embedded.cluster.ports",
+    ],
     "miniet.memory.accounts": ["miniet.retired"],
     "miniet.raft.membership": ["miniet.raft.configuration"],
     "miniet.report.findings": ["miniet.doctor.diagnosis"],
@@ -248,7 +252,7 @@ def current_path(old: str) -> str:
 
 
 def released_path(new: str) -> str:
-    """Undo `current_path`. The result is a module's key in the tables above."""
+    """Undo `current_path`. The tables above and a module's logger use this path."""
     return _renamed(new, {target: old for old, target in ALIASES.items()})
 
 

@@ -11,6 +11,7 @@
 
 Each control is implemented once, in `AsyncServer`. `Controls` forwards it by name, so
 it works the same on a thread, in a child process and for a member of a `Cluster`.
+The subpackage `cluster` runs several members, which may also be real etcds.
 
 The controls have no RPC or route, and `miniet serve` runs a plain `Node`, so a client
 cannot reach them. Only the server's event loop touches the engine.

@@ -60,7 +60,9 @@ def preload_controls() -> None:
 
 def preload_factories() -> None:
     """Import what servers and clusters need, wherever they will run."""
-    _preload("miniet.cluster.real_etcd", *_SERVER_LIBRARIES)  # with Server and Cluster
+    _preload(
+        "miniet.embedded.cluster.real_etcd", *_SERVER_LIBRARIES
+    )  # with Server and Cluster
     preload_controls()
     if _PROTOBUF_CHOICE in sys.modules:
         preload_thread()

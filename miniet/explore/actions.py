@@ -4,9 +4,9 @@ from collections.abc import Callable
 from itertools import count
 
 from miniet.client import ClientError
-from miniet.cluster.member import Member
 from miniet.common.keys import key_text, prefix_range
 from miniet.common.units import MIB, counted, size
+from miniet.embedded.cluster.member import Member
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.sandbox import QUOTA_BYTES, Sandbox

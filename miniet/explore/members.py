@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
-from miniet.cluster.member import Member
+from miniet.embedded.cluster.member import Member
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.explore.rss import Rss, RssModel

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from miniet.client import EtcdClient
-from miniet.cluster.cluster import Cluster
-from miniet.cluster.member import Member
-from miniet.cluster.ports import free_ports
 from miniet.common.compiled import is_compiled
 from miniet.common.keys import key_text
 from miniet.common.units import MIB
+from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.ports import free_ports
 from miniet.embedded.server import Server
 from miniet.errors import MinietError, RequestError
 from miniet.explore.members import MemberViewer

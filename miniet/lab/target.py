@@ -13,9 +13,9 @@ from typing import Protocol
 
 from miniet.client import ClientError
 from miniet.client.endpoint import has_scheme
-from miniet.cluster.cluster import Cluster
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.compat.deprecated import moved_attribute, renamed_arguments
+from miniet.embedded.cluster.cluster import Cluster
 from miniet.lab.errors import LabError
 from miniet.releases import Release, release_of
 

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.observer.entry import Entry, entries_left
 from miniet.observer.errors import ObserveError
 from miniet.observer.resources import check_resources, disk_needed, memory_needed

@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from miniet.client import ClientError, EtcdClient
-from miniet.cluster.ports import free_ports, release_ports
 from miniet.common.directories import TemporaryDirectory
+from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart

@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Self
 
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.embedded.gate import UNNAMED, PeerGate
 from miniet.pb import rpc_pb2
 from tests.advice.patient import Patient, quick_flags, wait_answering

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from miniet.cluster.cluster import MINIET, Address, Cluster
+from miniet.embedded.cluster.cluster import MINIET, Address, Cluster
 from tests.clients.kubernetes import Kubernetes
 from tests.clients.patroni import Patroni
 from tests.clients.python_suites import PYTHON_SUITES

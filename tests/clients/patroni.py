@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.clients.suite import (
     PASSED,
     PORT,

@@ -58,7 +58,7 @@ def _write_evidence():
 
 
 def _write_cluster():
-    from miniet.cluster.cluster import Address
+    from miniet.embedded.cluster.cluster import Address
 
     # Below the range of `free_ports`, so that no other test takes these ports.
     addresses = [Address(f"m{n}", 9730 + n, 9740 + n) for n in (1, 2, 3)]

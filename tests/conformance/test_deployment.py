@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.served import wait_until
 from tests.support.tls_files import Files
 

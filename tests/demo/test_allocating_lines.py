@@ -11,9 +11,9 @@ import pytest
 
 import miniet
 from miniet.client import SlowClient
-from miniet.cluster.ports import free_ports
 from miniet.demo.five_structures import KEYS, STRUCTURES, VALUE, new_server
 from miniet.demo.screens import SCREENS
+from miniet.embedded.cluster.ports import free_ports
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 from miniet.report.html.flame import flame_json, grown

@@ -8,7 +8,7 @@ from inspect import isawaitable
 import pytest
 
 import miniet
-from miniet.cluster.real_etcd import RealEtcd
+from miniet.embedded.cluster.real_etcd import RealEtcd
 from tests.support.binaries import find_binary
 
 MINIET = ["thread", "process", "member", "async"]

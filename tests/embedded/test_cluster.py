@@ -12,8 +12,8 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.cluster.member import Member
-from miniet.cluster.status import is_serving
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.status import is_serving
 from miniet.evidence.metrics import Metrics
 from tests.support.served import wait_until
 
@@ -193,7 +193,7 @@ def test_startup_timeout_quotes_the_end_of_the_log(monkeypatch):
         member._command, member._has_pipe = ["sh", "-c", script], False
         member.spawn()
         wait_until(lambda: "publish" in member.log_path.read_text(), "its output")
-        monkeypatch.setattr("miniet.cluster.member.START_S_MAX", 0)
+        monkeypatch.setattr("miniet.embedded.cluster.member.START_S_MAX", 0)
         with pytest.raises(miniet.StartError, match="is not serving: cannot publish"):
             member.wait_serving()
 

@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 
 
 @contextmanager

@@ -141,7 +141,7 @@ def cluster():
 @pytest.mark.parametrize("stage", ["wal", "apply"])
 @pytest.mark.extended
 def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
-    monkeypatch.setattr("miniet.cluster.cluster.ELECTION_S_MAX", 600)
+    monkeypatch.setattr("miniet.embedded.cluster.cluster.ELECTION_S_MAX", 600)
     cluster.reset()
     leader = cluster.leader
     cluster.load({"key": "value"}, lease=leader.client().lease(60))

@@ -7,7 +7,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError
-from miniet.cluster.cluster import MINIET
+from miniet.embedded.cluster.cluster import MINIET
 from miniet.pb import rpc_pb2
 from tests.support.binaries import find_binary
 

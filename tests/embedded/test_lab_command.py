@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.lab.scenarios import SCENARIOS
 from miniet.report import data
 from tests.support.binaries import CACHE

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 import miniet
-from miniet.cluster.cluster import MINIET
+from miniet.embedded.cluster.cluster import MINIET
 
 
 @pytest.mark.extended

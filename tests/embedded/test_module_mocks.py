@@ -198,7 +198,7 @@ def test_start_under_pyfakefs_names_it_and_stops_nothing(server, calls):
 import asyncio, sys, pytest
 from pyfakefs.fake_filesystem_unittest import Patcher
 from miniet import AsyncServer, Cluster, Server, StartError
-from miniet.cluster.real_etcd import RealEtcd
+from miniet.embedded.cluster.real_etcd import RealEtcd
 
 with {server} as etcd:
     etcd.load(dict(a="1"))

@@ -15,7 +15,7 @@ from unittest.mock import patch
 import pytest
 
 import miniet
-from miniet.cluster.status import is_serving
+from miniet.embedded.cluster.status import is_serving
 from tests.support.served import wait_until
 
 

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 
 import miniet
-from miniet.cluster.status import read_release
+from miniet.embedded.cluster.status import read_release
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 
@@ -61,7 +61,7 @@ def test_slow_start_in_a_rolling_upgrade_commits_an_entry_only_if_needed(
     binaries = [find_binary("etcd", release) for release in (old, new)]
     if not all(binaries):
         pytest.skip(f"needs etcd {old} and {new}")
-    monkeypatch.setattr("miniet.cluster.member.APPLY_LAG_MAX", 0)
+    monkeypatch.setattr("miniet.embedded.cluster.member.APPLY_LAG_MAX", 0)
     program = tmp_path / "etcd"
     program.symlink_to(binaries[0])
     with miniet.Cluster(3, command=[str(program)]) as cluster:

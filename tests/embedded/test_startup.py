@@ -6,8 +6,8 @@ import sys
 import pytest
 
 import miniet
-from miniet.cluster.ports import free_ports
 from miniet.common.terminal import get_logger
+from miniet.embedded.cluster.ports import free_ports
 from miniet.errors import DataError
 from tests.support.api_client import ApiClient
 from tests.support.served import Served

@@ -10,9 +10,9 @@ from click.testing import CliRunner
 import miniet
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
-from miniet.cluster.ports import free_ports
 from miniet.common.units import MIB, utc
 from miniet.doctor.parts import Part
+from miniet.embedded.cluster.ports import free_ports
 from miniet.evidence import EvidenceError, collect, series
 from miniet.evidence.history.query_range import CONTAINER_METRICS
 from miniet.evidence.history.recorder import MemberProbe, Recorder

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from urllib.request import urlopen
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.served import wait_until
 
 IS_INSTALLED = bool(shutil.which("prometheus") and shutil.which("promtool"))

@@ -8,7 +8,7 @@ from contextlib import suppress
 from subprocess import TimeoutExpired
 from typing import Any
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 from tests.support.served import Served
 

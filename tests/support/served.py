@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import BinaryIO, Protocol, Self
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 
 START_SECONDS_MAX = 20.0
 STOP_SECONDS_MAX = 20.0

@@ -9,7 +9,7 @@ from types import MappingProxyType, TracebackType
 from typing import Any, Self
 
 import miniet
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.api_client import ApiClient
 from tests.support.served import wait_until
 

@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from miniet import __version__
 from miniet.cli import COMMANDS
 from miniet.cli.group import main
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.errors import DataError
 from miniet.server import serve
 from miniet.server.settings.config import FIELD_OF_FLAG, Config

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.unit.report import records
 
 MIB = 1 << 20

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from miniet.client import ClientError, CompactedError, EtcdClient, watcher_of
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 import miniet
 from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.endpoint.pages import Pages
 from tests.support.binaries import find_binary

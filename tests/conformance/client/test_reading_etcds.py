@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.evidence import read_capture
 from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
 from miniet.evidence.endpoint.etcd_server import EtcdServer

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from miniet.client import ClientError, EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 

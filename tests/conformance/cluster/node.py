@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed

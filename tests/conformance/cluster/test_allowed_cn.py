@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import Served, wait_until

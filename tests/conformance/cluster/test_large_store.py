@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from large_store import ALL, VALUE_BYTES, Client, key
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 from tests.support.api_client import ApiClient
 from tests.support.served import Served, wait_until

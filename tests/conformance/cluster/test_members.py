@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 from tests.conformance.cluster.cluster import STEADY
 from tests.support.api_client import ApiClient, CallRefused

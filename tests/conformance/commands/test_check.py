@@ -18,8 +18,8 @@ from click.testing import CliRunner
 
 from miniet.backend.batch_tx import BatchTx
 from miniet.cli.group import main
-from miniet.cluster.member import MINIET
 from miniet.common.schema import KEY_BUCKET
+from miniet.embedded.cluster.member import MINIET
 from miniet.mvcc.compaction import CompactionJob
 from miniet.mvcc.revision import revision_key
 from miniet.testing import remote, search, servers

@@ -5,8 +5,8 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.cluster.ports import free_ports
 from miniet.doctor.setting_forms import setting_steps
+from miniet.embedded.cluster.ports import free_ports
 from miniet.evidence import collect
 from tests.support.prometheus import IS_INSTALLED, prometheus
 from tests.support.real_etcd import RealEtcd

@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from miniet.backend import Backend
-from miniet.cluster.ports import free_ports
 from miniet.common.schema import KEY_BUCKET
+from miniet.embedded.cluster.ports import free_ports
 from tests.conformance.crash.history import History, state_of
 from tests.conformance.crash.load import Client
 from tests.conformance.crash.test_kill import kill_in_start

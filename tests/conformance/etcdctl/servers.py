@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from miniet.cluster.cluster import MINIET, Address, Cluster
-from miniet.cluster.member import Member
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.cluster import MINIET, Address, Cluster
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.ports import free_ports
 from miniet.server.settings.identity import cluster_id, member_id
 from tests.conformance.etcdctl.script import CLUSTER, releases_of
 from tests.support.api_client import ApiClient

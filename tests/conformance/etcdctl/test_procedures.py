@@ -20,9 +20,9 @@ import pytest
 
 from miniet import Cluster
 from miniet.client import ClientError, EtcdClient
-from miniet.cluster.cluster import MINIET, Address
-from miniet.cluster.member import is_miniet
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.cluster import MINIET, Address
+from miniet.embedded.cluster.member import is_miniet
+from miniet.embedded.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 
 pytestmark = pytest.mark.etcd

@@ -17,7 +17,7 @@ import pytest
 from websockets.sync.client import connect
 
 import miniet
-from miniet.cluster.cluster import MINIET
+from miniet.embedded.cluster.cluster import MINIET
 from miniet.pb import rpc_pb2
 from tests.conformance.gateway.client import Gateway, line_of
 from tests.support.api_client import ApiClient

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.nursery import ForkedServed

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from unittest.mock import patch
 from urllib.request import ProxyHandler, build_opener
 
-from miniet.cluster.cluster import Cluster
-from miniet.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.common.units import MIB
+from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.explore import actions, sandbox
 from miniet.explore.explorer import Explorer
 from miniet.explore.fields import Fields

@@ -19,7 +19,7 @@ from unittest.mock import patch
 import pytest
 
 import miniet
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.server.member import driver
 from miniet.server.member.cluster_member import ClusterMember
 from tests.property.compaction import activities as do

@@ -1,7 +1,7 @@
 """What `miniet cluster` tells of a cluster's life."""
 
-from miniet.cluster.events import Events, Sight
-from miniet.cluster.status import MemberStatus
+from miniet.embedded.cluster.events import Events, Sight
+from miniet.embedded.cluster.status import MemberStatus
 
 IDS = {"one": 1, "two": 2, "three": 3}
 

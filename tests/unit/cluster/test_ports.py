@@ -2,7 +2,7 @@ import socket
 
 import pytest
 
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 
 
 def test_ports_are_kept_for_who_asked_and_can_be_listened_on() -> None:

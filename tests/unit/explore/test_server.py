@@ -344,7 +344,9 @@ def test_graph_after_a_crash_begins_with_the_new_process(server, explorer):
 
 
 def test_lesson_that_cannot_start_leaves_the_earlier_one(server, explorer, monkeypatch):
-    monkeypatch.setattr("miniet.cluster.cluster.unsupported", lambda _: "needs Unix")
+    monkeypatch.setattr(
+        "miniet.embedded.cluster.cluster.unsupported", lambda _: "needs Unix"
+    )
     assert "needs Unix" in send(server, {"action": "lesson", "lesson": "crash"})[1]
     assert explorer.act({"action": "next"})["lesson"] == "raft-log"
 

@@ -8,9 +8,9 @@ import pytest
 
 from miniet import AsyncServer, Config, Server
 from miniet.backend import mapped_file
-from miniet.cluster.ports import free_ports
 from miniet.common.schema import META_BUCKET
 from miniet.common.steps import step_items
+from miniet.embedded.cluster.ports import free_ports
 from miniet.engine import Engine
 from miniet.peer import Identity, encode_message, encode_snapshot_head
 from miniet.raft import ConfState, Message, MessageType, Snapshot

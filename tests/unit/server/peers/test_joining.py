@@ -4,7 +4,7 @@ import asyncio
 from contextlib import ExitStack
 
 import miniet
-from miniet.cluster.ports import free_ports
+from miniet.embedded.cluster.ports import free_ports
 from miniet.server.peers.joining import ask_members
 from tests.support.api_client import ApiClient
 

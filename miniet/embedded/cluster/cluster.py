@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from miniet.clock import monotonic, to_seconds
-from miniet.cluster.layout import Address as Address
-from miniet.cluster.layout import checked_flags, read_addresses
-from miniet.cluster.member import MINIET as MINIET
-from miniet.cluster.member import Member, is_miniet
-from miniet.cluster.ports import free_ports, release_ports
-from miniet.cluster.status import UNKNOWN
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
+from miniet.embedded.cluster.layout import Address as Address
+from miniet.embedded.cluster.layout import checked_flags, read_addresses
+from miniet.embedded.cluster.member import MINIET as MINIET
+from miniet.embedded.cluster.member import Member, is_miniet
+from miniet.embedded.cluster.ports import free_ports, release_ports
+from miniet.embedded.cluster.status import UNKNOWN
 from miniet.embedded.gate import UNNAMED
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
@@ -317,7 +317,7 @@ class Cluster:
             self._users.default = self.leader._link().call("add_users", self._users)
 
     def _reset_in_place(self) -> None:
-        from miniet.cluster import cleanup  # imports grpcio
+        from miniet.embedded.cluster import cleanup  # imports grpcio
 
         if self._gates:
             self.heal()
@@ -348,7 +348,7 @@ class Cluster:
         self._add_users()
 
     def _check_reusable(self) -> None:
-        from miniet.cluster import cleanup
+        from miniet.embedded.cluster import cleanup
 
         running = [member.client() for member in self.members if member.is_running]
         for client in running:

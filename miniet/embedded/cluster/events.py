@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from miniet.cluster.member import Member
-from miniet.cluster.status import UNKNOWN, MemberStatus
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.status import UNKNOWN, MemberStatus
 
 _BEHIND_MIN = 1_000
 """Fewest missing entries to mention; then every tenfold number of them."""

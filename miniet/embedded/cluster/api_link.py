@@ -9,9 +9,9 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from miniet.cluster import status
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import sync_file
+from miniet.embedded.cluster import status
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from miniet.cluster.cluster import Cluster
-from miniet.cluster.member import Member
-from miniet.cluster.real_etcd import RealEtcd
 from miniet.common.terminal import escape
+from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.real_etcd import RealEtcd
 
 _LINES_MAX = 20
 _LINE_CHARACTERS_MAX = 400

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from miniet.cluster.cluster import Cluster
-from miniet.cluster.member import Member
-from miniet.cluster.ports import free_ports, release_ports
 from miniet.common.directories import TemporaryDirectory
+from miniet.embedded.cluster.cluster import Cluster
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.ports import free_ports, release_ports
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.link import Listeners, ServerLink

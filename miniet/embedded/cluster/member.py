@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
-from miniet.cluster.api_link import ApiLink
-from miniet.cluster.status import MemberStatus, read_release
 from miniet.common.terminal import get_logger
+from miniet.compat.deprecated import released_path
+from miniet.embedded.cluster.api_link import ApiLink
+from miniet.embedded.cluster.status import MemberStatus, read_release
 from miniet.embedded.controls import Controls
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
@@ -275,7 +276,9 @@ class Member(Controls):
         if any(self.data_dir.glob("member/snap/db.bbolt*")):
             for line in self.log_path.read_text(errors="replace").splitlines():
                 if "db.bbolt" in line:
-                    get_logger(__name__).warning("%s: %s", self.name, line)
+                    get_logger(released_path(__name__)).warning(
+                        "%s: %s", self.name, line
+                    )
 
     def stop(self) -> None:
         """Shut the member down gracefully (SIGTERM), if it is running."""
