@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 from urllib.request import urlopen
 
 from miniet.client import EtcdClient
-from miniet.evidence.endpoint.key_pages import KeyReader
+from miniet.diagnosis.evidence.endpoint.key_pages import KeyReader
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.support.key_shapes import generate_keys

@@ -18,10 +18,10 @@ from pathlib import Path
 from benchmarks.incidents.servers import HTTP
 from miniet.client import NO_CREDENTIALS
 from miniet.common.units import MIB, size
-from miniet.evidence.history.recorder import MemberProbe, Recorder
-from miniet.evidence.history.recording import BYTES_MIN, RecordingFile
-from miniet.evidence.metrics import parse_series
-from miniet.evidence.series import METRICS
+from miniet.diagnosis.evidence.history.recorder import MemberProbe, Recorder
+from miniet.diagnosis.evidence.history.recording import BYTES_MIN, RecordingFile
+from miniet.diagnosis.evidence.metrics import parse_series
+from miniet.diagnosis.evidence.series import METRICS
 from tests.support.member_series import DAY, START_S, Load, list_burst, simulate
 from tests.support.prometheus import backfill, prometheus
 from tests.support.real_etcd import RealEtcd

@@ -26,8 +26,8 @@ from workloads.servers import Running, first_put, running
 
 from miniet.client import EtcdClient
 from miniet.common.units import KIB, size
-from miniet.evidence import collect
-from miniet.view.form import submit
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.view.form import submit
 
 KEYS = 4000
 MOVES = 60

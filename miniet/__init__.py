@@ -34,8 +34,8 @@ from miniet.compat.importing import PackagePath, listed_names
 
 if TYPE_CHECKING:
     from miniet import client as client
-    from miniet import evidence as evidence
-    from miniet.doctor.api import diagnose
+    from miniet.diagnosis import evidence as evidence
+    from miniet.diagnosis.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.cluster.cluster import Cluster
     from miniet.embedded.cluster.member import Member
@@ -84,7 +84,7 @@ __all__ = [
 _MODULES = {
     "miniet.embedded.cluster.cluster": ("Cluster",),
     "miniet.embedded.cluster.member": ("Member",),
-    "miniet.doctor.api": ("diagnose",),
+    "miniet.diagnosis.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.memory.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
@@ -102,12 +102,12 @@ _MODULES = {
     "miniet.server.rpc.statistics": ("ServerStatistics",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
-_SUBPACKAGES = ("client", "evidence")
+_SUBPACKAGES = {"client": "miniet.client", "evidence": "miniet.diagnosis.evidence"}
 
 
 def __getattr__(name: str) -> object:
     if name in _SUBPACKAGES:
-        return import_module(f"miniet.{name}")
+        return import_module(_SUBPACKAGES[name])
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
     if name == "ToyNode":  # under pyfakefs, its import fails with an unrelated error

@@ -6,6 +6,9 @@ from enum import StrEnum
 from io import StringIO
 from typing import Self
 
+from miniet.diagnosis.report.document import Figure
+from miniet.diagnosis.report.plot import drawings
+from miniet.diagnosis.report.run import Run
 from miniet.errors import RequestError
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
@@ -16,9 +19,6 @@ from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
 from miniet.raft import ConfState
 from miniet.releases import BASE_RELEASE
-from miniet.report.document import Figure
-from miniet.report.plot import drawings
-from miniet.report.run import Run
 
 BUDGET_BYTES = 64 << 20
 VERSION = BASE_RELEASE.name

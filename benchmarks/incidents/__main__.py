@@ -19,7 +19,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import miniet
-from miniet.evidence import EvidenceError
+from miniet.diagnosis.evidence import EvidenceError
 from tests.support.cgroup import can_create_cgroups
 
 from .advice import ADVICE_FILE, can_follow, follow_advice

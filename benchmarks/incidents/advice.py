@@ -11,12 +11,12 @@ from pathlib import Path
 
 import miniet
 from benchmarks.workloads.http2 import TIMEOUT_S
-from miniet.doctor.facts import Facts
-from miniet.doctor.finding import Confidence, Finding, How
-from miniet.evidence import collect
-from miniet.evidence.merge import merge
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.finding import Confidence, Finding, How
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.report.doctor_page import one_limit
 from miniet.memory.predict import MemoryLimit
-from miniet.report.doctor_page import one_limit
 
 from .cgroup import memory_limit, tighten
 from .client import PASSWORD

@@ -19,8 +19,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import miniet
-from miniet.doctor.timeline import EventKind
-from miniet.evidence import Prometheus, collect
+from miniet.diagnosis.doctor.timeline import EventKind
+from miniet.diagnosis.evidence import Prometheus, collect
 from tests.support.prometheus import prometheus
 
 from .background import Background, value_size

@@ -4,10 +4,10 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import miniet
-from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Finding, How
+from miniet.diagnosis.doctor.diagnosis import Diagnosis
+from miniet.diagnosis.doctor.finding import Finding, How
+from miniet.diagnosis.report.doctor_page import one_limit
 from miniet.memory.predict import MemoryLimit
-from miniet.report.doctor_page import one_limit
 
 from .incident import Incident
 from .views import credentials_for, load_evidence, save_evidence

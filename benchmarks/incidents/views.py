@@ -6,7 +6,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from miniet.client import Credentials
-from miniet.evidence import Evidence, collect
+from miniet.diagnosis.evidence import Evidence, collect
 
 from .client import PASSWORD, USER
 from .incident import Incident

@@ -22,8 +22,8 @@ TARGETS = ("miniet",)
 _FILES, _BYTES = 50_000, 2 << 30
 _DIAGNOSE = """
 import sys, time
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import collect_members
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import collect_members
 from miniet.memory.process import read_process
 times = [time.monotonic()]
 advance = lambda *_: times.append(time.monotonic())

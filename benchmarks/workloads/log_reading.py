@@ -18,7 +18,7 @@ TARGETS = ("miniet",)
 _LOG_BYTES = 1 << 30
 _READ = """
 import sys, time
-from miniet.evidence import collect
+from miniet.diagnosis.evidence import collect
 from miniet.memory.process import read_process
 assert collect(sys.argv[1]).log.line_count == int(sys.argv[2])
 print(read_process().peak_resident_bytes, time.process_time())

@@ -14,7 +14,7 @@ from workloads.http2 import Connection
 from workloads.servers import Running, fill, first_put, key, running
 
 from miniet.client import EtcdClient
-from miniet.evidence import read_capture
+from miniet.diagnosis.evidence import read_capture
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 

@@ -18,15 +18,15 @@ from miniet.cli.reading import (
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.common.units import MIB
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import Evidence
-from miniet.evidence.node.collector import collector_script
-from miniet.evidence.sources import SKIPPED_ENDPOINT
-from miniet.report import text
-from miniet.report.cluster_page import MemberReport, cluster_page
-from miniet.report.doctor_page import doctor_page
-from miniet.report.document import Document
-from miniet.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import Evidence
+from miniet.diagnosis.evidence.node.collector import collector_script
+from miniet.diagnosis.evidence.sources import SKIPPED_ENDPOINT
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.report.document import Document
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
 
 
 def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -> None:

@@ -9,7 +9,7 @@ from miniet.cli.errors import give_up
 from miniet.common.terminal import escape
 
 if TYPE_CHECKING:
-    from miniet.report.html.page import Page
+    from miniet.diagnosis.report.html.page import Page
 
 _DOCTYPE = b"<!DOCTYPE html>"
 
@@ -42,7 +42,7 @@ html_option = click.option(
 def save_report(page: "Page", path: Path) -> None:
     """Write the page and print its path; on an error, exit with status 2."""
     # Imported here: the HTML writer loads the doctor, which would slow every startup.
-    from miniet.report.html.writer import chart_warning, write_page
+    from miniet.diagnosis.report.html.writer import chart_warning, write_page
 
     try:
         path.write_text(write_page(page), "utf-8")

@@ -16,27 +16,27 @@ from miniet.client import Credentials, EtcdClient
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.terminal import escape
 from miniet.common.units import counted, duration, number, size
-from miniet.errors import MinietError
-from miniet.evidence.endpoint.capture import own_capture
-from miniet.evidence.endpoint.etcd_reader import capture_etcd
-from miniet.evidence.endpoint.etcd_server import EtcdServer
-from miniet.evidence.endpoint.key_pages import (
+from miniet.diagnosis.evidence.endpoint.capture import own_capture
+from miniet.diagnosis.evidence.endpoint.etcd_reader import capture_etcd
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
+from miniet.diagnosis.evidence.endpoint.key_pages import (
     LOADED_VALUES_MAX,
     KeyReader,
     KeyReading,
     page_keys_max,
     pair_bytes_max,
 )
-from miniet.evidence.key_sizes import KeyTally
-from miniet.evidence.model import KeyFacts
+from miniet.diagnosis.evidence.key_sizes import KeyTally
+from miniet.diagnosis.evidence.model import KeyFacts
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.pages import file_notes
+from miniet.diagnosis.report.prefixes import keys_page
+from miniet.errors import MinietError
 from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 from miniet.memory.records import to_json
 from miniet.releases import release_of
-from miniet.report import text
-from miniet.report.pages import file_notes
-from miniet.report.prefixes import keys_page
 
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6

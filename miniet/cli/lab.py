@@ -21,6 +21,9 @@ from miniet.cli.types import Duration
 from miniet.client import NO_CREDENTIALS
 from miniet.common.commands import join
 from miniet.common.terminal import escape
+from miniet.diagnosis.report import data, plot, text
+from miniet.diagnosis.report.html.lab import lab_page
+from miniet.diagnosis.report.run import Run
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
 from miniet.lab.scenarios import SCENARIOS
@@ -28,9 +31,6 @@ from miniet.lab.subject import Progress
 from miniet.lab.summary import summary_page
 from miniet.lab.target import Embedded
 from miniet.releases import ARTICLE_RELEASE
-from miniet.report import data, plot, text
-from miniet.report.html.lab import lab_page
-from miniet.report.run import Run
 from miniet.server.settings.flag import RELEASE
 
 _WIDTH = 80

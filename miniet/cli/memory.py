@@ -20,17 +20,17 @@ from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
 from miniet.common.terminal import escape
 from miniet.common.units import parse_seconds
-from miniet.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.evidence import set_tracing
+from miniet.diagnosis.evidence.endpoint.capture import read_snapshot
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.html.memory import diff_page, memory_page
+from miniet.diagnosis.report.live import view
+from miniet.diagnosis.report.pages import capture_page, growth_page
 from miniet.errors import MinietError
-from miniet.evidence import set_tracing
-from miniet.evidence.endpoint.capture import read_snapshot
 from miniet.memory.capture import Capture
 from miniet.memory.predict.prediction import Prediction
 from miniet.memory.records import to_json
-from miniet.report import text
-from miniet.report.html.memory import diff_page, memory_page
-from miniet.report.live import view
-from miniet.report.pages import capture_page, growth_page
 
 _WATCH_S = 2.0
 _TRACING = {

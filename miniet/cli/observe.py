@@ -20,9 +20,13 @@ from miniet.common import commands
 from miniet.common.commands import Etcdctl, Placeholder, ShellCommand
 from miniet.common.system import unsupported
 from miniet.common.units import counted, size
-from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.document import Block, Command, Document, Facts, Paragraph
+from miniet.diagnosis.report.live import view
+from miniet.diagnosis.report.observed import observed_page
 from miniet.errors import MinietError
-from miniet.evidence import collect
 from miniet.memory.capture import Capture
 from miniet.memory.datadir import read
 from miniet.memory.predict.prediction import Prediction
@@ -33,10 +37,6 @@ from miniet.observer import Observer, Plan, plan_of
 from miniet.observer.counts import with_learner_counts
 from miniet.observer.entry import parent_directory
 from miniet.observer.observer import NAME
-from miniet.report import text
-from miniet.report.document import Block, Command, Document, Facts, Paragraph
-from miniet.report.live import view
-from miniet.report.observed import observed_page
 
 _PERIOD_S = 2.0
 _LEDGER_PERIOD_S = 15.0

@@ -20,13 +20,23 @@ from miniet.cli.target import drop_userinfo, read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.common.units import parse_size
-from miniet.doctor.case import Case
-from miniet.doctor.diagnosis import diagnose
-from miniet.doctor.ledger import reconciled
-from miniet.doctor.limit import MEMORY_VOLUME, Sizing, unmeasured_load, withheld_note
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.ledger import reconciled
+from miniet.diagnosis.doctor.limit import (
+    MEMORY_VOLUME,
+    Sizing,
+    unmeasured_load,
+    withheld_note,
+)
+from miniet.diagnosis.evidence import Evidence
+from miniet.diagnosis.evidence.formats.documents import load_json
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.document import Document, Paragraph
+from miniet.diagnosis.report.forecast import Forecast, forecast_page
+from miniet.diagnosis.report.limit import limit_page
+from miniet.diagnosis.report.pages import file_notes
 from miniet.errors import MinietError
-from miniet.evidence import Evidence
-from miniet.evidence.formats.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
 from miniet.memory.predict import (
@@ -44,11 +54,6 @@ from miniet.memory.predict.workload import SIZES
 from miniet.memory.predict.workload_limit import workload_limit
 from miniet.memory.records import to_json
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
-from miniet.report import text
-from miniet.report.document import Document, Paragraph
-from miniet.report.forecast import Forecast, forecast_page
-from miniet.report.limit import limit_page
-from miniet.report.pages import file_notes
 
 _ONE_SOURCE = (
     "choose only one of --counts, --server, --data and the workload options, such as "

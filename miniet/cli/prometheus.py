@@ -14,8 +14,8 @@ import click
 from miniet.cli.types import Duration
 from miniet.client import Credentials
 from miniet.common.units import parse_seconds
-from miniet.evidence import Prometheus
-from miniet.evidence.text import encoding_of
+from miniet.diagnosis.evidence import Prometheus
+from miniet.diagnosis.evidence.text import encoding_of
 
 
 class _Period(Duration):

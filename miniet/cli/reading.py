@@ -14,11 +14,11 @@ from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
 from miniet.client import NO_CREDENTIALS, Credentials
-from miniet.doctor.facts import Facts
-from miniet.doctor.ledger import Ledger, ledger_of, reconciled
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.ledger import Ledger, ledger_of, reconciled
+from miniet.diagnosis.evidence import Evidence, EvidenceError, collect, collect_members
+from miniet.diagnosis.evidence.options import no_progress
 from miniet.errors import MinietError
-from miniet.evidence import Evidence, EvidenceError, collect, collect_members
-from miniet.evidence.options import no_progress
 from miniet.memory.capture import Capture
 from miniet.memory.predict import GoModel, Prediction, model_of, step_capture
 

@@ -17,9 +17,9 @@ from miniet.cli.signals import exit_on_signals
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import split_endpoints, without_userinfo
 from miniet.common.terminal import escape
-from miniet.evidence import EvidenceError, collect
-from miniet.evidence.model import Kind
-from miniet.evidence.sources import is_path
+from miniet.diagnosis.evidence import EvidenceError, collect
+from miniet.diagnosis.evidence.model import Kind
+from miniet.diagnosis.evidence.sources import is_path
 from miniet.memory.capture import Capture
 from miniet.memory.prefixes import PrefixTally
 

@@ -21,15 +21,15 @@ from miniet.cli.types import Duration, Size
 from miniet.client import ClientError, Credentials
 from miniet.client.endpoint import split_endpoints
 from miniet.common.units import MIB
-from miniet.doctor.api import diagnose
-from miniet.evidence import Evidence, collect_members
-from miniet.evidence.sources import is_path
-from miniet.report.cluster_page import MemberReport
-from miniet.report.html.diagnosis import diagnosis_page
-from miniet.report.html.writer import chart_warning
-from miniet.view.monitor import Monitor, Reading
-from miniet.view.roster import Target
-from miniet.view.server import ViewServer
+from miniet.diagnosis.doctor.api import diagnose
+from miniet.diagnosis.evidence import Evidence, collect_members
+from miniet.diagnosis.evidence.sources import is_path
+from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.report.html.writer import chart_warning
+from miniet.diagnosis.view.monitor import Monitor, Reading
+from miniet.diagnosis.view.roster import Target
+from miniet.diagnosis.view.server import ViewServer
 
 _POLL_S = 5
 

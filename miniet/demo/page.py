@@ -9,10 +9,10 @@ from miniet.common.units import signed_size
 from miniet.demo.five_structures import STRUCTURES, new_server
 from miniet.demo.screens import SCREENS
 from miniet.demo.tracing import use_one_frame
+from miniet.diagnosis.report.document import BarChart, Document, Paragraph
+from miniet.diagnosis.report.html.page import Mark, Page, Track
+from miniet.diagnosis.report.sheet import Column, Sheet
 from miniet.memory.components import Component
-from miniet.report.document import BarChart, Document, Paragraph
-from miniet.report.html.page import Mark, Page, Track
-from miniet.report.sheet import Column, Sheet
 from miniet.trace.memory_trace import MemoryTrace, result_of
 from miniet.trace.page import page_of
 from miniet.trace.samples import BACKEND_ROWS, FILE

@@ -8,15 +8,15 @@ from typing import Any
 
 from miniet.common.compiled import INTERPRETED_VARIABLE
 from miniet.common.version import MINIET_VERSION
+from miniet.diagnosis.report.html import bundle, write_path
+from miniet.diagnosis.report.palette import COLOURS
+from miniet.diagnosis.view.local import LocalHandler, LocalServer
 from miniet.errors import MinietError
 from miniet.explore.explorer import Explorer
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.lessons import LESSONS
 from miniet.explore.projection import Settings, project
 from miniet.explore.projector import Projector
-from miniet.report.html import bundle, write_path
-from miniet.report.palette import COLOURS
-from miniet.view.local import LocalHandler, LocalServer
 
 BODY_BYTES_MAX = 4096
 _SCRIPTS = (

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Sequence
 
+from miniet.diagnosis.report.run import Chart, Series
 from miniet.lab.costs import Cost
-from miniet.report.run import Chart, Series
 
 PREDICTED = "etcd, predicted"
 

@@ -4,10 +4,10 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from miniet.common.units import rough_size, size
+from miniet.diagnosis.report.run import Stage, Variant
 from miniet.lab.figures import stage_of
 from miniet.lab.tables import TOO_SMALL, Cell
 from miniet.memory.components import COUNTERPARTS, Component
-from miniet.report.run import Stage, Variant
 
 MEASURED_BYTES_MIN = 700_000
 """Smallest growth to measure by a real etcd's live heap, of which 100 to 300 kB are

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.calls import LONG_TIMEOUT_S
-from miniet.evidence import read_capture
+from miniet.diagnosis.evidence import read_capture
+from miniet.diagnosis.report.run import Stage
 from miniet.lab.figures import byte_limit
 from miniet.lab.target import Server
 from miniet.memory.capture import Capture
 from miniet.memory.inspection.model import Inspection
 from miniet.memory.predict import GoModel, model_of, step_capture
-from miniet.report.run import Stage
 
 _ITEMS = 8
 """Items of each structure that a stage lists."""

@@ -12,6 +12,8 @@ from miniet.clock import Clock, SystemClock
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.units import counted
 from miniet.compat.deprecated import moved_attribute, renamed_arguments
+from miniet.diagnosis.report.labels import field_label
+from miniet.diagnosis.report.run import Chart, Run, Table, Variant
 from miniet.lab import machine
 from miniet.lab.errors import LabError
 from miniet.lab.figures import etcd_of, leaders
@@ -19,8 +21,6 @@ from miniet.lab.machine import Need
 from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
 from miniet.releases import ARTICLE_RELEASE
-from miniet.report.labels import field_label
-from miniet.report.run import Chart, Run, Table, Variant
 from miniet.server.errors import StartError
 
 PREFIX = "miniet-lab/"

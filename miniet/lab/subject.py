@@ -11,12 +11,12 @@ from typing import Protocol, Self
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
 from miniet.compat.deprecated import warn
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Variant
 from miniet.lab.record import Record
 from miniet.lab.target import Server, Servers, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
-from miniet.report.labels import stage_label
-from miniet.report.run import Variant
 
 SETTLE_S = 0.25
 """Wait before a stage is read. The backend commits every 100 ms, and miniet reports

@@ -1,8 +1,8 @@
 """The short form of a run's report, for the terminal."""
 
-from miniet.report.document import Document, Paragraph
-from miniet.report.run import Run
-from miniet.report.stages import table_sheet
+from miniet.diagnosis.report.document import Document, Paragraph
+from miniet.diagnosis.report.run import Run
+from miniet.diagnosis.report.stages import table_sheet
 
 
 def summary_page(run: Run) -> Document:

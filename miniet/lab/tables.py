@@ -6,7 +6,7 @@ The heading of each figure ends with its source: `RSS, measured`, `RSS, predicte
 from collections.abc import Iterable, Mapping
 
 from miniet.common.units import MIB
-from miniet.report.run import Table
+from miniet.diagnosis.report.run import Table
 
 Cell = str | int | float
 

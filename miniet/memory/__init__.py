@@ -7,7 +7,7 @@
   default: it makes puts much slower and adds at least 60 bytes per block.
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
-`compare` diffs two captures; `miniet.doctor.ledger` splits RSS into parts.
+`compare` diffs two captures; `miniet.diagnosis.doctor.ledger` splits RSS into parts.
 `estimate` covers memory that is older than the tracing, and `stacks` builds standard
 `tracemalloc.Snapshot` objects. `miniet.trace` follows memory over time.
 

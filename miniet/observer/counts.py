@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from miniet.evidence import Evidence
+from miniet.diagnosis.evidence import Evidence
 from miniet.memory.counts import Counts
 
 _REPLICATED = (

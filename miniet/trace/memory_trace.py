@@ -131,7 +131,7 @@ class MemoryTrace:
 
     def save_report(self, path: str | os.PathLike[str]) -> None:
         """Write an HTML report with the timeline and flame graphs."""
-        from miniet.report.html.writer import write_page
+        from miniet.diagnosis.report.html.writer import write_page
         from miniet.trace.page import page_of
 
         Path(path).write_text(write_page(page_of(result_of(self))), "utf-8")
@@ -160,7 +160,7 @@ class MemoryTrace:
     def _repr_html_(self) -> str | None:
         if self._handle.result is None:
             return None
-        from miniet.report import plot
+        from miniet.diagnosis.report import plot
         from miniet.trace.chart import trace_png
 
         text = f"<pre>{escape(repr(self))}</pre>"

@@ -11,7 +11,7 @@ from typing import Any, Self
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.evidence import collect, read_capture
+from miniet.diagnosis.evidence import collect, read_capture
 from miniet.memory.capture import Capture
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import miniet
-from miniet.doctor.finding import Finding, How, Step
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.finding import Finding, How, Step
+from miniet.diagnosis.evidence import collect
 from tests.advice.full_backends import STOPPED_VIEWS, connect, restart
 from tests.advice.patient import Patient
 from tests.support.real_etcd import RealEtcd

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tempfile import TemporaryDirectory
 
 from miniet.client import ClientError, EtcdClient, watcher_of
-from miniet.evidence import set_tracing
+from miniet.diagnosis.evidence import set_tracing
 from miniet.memory.capture import Capture
 from miniet.pb import rpc_pb2
 from tests.advice.cluster import Cluster

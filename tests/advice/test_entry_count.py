@@ -7,8 +7,8 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.facts import Facts
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence import collect
 from miniet.memory.predict.limit import Term
 from miniet.pb.rpc_pb2 import TxnRequest
 from tests.support.binaries import find_binary

@@ -8,7 +8,7 @@ import miniet
 from benchmarks.incidents.cgroup import evict
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
-from miniet.evidence import collect
+from miniet.diagnosis.evidence import collect
 from tests.support.ablation.members import (
     BACKGROUND_SEED,
     LOG_SEED,

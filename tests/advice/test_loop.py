@@ -8,8 +8,8 @@ import pytest
 import miniet
 from miniet.client import ClientError
 from miniet.common.units import size
-from miniet.doctor.parts import Part
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence import collect
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from tests.advice.cluster import Cluster
 from tests.advice.full_backends import STOPPED_VIEWS, Plan, connect, fill, prepare, stop

@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 import miniet
-from miniet.doctor.facts import Facts
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence import collect
 from miniet.memory.predict.limit import LEARNT_ENTRIES, Term
 from miniet.releases import CURRENT
 from tests.advice.test_entry_count import cluster_of, guarded_txn

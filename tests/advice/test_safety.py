@@ -10,8 +10,8 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient
 from miniet.common.units import MIB
-from miniet.doctor.setting_forms import setting_steps
-from miniet.evidence.model import Configuration, Form, Setting
+from miniet.diagnosis.doctor.setting_forms import setting_steps
+from miniet.diagnosis.evidence.model import Configuration, Form, Setting
 from tests.advice.cluster import Cluster
 from tests.advice.patient import Patient
 from tests.support.binaries import find_binary

@@ -107,7 +107,7 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
             "engine/request_codec.py": "from miniet.pb import rpc_pb2\n",
             "server/services/kv.py": "from miniet.engine import Engine\n",
             "mvcc/store.py": "from .txn import ReadTxn\nimport miniet.errors\n",
-            "cli.py": "import miniet.report\n",
+            "cli.py": "import miniet.diagnosis.report\n",
             "lease/__init__.py": "",
             "protowire.py": "",
         },

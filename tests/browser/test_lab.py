@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 import miniet
-from miniet.report import html
-from miniet.report.run import Chart, Mark, Series
+from miniet.diagnosis.report import html
+from miniet.diagnosis.report.run import Chart, Mark, Series
 from tests.unit.lab.records import capture, process, variant
 from tests.unit.report.records import run
 

@@ -13,16 +13,16 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.common.units import MIB, size
-from miniet.doctor.ledger import Ledger
-from miniet.doctor.parts import Entry, Method, Part
-from miniet.doctor.timeline import Event, EventKind, Point, Timeline
-from miniet.evidence import series
-from miniet.evidence.merge import merge
-from miniet.evidence.model import History, Identity
-from miniet.report import html
-from miniet.report.cluster_page import MemberReport
-from miniet.report.html.diagnosis import diagnosis_page
-from miniet.report.html.writer import write_page
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.parts import Entry, Method, Part
+from miniet.diagnosis.doctor.timeline import Event, EventKind, Point, Timeline
+from miniet.diagnosis.evidence import series
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.evidence.model import History, Identity
+from miniet.diagnosis.report import html
+from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.report.html.writer import write_page
 from tests.support.binaries import find_binary
 from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd

@@ -9,7 +9,9 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.doctor.parts import Part
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report.run import Run
+from miniet.diagnosis.report.series import Moment
 from miniet.lab import Lab, LabError, Options, Setup, run_scenario, target_of
 from miniet.lab.machine import Need
 from miniet.lab.runner import Findings
@@ -22,8 +24,6 @@ from miniet.lab.scenarios import (
     write_path,
 )
 from miniet.lab.tables import table
-from miniet.report.run import Run
-from miniet.report.series import Moment
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.support.lab_runs import ETCD, MINIET, assert_readable, run
 from tests.support.real_etcd import RealEtcd

@@ -10,9 +10,9 @@ from click.testing import CliRunner, Result
 import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
+from miniet.diagnosis.report import data
 from miniet.embedded.cluster.ports import free_ports
 from miniet.lab.scenarios import SCENARIOS
-from miniet.report import data
 from tests.support.binaries import CACHE
 
 

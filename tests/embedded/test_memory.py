@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
-from miniet.doctor.parts import Part
+from miniet.diagnosis.doctor.parts import Part
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts

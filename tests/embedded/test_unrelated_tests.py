@@ -100,7 +100,7 @@ def test_plugin_is_invisible_under_each_mock(run):
 def test_imports_change_no_setting(run):
     source = """
 before = settings()
-import miniet.cli.errors, miniet.client, miniet.report.units, miniet.testing
+import miniet.cli.errors, miniet.client, miniet.diagnosis.report.units, miniet.testing
 assert settings() == before
 
 import freezegun, rlcompleter

@@ -14,8 +14,14 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.common.units import MIB, utc
-from miniet.evidence import EvidenceError, Prometheus, collect, collect_members, series
-from miniet.evidence.history import api
+from miniet.diagnosis.evidence import (
+    EvidenceError,
+    Prometheus,
+    collect,
+    collect_members,
+    series,
+)
+from miniet.diagnosis.evidence.history import api
 from tests.support import prometheus as real
 from tests.support.member_series import HOUR, START_S, list_burst, simulate
 

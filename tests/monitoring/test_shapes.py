@@ -7,13 +7,13 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB, size, utc
-from miniet.doctor import period, trends
-from miniet.doctor.parts import Part
-from miniet.evidence import series
-from miniet.evidence.merge import merge
-from miniet.evidence.metrics import STARTED
-from miniet.evidence.model import History, LogDigest, LogEvent, RequestGroup
-from miniet.report.doctor_page import verdict
+from miniet.diagnosis.doctor import period, trends
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence import series
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.evidence.metrics import STARTED
+from miniet.diagnosis.evidence.model import History, LogDigest, LogEvent, RequestGroup
+from miniet.diagnosis.report.doctor_page import verdict
 from tests.support.member_series import (
     HOUR,
     START_S,

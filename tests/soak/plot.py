@@ -8,8 +8,8 @@ from typing import Any
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
-from miniet.report.palette import COLOURS
-from miniet.report.series import Moment
+from miniet.diagnosis.report.palette import COLOURS
+from miniet.diagnosis.report.series import Moment
 from tests.soak.checks import MIB
 from tests.soak.soak import Result
 

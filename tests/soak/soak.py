@@ -10,7 +10,7 @@ from random import Random
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import SystemClock
-from miniet.evidence.endpoint.capture import read_capture
+from miniet.diagnosis.evidence.endpoint.capture import read_capture
 from miniet.memory.counts import Counts
 from miniet.memory.timeline import Point, Timeline
 from tests.soak.checks import Finding, judge

@@ -3,7 +3,7 @@
 from math import sqrt
 from urllib.request import ProxyHandler, build_opener
 
-from miniet.evidence.profiles.components import GoProfile
+from miniet.diagnosis.evidence.profiles.components import GoProfile
 
 EXACT_PROFILE = {"GODEBUG": "memprofilerate=4096"}
 """By default Go samples every 512 KiB, which is too coarse for a few MiB."""

@@ -4,11 +4,11 @@ import re
 
 import pytest
 
+from miniet.diagnosis.report import data
+from miniet.diagnosis.report.run import Run
+from miniet.diagnosis.report.text import render, write
 from miniet.lab import Options, Scenario, run_scenario, target_of
 from miniet.lab.summary import summary_page
-from miniet.report import data
-from miniet.report.run import Run
-from miniet.report.text import render, write
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 

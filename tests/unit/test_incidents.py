@@ -34,7 +34,7 @@ from benchmarks.incidents.score import (
 from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
 from benchmarks.workloads.http2 import CallError
-from miniet.doctor.finding import Confidence, by_hand
+from miniet.diagnosis.doctor.finding import Confidence, by_hand
 from tests.unit.doctor.members import scraped
 from tests.unit.doctor.test_restarts import SHORT_LOG, written
 

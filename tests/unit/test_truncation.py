@@ -5,7 +5,7 @@ import re
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.evidence.endpoint.raft_log import LogRule
+from miniet.diagnosis.evidence.endpoint.raft_log import LogRule
 from miniet.memory.predict import PlannedMember, profile_of
 from miniet.memory.predict.raft_log import LogLength
 from miniet.releases import CURRENT, LogPosition, release_of

@@ -132,7 +132,7 @@ class _Api:
             os.replace(partial, path)
 
     def capture(self, label: str) -> "Capture":
-        from miniet.evidence import read_capture
+        from miniet.diagnosis.evidence import read_capture
 
         credentials, pid = self._client.credentials, self._process.pid
         return read_capture(self._url, credentials=credentials, pid=pid, label=label)

@@ -318,7 +318,7 @@ class Member(Controls):
             with suppress(NotRunningError):  # the client reports that
                 return super().capture(label)
         # Imported here because it brings grpcio along.
-        from miniet.evidence import read_capture
+        from miniet.diagnosis.evidence import read_capture
 
         credentials = self.client().credentials
         return read_capture(

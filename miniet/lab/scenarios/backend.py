@@ -8,6 +8,7 @@ and the new file are resident; miniet writes the new file in small batches.
 from collections.abc import Iterator, Sequence
 
 from miniet.common.units import size
+from miniet.diagnosis.report.run import Chart, Series, Stage, Table, Variant
 from miniet.lab.charts import bar_charts
 from miniet.lab.figures import leaders, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
@@ -15,7 +16,6 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.tables import in_mib, table
 from miniet.lab.target import Setup
-from miniet.report.run import Chart, Series, Stage, Table, Variant
 
 NAME = "backend"
 QUESTION = "When is the backend resident, and what shrinks it?"

@@ -11,6 +11,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from miniet.common.units import MIB, counted, number, rough_size, size
+from miniet.diagnosis.report.document import Bar, BarChart, Document, Facts, Paragraph
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Chart, Series, Stage, Table, Variant
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import (
     byte_limit,
@@ -34,9 +37,6 @@ from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.predict.profiles import Profile
 from miniet.memory.predict.raft_log import LogLength, log_flags
 from miniet.releases import DEFAULT_RELEASE, release_of
-from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
-from miniet.report.labels import stage_label
-from miniet.report.run import Chart, Series, Stage, Table, Variant
 
 NAME = "case-study"
 QUESTION = "Why does one overwritten key of 1 MiB use so much memory?"

@@ -9,6 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from miniet.common.units import MIB, size
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Series, Stage, Variant
+from miniet.diagnosis.report.series import captures_of
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import counts_of, has_stage, leaders, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
@@ -16,9 +19,6 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.tables import in_mib, table
 from miniet.lab.target import Setup
-from miniet.report.labels import stage_label
-from miniet.report.run import Series, Stage, Variant
-from miniet.report.series import captures_of
 
 NAME = "expensive-range"
 QUESTION = "How much memory do concurrent range requests use?"

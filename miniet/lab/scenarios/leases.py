@@ -7,6 +7,7 @@ maps until a restart.
 from collections.abc import Sequence
 
 from miniet.common.units import counted
+from miniet.diagnosis.report.run import Chart, Table, Variant
 from miniet.lab.charts import cost_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import counts_of, leaders
@@ -16,7 +17,6 @@ from miniet.lab.subject import Subject
 from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
-from miniet.report.run import Chart, Table, Variant
 
 NAME = "leases"
 QUESTION = "How much memory do leases use, and does revoking them free it?"

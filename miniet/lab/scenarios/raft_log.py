@@ -12,6 +12,8 @@ from itertools import pairwise
 from operator import attrgetter
 
 from miniet.common.units import KIB, number, size
+from miniet.diagnosis.report.run import Chart, Series, Table, Variant
+from miniet.diagnosis.report.series import captures_of
 from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import catchup_entries, leaders, log_source, snapshot_period
@@ -23,8 +25,6 @@ from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
-from miniet.report.run import Chart, Series, Table, Variant
-from miniet.report.series import captures_of
 
 NAME = "raft-log"
 QUESTION = "How many entries does the raft log keep, and how large are they?"

@@ -13,6 +13,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from miniet.common.units import KIB, number, size
+from miniet.diagnosis.report.run import Chart, Mark, Series, Table, Variant
+from miniet.diagnosis.report.series import captures_of
 from miniet.lab.charts import bar_charts
 from miniet.lab.errors import LabError
 from miniet.lab.figures import (
@@ -32,8 +34,6 @@ from miniet.lab.tables import in_mib, table
 from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S
-from miniet.report.run import Chart, Mark, Series, Table, Variant
-from miniet.report.series import captures_of
 
 NAME = "slow-follower"
 QUESTION = "When does a follower need a snapshot, and what does it cost?"

@@ -7,6 +7,8 @@ until it must grow.
 
 from collections.abc import Iterator, Sequence
 
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Chart, Table, Variant
 from miniet.lab.charts import cost_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import counts_of, has_stage, leaders
@@ -16,8 +18,6 @@ from miniet.lab.subject import Subject
 from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
-from miniet.report.labels import stage_label
-from miniet.report.run import Chart, Table, Variant
 
 NAME = "tree-index"
 QUESTION = "How much memory does a keyIndex use, and what frees it?"

@@ -9,6 +9,7 @@ from itertools import pairwise
 
 from miniet.client import WatchStream, watcher_of
 from miniet.common.units import counted, number, size
+from miniet.diagnosis.report.run import Chart, Series, Stage, Variant
 from miniet.lab.charts import bar_charts, cost_charts
 from miniet.lab.costs import Cost, cost_columns, method_of
 from miniet.lab.figures import counts_of, leaders, peak_growth, stage_of
@@ -22,7 +23,6 @@ from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.predict import profile_of
 from miniet.memory.predict.process import stacks
 from miniet.releases import release_of
-from miniet.report.run import Chart, Series, Stage, Variant
 
 NAME = "watchers"
 QUESTION = "How much memory do connections, streams and slow watchers use?"

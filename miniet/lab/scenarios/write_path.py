@@ -7,6 +7,8 @@ in Go. Then it deletes, compacts and defragments.
 from collections.abc import Callable, Sequence
 
 from miniet.common.units import KIB, counted, size
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Chart, Series, Table, Variant
 from miniet.lab.charts import bar_charts, cost_charts
 from miniet.lab.costs import Cost, cost_columns, cost_of, method_of
 from miniet.lab.figures import counts_of, leaders, log_source, stage_of
@@ -16,8 +18,6 @@ from miniet.lab.tables import table
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
-from miniet.report.labels import stage_label
-from miniet.report.run import Chart, Series, Table, Variant
 
 NAME = "write-path"
 QUESTION = "What does one put of 4 KiB leave in each component?"

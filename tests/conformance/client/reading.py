@@ -23,10 +23,10 @@ from pathlib import Path
 import click
 
 from miniet.client import EtcdClient, watcher_of
-from miniet.evidence import read_capture
-from miniet.evidence.endpoint.etcd_counts import count
-from miniet.evidence.endpoint.etcd_server import EtcdServer
-from miniet.evidence.endpoint.go_heap import read_heap
+from miniet.diagnosis.evidence import read_capture
+from miniet.diagnosis.evidence.endpoint.etcd_counts import count
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
+from miniet.diagnosis.evidence.endpoint.go_heap import read_heap
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
 from tests.support.binaries import find_binary

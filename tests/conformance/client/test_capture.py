@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from miniet.client import ClientError, EtcdClient
-from miniet.doctor.ledger import ledger_of
-from miniet.doctor.parts import Part
-from miniet.evidence import Evidence, read_capture, set_tracing
-from miniet.evidence.node import etcd_process
+from miniet.diagnosis.doctor.ledger import ledger_of
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence import Evidence, read_capture, set_tracing
+from miniet.diagnosis.evidence.node import etcd_process
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.pb import rpc_pb2

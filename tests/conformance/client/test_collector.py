@@ -19,9 +19,9 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.common.units import MIB
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import collect, collect_members
-from miniet.evidence.logfiles.digest import _EVENTS
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import collect, collect_members
+from miniet.diagnosis.evidence.logfiles.digest import _EVENTS
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import ETCD, RealEtcd

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from miniet.client import ClientError, EtcdClient
-from miniet.evidence import read_capture
+from miniet.diagnosis.evidence import read_capture
 from miniet.memory.health import Health
 from miniet.pb import rpc_pb2
 from tests.conformance.api.conftest import REAL

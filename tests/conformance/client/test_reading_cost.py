@@ -13,8 +13,8 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
-from miniet.evidence import collect
-from miniet.evidence.endpoint import key_pages
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.endpoint import key_pages
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.support.binaries import find_binary

@@ -10,12 +10,12 @@ import pytest
 import yaml
 
 from miniet.client import EtcdClient
+from miniet.diagnosis.evidence import read_capture
+from miniet.diagnosis.evidence.endpoint.etcd_counts import SeenCounts, count
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
+from miniet.diagnosis.evidence.endpoint.go_heap import read_heap
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.embedded.cluster.ports import free_ports
-from miniet.evidence import read_capture
-from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
-from miniet.evidence.endpoint.etcd_server import EtcdServer
-from miniet.evidence.endpoint.go_heap import read_heap
-from miniet.evidence.metrics import Metrics
 from miniet.memory.counts import Counts
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd

@@ -3,9 +3,9 @@
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.evidence import collect
-from miniet.evidence.endpoint import etcd_counts
-from miniet.evidence.endpoint.samples import lease_keys
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.endpoint import etcd_counts
+from miniet.diagnosis.evidence.endpoint.samples import lease_keys
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

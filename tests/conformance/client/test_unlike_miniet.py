@@ -8,7 +8,7 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.memory.process import read_process
 from miniet.releases import CURRENT
 from tests.support.binaries import find_binary

@@ -5,9 +5,9 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.doctor.setting_forms import setting_steps
+from miniet.diagnosis.doctor.setting_forms import setting_steps
+from miniet.diagnosis.evidence import collect
 from miniet.embedded.cluster.ports import free_ports
-from miniet.evidence import collect
 from tests.support.prometheus import IS_INSTALLED, prometheus
 from tests.support.real_etcd import RealEtcd
 

@@ -15,8 +15,8 @@ from click.testing import CliRunner
 from miniet import Server
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.evidence.endpoint import key_pages, key_walk
-from miniet.evidence.endpoint.key_pages import KeyReader, KeyReading
+from miniet.diagnosis.evidence.endpoint import key_pages, key_walk
+from miniet.diagnosis.evidence.endpoint.key_pages import KeyReader, KeyReading
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.conformance.api.conftest import NEEDS_ETCD

@@ -10,10 +10,10 @@ from click.testing import CliRunner
 import miniet
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.evidence import collect
-from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.view.form import submit
-from miniet.view.history import MemberHistory
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
+from miniet.diagnosis.view.form import submit
+from miniet.diagnosis.view.history import MemberHistory
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import collect
 from tests.conformance.commands.test_lost_files import stopped_member
 from tests.unit.evidence.bundles import pack
 

@@ -25,10 +25,10 @@ from benchmarks.incidents.client import (
 from benchmarks.workloads.http2 import Connection
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
-from miniet.evidence import Evidence, collect
-from miniet.evidence.disk import stored
-from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.series import ALARMS
+from miniet.diagnosis.evidence import Evidence, collect
+from miniet.diagnosis.evidence.disk import stored
+from miniet.diagnosis.evidence.etcd_flags import Settings
+from miniet.diagnosis.evidence.series import ALARMS
 from miniet.memory.predict.raft_log import LogLength, Replication, advise_flags
 from miniet.pb import rpc_pb2
 from miniet.releases import CURRENT, release_of
@@ -424,7 +424,9 @@ def _without(etcd, removed):
     with ExitStack() as stack:
         for source in removed:
             for name in _READERS.get(source, ()):
-                stack.enter_context(patch(f"miniet.evidence.{name}", return_value=None))
+                stack.enter_context(
+                    patch(f"miniet.diagnosis.evidence.{name}", return_value=None)
+                )
         if "flags" in removed:  # as with a config file that cannot be read
             unknown = Settings({}, is_whole=False)
             stack.enter_context(patch.object(Settings, "read", return_value=unknown))

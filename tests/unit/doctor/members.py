@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 
 import miniet
 from miniet.common.units import MIB
-from miniet.evidence import collect
-from miniet.evidence.model import (
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.model import (
     Form,
     HeapProfile,
     HeapStack,
@@ -15,10 +15,10 @@ from miniet.evidence.model import (
     LogEvent,
     Setting,
 )
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.doctor_page import doctor_page
 from miniet.memory.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT
 from miniet.releases import CATCHUP_ENTRIES, release_of
-from miniet.report import text
-from miniet.report.doctor_page import doctor_page
 
 MVCC = "etcd_debugging_mvcc_"
 STARTED_S = 1_740_000_000

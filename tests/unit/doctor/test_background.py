@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 import miniet
-from miniet.doctor.causes import _writes
-from miniet.doctor.facts import Facts
-from miniet.evidence.disk.stored import read_wal
-from miniet.evidence.logfiles.digest import read_log
+from miniet.diagnosis.doctor.causes import _writes
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.disk.stored import read_wal
+from miniet.diagnosis.evidence.logfiles.digest import read_log
 from miniet.memory.predict.limit import Term
 from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 from miniet.raft import Entry

@@ -7,13 +7,13 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.case import Case
-from miniet.doctor.causes import _counted
-from miniet.doctor.facts import Facts
-from miniet.evidence import Evidence
-from miniet.evidence.key_sizes import KeyTally
-from miniet.evidence.merge import merge
-from miniet.evidence.model import Kind
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.causes import _counted
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence import Evidence
+from miniet.diagnosis.evidence.key_sizes import KeyTally
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.evidence.model import Kind
 from miniet.memory.files import Damage, Files
 from miniet.memory.predict.planned_member import pair_bytes
 from tests.support.ablation.rules import DEMAND, WITHHELD

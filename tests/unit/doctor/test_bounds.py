@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 import miniet
 from miniet.common.units import MIB, parse_size
-from miniet.doctor.facts import Facts
-from miniet.doctor.parts import Method, Part
-from miniet.evidence.model import (
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.parts import Method, Part
+from miniet.diagnosis.evidence.model import (
     Cgroup,
     HeapProfile,
     HeapStack,

@@ -4,7 +4,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.parts import Part
+from miniet.diagnosis.doctor.parts import Part
 from tests.unit.doctor.members import causes, first, page, profiled, read, scraped
 
 ENCODED = "etcdserverpb.(*RangeResponse).Marshal"

@@ -6,12 +6,18 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.evidence.model import Cgroup, Configuration, KeyFacts, KeySize, ProcessFacts
+from miniet.diagnosis.evidence.model import (
+    Cgroup,
+    Configuration,
+    KeyFacts,
+    KeySize,
+    ProcessFacts,
+)
+from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.report.html.writer import write_page
 from miniet.memory.prefix_table import PrefixTable
 from miniet.memory.prefixes import PrefixCounts
-from miniet.report.cluster_page import MemberReport
-from miniet.report.html.diagnosis import diagnosis_page
-from miniet.report.html.writer import write_page
 from tests.unit.doctor.members import causes, configured, first, page, profiled, scraped
 
 

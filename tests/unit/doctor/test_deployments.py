@@ -7,10 +7,10 @@ import yaml
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.setting_forms import setting_steps
-from miniet.evidence import collect, collect_members
-from miniet.evidence.deployment import of_process
-from miniet.evidence.model import Configuration
+from miniet.diagnosis.doctor.setting_forms import setting_steps
+from miniet.diagnosis.evidence import collect, collect_members
+from miniet.diagnosis.evidence.deployment import of_process
+from miniet.diagnosis.evidence.model import Configuration
 from tests.unit.doctor.members import STARTED_S, first, page, read, scraped
 from tests.unit.evidence.bundles import KILL, pack
 from tests.unit.evidence.texts import LOG, SCRAPE, line

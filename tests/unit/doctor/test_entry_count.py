@@ -7,12 +7,12 @@ import pytest
 import miniet
 from miniet.cli.predict import _Captured
 from miniet.common.units import MIB
-from miniet.doctor.facts import Facts
-from miniet.evidence.entry_sizes import sustained_entry_bytes
-from miniet.evidence.model import LogDigest, LogEvent, WalFacts
-from miniet.report.cluster_page import MemberReport, cluster_page
-from miniet.report.text import write
-from miniet.view.form import submit
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.entry_sizes import sustained_entry_bytes
+from miniet.diagnosis.evidence.model import LogDigest, LogEvent, WalFacts
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.text import write
+from miniet.diagnosis.view.form import submit
 from tests.support.ablation.rules import DEMAND, WITHHELD
 from tests.unit.doctor.members import (
     STARTED_S,

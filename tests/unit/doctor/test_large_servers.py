@@ -6,10 +6,10 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.facts import Facts
-from miniet.evidence.model import HeapProfile, HeapStack
-from miniet.evidence.profiles.parser import parse_text
-from miniet.report.doctor_page import one_limit
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
+from miniet.diagnosis.evidence.profiles.parser import parse_text
+from miniet.diagnosis.report.doctor_page import one_limit
 from tests.unit.doctor.members import causes, first, read, scraped, with_default_flags
 
 PAGINATING = {"live": 15, "db": 280, "keys": 24_000, "sent": 570 * MIB, "ranges": 1600}

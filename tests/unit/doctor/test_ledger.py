@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 import miniet
 from miniet.cli.group import main
 from miniet.common.units import MIB
-from miniet.doctor.ledger import ledger_of
-from miniet.doctor.parts import Part
-from miniet.report import text
-from miniet.report.doctor_page import doctor_page
+from miniet.diagnosis.doctor.ledger import ledger_of
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.doctor_page import doctor_page
 from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.doctor.members import METRICS, causes, first, profiled, read, scraped
 

@@ -7,11 +7,11 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.evidence.model import MemberStatus, WalFacts
-from miniet.evidence.series import ALARM, ALARMS
-from miniet.report.cluster_page import MemberReport, cluster_page
-from miniet.report.text import write
-from miniet.view.form import submit
+from miniet.diagnosis.evidence.model import MemberStatus, WalFacts
+from miniet.diagnosis.evidence.series import ALARM, ALARMS
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.text import write
+from miniet.diagnosis.view.form import submit
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations
 from tests.unit.doctor.members import configured, page, read, scraped

@@ -7,7 +7,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.evidence import collect
+from miniet.diagnosis.evidence import collect
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.unit.doctor.members import first, read
 

@@ -6,14 +6,14 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.facts import Facts
-from miniet.evidence.disk.stored import read_wal
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.disk.stored import read_wal
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.text import write
 from miniet.memory.predict.limit import Term
 from miniet.pb.etcdserver_pb2 import Request
 from miniet.pb.raft_pb2 import ConfChange
 from miniet.raft import Entry, EntryType
-from miniet.report.cluster_page import MemberReport, cluster_page
-from miniet.report.text import write
 from tests.unit.doctor.members import page, scraped, with_default_flags
 from tests.unit.doctor.reports import readings_of
 from tests.unit.doctor.test_background import (

@@ -7,9 +7,9 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.finding import Severity
-from miniet.doctor.parts import Part
-from miniet.evidence.model import HeapProfile, HeapStack, RequestGroup
+from miniet.diagnosis.doctor.finding import Severity
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence.model import HeapProfile, HeapStack, RequestGroup
 from miniet.memory.health import Health, Member
 from tests.unit.doctor.members import (
     STARTED_S,

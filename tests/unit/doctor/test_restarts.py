@@ -7,11 +7,11 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.case import Case
-from miniet.doctor.container_findings import page_cache
-from miniet.doctor.finding import Severity
-from miniet.doctor.remedies import apply, change_settings, regular_compaction
-from miniet.evidence.model import HeapProfile, HeapStack
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.finding import Severity
+from miniet.diagnosis.doctor.findings.container import page_cache
+from miniet.diagnosis.doctor.remedies import apply, change_settings, regular_compaction
+from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
 from miniet.memory.predict.limit import Term
 from tests.unit.doctor.members import causes, configured, first, page, read, scraped
 from tests.unit.doctor.test_clients import ENCODED

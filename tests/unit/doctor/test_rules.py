@@ -7,7 +7,7 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.evidence.model import (
+from miniet.diagnosis.evidence.model import (
     Configuration,
     Context,
     KeyFacts,

@@ -6,8 +6,8 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.facts import Facts
-from miniet.evidence.model import (
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.model import (
     Configuration,
     Evidence,
     HeapProfile,

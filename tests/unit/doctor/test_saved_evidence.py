@@ -7,8 +7,8 @@ import miniet
 from miniet.cli.errors import give_up
 from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import collect
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import collect
 from miniet.pb import rpc_pb2
 from tests.unit.datadir.test_reader import snapshot_of
 from tests.unit.evidence.texts import line

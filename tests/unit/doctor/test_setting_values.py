@@ -6,11 +6,11 @@ import pytest
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.case import Case
-from miniet.doctor.facts import Facts
-from miniet.doctor.remedies import regular_compaction
-from miniet.evidence import collect
-from miniet.evidence.model import ProcessFacts
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.remedies import regular_compaction
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.model import ProcessFacts
 from tests.unit.doctor.members import configured, first, read, scraped
 from tests.unit.evidence.texts import line
 

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence import EvidenceError, collect, collect_members
-from miniet.evidence.disk import files as reader
-from miniet.evidence.disk import streams
-from miniet.evidence.formats import documents
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence import EvidenceError, collect, collect_members
+from miniet.diagnosis.evidence.disk import files as reader
+from miniet.diagnosis.evidence.disk import streams
+from miniet.diagnosis.evidence.formats import documents
 from tests.unit.evidence import bundles, texts
 from tests.unit.evidence.bundles import KILL, pack, scrape
 

@@ -1,9 +1,9 @@
 """What follows from a real etcd's figures, and what is only worked out."""
 
-from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
-from miniet.evidence.endpoint.etcd_server import EtcdView
-from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.endpoint.etcd_counts import SeenCounts, count
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdView
+from miniet.diagnosis.evidence.etcd_flags import Settings
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from miniet.evidence.etcd_flags import (
+from miniet.diagnosis.evidence.etcd_flags import (
     Settings,
     flags_in_force,
     told_by_server,
     variables_in_force,
 )
-from miniet.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from miniet.evidence import Evidence, EvidenceError, collect, collect_members
-from miniet.evidence.disk import streams
-from miniet.evidence.formats import documents
-from miniet.evidence.logfiles import digest
+from miniet.diagnosis.evidence import Evidence, EvidenceError, collect, collect_members
+from miniet.diagnosis.evidence.disk import streams
+from miniet.diagnosis.evidence.formats import documents
+from miniet.diagnosis.evidence.logfiles import digest
 from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.evidence import texts
 from tests.unit.evidence.texts import HEAP, LOG, POD, SCRAPE

@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.evidence.profiles.components import GoProfile, component_of
+from miniet.diagnosis.evidence.profiles.components import GoProfile, component_of
 from miniet.memory.components import GoComponent
 
 ETCD = "go.etcd.io/etcd/"

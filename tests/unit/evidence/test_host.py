@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from miniet.evidence.node.host import read_cgroup, read_sockets
+from miniet.diagnosis.evidence.node.host import read_cgroup, read_sockets
 from tests.support.proc import needs_proc
 
 V1 = {

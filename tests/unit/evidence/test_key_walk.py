@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.evidence.endpoint import key_walk
-from miniet.evidence.endpoint.key_pages import COUNTED_KEYS, PAGE_KEYS_MIN
-from miniet.evidence.endpoint.key_walk import KeyWalk
+from miniet.diagnosis.evidence.endpoint import key_walk
+from miniet.diagnosis.evidence.endpoint.key_pages import COUNTED_KEYS, PAGE_KEYS_MIN
+from miniet.diagnosis.evidence.endpoint.key_walk import KeyWalk
 from tests.support.key_shapes import SHAPES, generate_keys
 
 _KUBERNETES = [

@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from miniet.evidence import collect, collect_members
-from miniet.evidence.formats import documents
+from miniet.diagnosis.evidence import collect, collect_members
+from miniet.diagnosis.evidence.formats import documents
 from tests.unit.evidence import texts
 from tests.unit.evidence.bundles import KILL, journal, pack
 from tests.unit.evidence.texts import LOG, SCRAPE, line

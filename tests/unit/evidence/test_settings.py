@@ -3,7 +3,7 @@
 import pytest
 
 from miniet.common.units import MIB
-from miniet.evidence import EvidenceError, collect_members
+from miniet.diagnosis.evidence import EvidenceError, collect_members
 from tests.unit.evidence.texts import COMPOSE, DESCRIBED, POD, UNIT
 
 IMAGE = "example.test/etcd:v3.5.17"

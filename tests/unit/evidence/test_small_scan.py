@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from miniet.common.units import MIB
-from miniet.evidence.endpoint.small_scan import scan_keys
-from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
+from miniet.diagnosis.evidence.etcd_flags import Settings
+from miniet.diagnosis.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
 from tests.unit.doctor.members import scraped
 

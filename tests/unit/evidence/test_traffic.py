@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.common.units import MIB
-from miniet.evidence.metrics import MetricSample
-from miniet.evidence.traffic import Traffic, estimate_payload
+from miniet.diagnosis.evidence.metrics import MetricSample
+from miniet.diagnosis.evidence.traffic import Traffic, estimate_payload
 from miniet.memory.counts import Counts
 from miniet.releases import release_of
 

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from miniet.diagnosis.report.run import Variant
+from miniet.diagnosis.report.text import write
 from miniet.lab.scenarios import case_study
-from miniet.report.run import Variant
-from miniet.report.text import write
 from tests.unit.lab.records import MIB, capture, column, live_heap, process, variant
 
 PUTS = 1000

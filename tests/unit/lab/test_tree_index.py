@@ -3,11 +3,11 @@
 from dataclasses import replace
 from typing import Any
 
+from miniet.diagnosis.report.run import Variant
 from miniet.lab.scenarios import tree_index
 from miniet.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE, REVISIONS
 from miniet.memory.capture import Capture
 from miniet.memory.go_memory import GoMemory
-from miniet.report.run import Variant
 from tests.unit.lab.records import capture, column, live_heap, variant
 from tests.unit.lab.test_costs import traced
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.report import text
-from miniet.report.doctor_page import doctor_page
-from miniet.report.pages import capture_page, growth_page
-from miniet.report.prefixes import keys_page
-from miniet.report.run import Stage
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.doctor_page import doctor_page
+from miniet.diagnosis.report.pages import capture_page, growth_page
+from miniet.diagnosis.report.prefixes import keys_page
+from miniet.diagnosis.report.run import Stage
 from tests.unit.report import records
 
 GOLDEN = Path(__file__).parent / "golden"

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from miniet.diagnosis.report.run import Run, Stage, Table, Variant
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
@@ -11,7 +12,6 @@ from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Line, Traced
-from miniet.report.run import Run, Stage, Table, Variant
 
 MIB = 1 << 20
 START_S = 1_700_000_000.0

@@ -1,7 +1,7 @@
 """Bar charts in text and HTML."""
 
-from miniet.report import html, text
-from miniet.report.document import Bar, BarChart, Document
+from miniet.diagnosis.report import html, text
+from miniet.diagnosis.report.document import Bar, BarChart, Document
 
 BARS = [Bar("raft log", 3 << 20), Bar("<rest>", 1 << 20, False, "estimated")]
 PAGE = Document("etcd", [BarChart("RSS", BARS)])

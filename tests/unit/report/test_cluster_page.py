@@ -4,17 +4,17 @@ from dataclasses import replace
 
 import miniet
 from miniet.common.units import MIB
-from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Finding, by_hand
-from miniet.doctor.ledger import Ledger
-from miniet.doctor.parts import Entry, Method, Part
-from miniet.doctor.timeline import Point, Timeline
-from miniet.evidence.model import Evidence, Identity
+from miniet.diagnosis.doctor.diagnosis import Diagnosis
+from miniet.diagnosis.doctor.finding import Finding, by_hand
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.parts import Entry, Method, Part
+from miniet.diagnosis.doctor.timeline import Point, Timeline
+from miniet.diagnosis.evidence.model import Evidence, Identity
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.report import text
-from miniet.report.cluster_page import MemberReport, cluster_page
-from miniet.report.html.diagnosis import diagnosis_page
 from tests.unit.doctor.members import scraped
 
 

@@ -1,7 +1,7 @@
 import pytest
 
+from miniet.diagnosis.report.costs import error_text
 from miniet.memory.predict.prediction import Band
-from miniet.report.costs import error_text
 
 MIB = 1 << 20
 BAND = Band(90 * MIB, 103 * MIB, 130 * MIB)

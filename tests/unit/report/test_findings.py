@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.doctor.finding import Finding
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.finding import Finding
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm

@@ -2,11 +2,16 @@ from dataclasses import replace
 
 import pytest
 
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.forecast import (
+    Forecast,
+    dominant,
+    forecast_page,
+    remainder,
+)
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import Band, Prediction
-from miniet.report import text
-from miniet.report.forecast import Forecast, dominant, forecast_page, remainder
 
 MIB = 2**20
 

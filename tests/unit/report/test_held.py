@@ -1,5 +1,5 @@
+from miniet.diagnosis.report.held import held_sheet
 from miniet.memory.counts import Counts
-from miniet.report.held import held_sheet
 from tests.unit.report.records import MIB, capture, process
 
 

@@ -2,9 +2,9 @@ from html.parser import HTMLParser
 
 import pytest
 
-from miniet.doctor.parts import Part
-from miniet.report import html
-from miniet.report.document import (
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report import html
+from miniet.diagnosis.report.document import (
     Block,
     Command,
     Document,
@@ -12,8 +12,8 @@ from miniet.report.document import (
     Heading,
     Paragraph,
 )
-from miniet.report.palette import COLOURS
-from miniet.report.sheet import Column, Sheet
+from miniet.diagnosis.report.palette import COLOURS
+from miniet.diagnosis.report.sheet import Column, Sheet
 from tests.unit.report.records import real_run, run
 
 VOID = {"meta", "link", "input"}

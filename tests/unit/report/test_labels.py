@@ -3,11 +3,11 @@ from dataclasses import fields
 import pytest
 
 from miniet.common.units import MIB
+from miniet.diagnosis.report.labels import field_label, stage_label
+from miniet.diagnosis.report.sheet import Scale
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory
-from miniet.report.labels import field_label, stage_label
-from miniet.report.sheet import Scale
 
 
 def test_every_reported_field_has_its_own_label():

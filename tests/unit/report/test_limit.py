@@ -1,9 +1,9 @@
 """The page on the memory limit: what it says, and that its YAML can be pasted."""
 
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.limit import limit_page, limit_verdict, settings
 from miniet.memory.counts import Counts
 from miniet.memory.predict import memory_limit, profile_of
-from miniet.report import text
-from miniet.report.limit import limit_page, limit_verdict, settings
 
 MIB = 2**20
 LOADED = Counts(

@@ -2,7 +2,7 @@ from io import StringIO
 
 from rich.console import Console
 
-from miniet.report.live import view
+from miniet.diagnosis.report.live import view
 
 
 def shown(*pages: str, is_terminal: bool) -> str:

@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 from matplotlib.text import Text
 
-from miniet.doctor.parts import Part
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report import plot, series
+from miniet.diagnosis.report.run import Chart, Series, Variant
+from miniet.diagnosis.report.series import Moment, component_growth, moments
 from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory
-from miniet.report import plot, series
-from miniet.report.run import Chart, Series, Variant
-from miniet.report.series import Moment, component_growth, moments
 from tests.unit.report.records import MIB, START_S, capture, real_run, run, traced
 
 PNG = b"\x89PNG\r\n\x1a\n"

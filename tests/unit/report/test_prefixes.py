@@ -2,10 +2,10 @@
 
 import pytest
 
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.prefixes import keys_page
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import PrefixTally
-from miniet.report import text
-from miniet.report.prefixes import keys_page
 
 MIB = 1 << 20
 

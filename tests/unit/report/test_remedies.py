@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.doctor.setting_forms import setting_steps
-from miniet.evidence.model import Configuration, Form, Setting
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.setting_forms import setting_steps
+from miniet.diagnosis.evidence.model import Configuration, Form, Setting
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
 from miniet.memory.health import Alarm, DataHash, Member

@@ -3,9 +3,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.doctor.ledger import Ledger
-from miniet.doctor.parts import Entry, Method, Part
-from miniet.report.series import growth_above, moments
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.parts import Entry, Method, Part
+from miniet.diagnosis.report.series import growth_above, moments
 from tests.unit.lab.records import MIB, capture, process, variant
 
 

@@ -6,11 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli import doctor
-from miniet.doctor.diagnosis import diagnose
-from miniet.evidence.model import Evidence, Identity
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.evidence.model import Evidence, Identity
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
 from miniet.memory.health import Alarm, Member
-from miniet.report import text
-from miniet.report.cluster_page import MemberReport, cluster_page
 from tests.unit.report.ill_members import HISTORY, IDLE, capture, health
 
 STATES = {

@@ -1,4 +1,4 @@
-from miniet.report.document import (
+from miniet.diagnosis.report.document import (
     Bar,
     BarChart,
     Command,
@@ -7,8 +7,8 @@ from miniet.report.document import (
     Heading,
     Paragraph,
 )
-from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.text import write
+from miniet.diagnosis.report.sheet import Column, Scale, Sheet
+from miniet.diagnosis.report.text import write
 
 WORDS = "word " * 60
 

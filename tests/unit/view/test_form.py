@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from miniet.common.units import MIB
-from miniet.evidence.model import Configuration, Context, Form, Setting
-from miniet.view.form import submit
+from miniet.diagnosis.evidence.model import Configuration, Context, Form, Setting
+from miniet.diagnosis.view.form import submit
 from tests.unit.doctor.members import scraped
 
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from miniet.common.units import MIB
-from miniet.evidence.model import Identity
-from miniet.report.html.writer import page_update
-from miniet.view.monitor import GRACE_S
+from miniet.diagnosis.evidence.model import Identity
+from miniet.diagnosis.report.html.writer import page_update
+from miniet.diagnosis.view.monitor import GRACE_S
 from tests.unit.doctor.members import scraped
 from tests.unit.view.watched import Watched, member
 

@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from miniet.common.units import MIB
-from miniet.doctor.case import Case
-from miniet.doctor.timeline import EventKind
-from miniet.doctor.what_if import present_scenario
-from miniet.evidence.model import WalFacts
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.timeline import EventKind
+from miniet.diagnosis.doctor.what_if import present_scenario
+from miniet.diagnosis.evidence.model import WalFacts
+from miniet.diagnosis.view import history
 from miniet.memory.health import Alarm, Health
-from miniet.view import history
 from tests.unit.doctor.members import scraped, with_default_flags
 from tests.unit.view.watched import KEYS, Watched
 

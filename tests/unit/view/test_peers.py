@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from miniet.evidence.model import Identity
+from miniet.diagnosis.evidence.model import Identity
 from tests.unit.view.watched import Watched, member
 
 

@@ -8,9 +8,9 @@ from click.testing import CliRunner
 
 import miniet
 from miniet.cli.group import main
-from miniet.report.cluster_page import MemberReport
-from miniet.view.monitor import Reading
-from miniet.view.server import ViewServer
+from miniet.diagnosis.report.cluster_page import MemberReport
+from miniet.diagnosis.view.monitor import Reading
+from miniet.diagnosis.view.server import ViewServer
 from tests.support.view import get_json
 from tests.unit.doctor.members import scraped
 

@@ -5,10 +5,16 @@ from dataclasses import replace
 import miniet
 from miniet.client import ClientError
 from miniet.common.units import MIB
-from miniet.evidence.model import Identity, KeyFacts, Kind, MemberStatus, Origin
+from miniet.diagnosis.evidence.model import (
+    Identity,
+    KeyFacts,
+    Kind,
+    MemberStatus,
+    Origin,
+)
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.view.monitor import Monitor
 from miniet.memory.health import Health, Member
-from miniet.report.html.diagnosis import diagnosis_page
-from miniet.view.monitor import Monitor
 from tests.unit.doctor.members import scraped
 from tests.unit.report.records import prefix_table
 

@@ -11,9 +11,9 @@ import lzma
 from pathlib import Path
 
 import miniet
-from miniet.evidence import Evidence
-from miniet.report import text
-from miniet.report.doctor_page import doctor_page
+from miniet.diagnosis.evidence import Evidence
+from miniet.diagnosis.report import text
+from miniet.diagnosis.report.doctor_page import doctor_page
 from tests.unit.doctor.reports.loads import LOADS
 
 FOLDER = Path(__file__).parent

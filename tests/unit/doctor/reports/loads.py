@@ -12,7 +12,7 @@ from benchmarks.incidents.client import grant, guarded_put, put, put_batch
 from benchmarks.workloads.http2 import CallError, Connection
 from miniet.client import EtcdClient
 from miniet.common.units import MIB
-from miniet.evidence import Evidence, collect
+from miniet.diagnosis.evidence import Evidence, collect
 from tests.support.ablation.members import restart
 from tests.support.ablation.unstored import send_unstored
 from tests.support.binaries import find_binary

@@ -1,0 +1,9 @@
+"""Explains why a running or stopped etcd uses so much memory, and what to do.
+
+    evidence  collects facts from endpoints, hosts, logs and files
+    doctor    splits RSS into a ledger, and derives findings and remedies
+    report    renders results as text and HTML, also for the trace and the tools
+    view      serves a live page of a member
+
+Each imports only from those above it in this list. Diagnosis only reads.
+"""

@@ -1,0 +1,156 @@
+"""`Case`: what a rule reads: the ledger, the facts and the deployment context.
+
+Reading an unknown count or flag ends the rule, and the diagnosis lists it as not
+checked. Reading an estimated count adds the basis of the estimate to the finding.
+"""
+
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any, TypeVar, cast
+
+from miniet.common.commands import Etcdctl
+from miniet.compat.deprecated import warn
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
+from miniet.diagnosis.doctor.pending_pages import pending_bytes
+from miniet.diagnosis.evidence.model import Evidence
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.memory.files import Files
+from miniet.memory.health import Health
+from miniet.memory.predict.prediction import Prediction
+from miniet.memory.process import ProcessMemory
+from miniet.releases import Release, release_of
+
+_Part = TypeVar("_Part")
+
+
+class NotKnownError(Exception):
+    """A rule has read a figure that the capture does not have; the text names it."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Case:
+    """The known figures of a member, for one rule to judge."""
+
+    capture: Capture
+    prediction: Prediction | None = None
+    endpoint: str = ""
+    """Host and port of a running server."""
+    access: str = ""
+    """Flags that every etcdctl command for the server needs: `--endpoints=db:2379`."""
+    asked: set[str] = field(default_factory=set)
+    """Estimated counts that the rule has read."""
+    collected: Evidence | None = None
+    """The evidence that `capture` belongs to, if there is more than the capture."""
+
+    @cached_property
+    def evidence(self) -> Evidence:
+        """Everything that is known about the member."""
+        return self.collected or Evidence(capture=self.capture)
+
+    @cached_property
+    def facts(self) -> Facts:
+        """Values derived from the evidence."""
+        return Facts(self.evidence)
+
+    @cached_property
+    def ledger(self) -> Ledger:
+        """The member's memory by part."""
+        return ledger_of(self.facts)
+
+    @property
+    def live_data_bytes(self) -> int:
+        """Size of the database after a compaction and a defragmentation."""
+        self.require("backend_in_use_bytes")
+        return max(0, self.facts.live_data_bytes - pending_bytes(self.facts))
+
+    def require(self, *names: str) -> None:
+        """Raise `NotKnownError` unless these counts are known or estimated."""
+        for name in names:
+            if not self.knows(name):
+                raise NotKnownError(name)
+
+    @property
+    def counts(self) -> Counts:
+        """The member's counts. Reading an unknown count raises `NotKnownError`."""
+        return cast(Counts, _KnownCounts(self.capture, self.asked))
+
+    def knows(self, name: str) -> bool:
+        """Tell whether a count is known or estimated."""
+        return name not in self.capture.unseen
+
+    def flag(self, name: str) -> int:
+        """Return the number that a flag is set to.
+
+        Raises:
+            NotKnownError: the capture does not have the flag.
+        """
+        text = self.capture.flags.get(name, "")
+        if not text.lstrip("-").isdigit():
+            raise NotKnownError(f"--{name}")
+        return int(text)
+
+    @property
+    def process(self) -> ProcessMemory:
+        """The process's memory. Raises `NotKnownError` if it could not be read."""
+        return _known(self.capture.process, "the process")
+
+    @property
+    def health(self) -> Health:
+        """Alarms and members. Raises `NotKnownError` if they could not be read."""
+        return _known(self.capture.health, "alarms and members")
+
+    @property
+    def files(self) -> Files:
+        """The files on disk. Raises `NotKnownError` for a running server."""
+        return _known(self.capture.files, "the files")
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the capture is of a running server, which can run commands."""
+        return self.facts.is_running
+
+    @property
+    def is_miniet(self) -> bool:
+        """Whether the server is miniet, in Python, and not an etcd in Go."""
+        return self.capture.product.startswith("miniet")
+
+    @property
+    def release(self) -> Release:
+        """The etcd release whose rules the member follows."""
+        return release_of(self.capture.profile)
+
+    def etcdctl(self, words: str) -> str:
+        """Return a command line from shell text. Deprecated: use `ctl`."""
+        warn("Case.etcdctl", "use Case.ctl")
+        return f"{self.ctl()} {words}"
+
+    @property
+    def ctl(self) -> Etcdctl:
+        """Builds etcdctl commands for this server: `case.ctl("alarm", "list")`."""
+        builder = Etcdctl.parse(self.access, self.endpoint)
+        return replace(builder, selects_api=self.capture.product.startswith("etcd 3.3"))
+
+
+class _KnownCounts:
+    """`Counts` that raise `NotKnownError` when a rule reads an unknown count."""
+
+    __slots__ = ("_asked", "_capture")
+
+    def __init__(self, capture: Capture, asked: set[str]) -> None:
+        self._capture = capture
+        self._asked = asked
+
+    def __getattr__(self, name: str) -> Any:
+        if name in self._capture.unseen:
+            raise NotKnownError(name)
+        if name in self._capture.estimated:
+            self._asked.add(name)
+        return getattr(self._capture.counts, name)
+
+
+def _known(part: _Part | None, name: str) -> _Part:
+    if part is None:
+        raise NotKnownError(name)
+    return part

@@ -1,0 +1,292 @@
+"""Find the rises of a process's memory, and whether the last ended in an OOM kill."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from miniet.common.units import size
+from miniet.diagnosis.doctor import trends
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.causes import Cause, cause_of
+from miniet.diagnosis.doctor.finding import Confidence
+from miniet.diagnosis.doctor.findings.container import unreclaimable_bytes
+from miniet.diagnosis.doctor.member_facts import DEFAULT_HEAP_FACTOR
+from miniet.diagnosis.doctor.moments import Run, explained
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.doctor.thresholds import (
+    GROWTH_S_MIN,
+    HEALTHY_LOG_BYTES,
+    LIMIT_SHARE,
+    PEAK_RATIO,
+    RISE_BYTES_MIN,
+    SUDDEN_S,
+)
+from miniet.diagnosis.evidence.series import AFTER_OOM_KILL, OOM_KILLS
+from miniet.memory.predict.calibration import READ_COPIES
+
+_PEAKS_MAX = 8
+"""Each costs two diagnoses, and lower peaks mostly repeat the causes of higher ones."""
+_NEAR_SHARE = 0.95
+"""Sizes within this share of each other count as the same level."""
+_SURVIVED_RATIO = 1.1
+"""A level that the process survived before is no reason to suspect a kill."""
+_REACHABLE_SHARE = 0.25
+"""From below this share of its limit, a process is seldom killed within one step."""
+_LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
+"""The end of a rise is this many steps, but within these shares of its time. Go's heap
+rests between two collections, so a single step says little."""
+_REST_STEPS = 6
+"""A process whose memory has rested for this many steps has survived its rise."""
+_REACH_STEPS = 3
+"""A limit is within reach if this many steps like the last one would pass it."""
+_EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
+"""A peak must exceed this share of the earlier samples and, if it recurs, of all."""
+_LOGGED_SHARE = 0.25
+"""The share of a rise that logged reads must explain: etcd logs only the slow ones."""
+_TOP_SHARE = 0.8
+"""Memory below this share of a peak has receded from it."""
+TEETH_MIN = 2
+"""One rise and fall may be a spike; a second makes it a cycle."""
+_LOG_SLACK_S = 1
+"""Some logs round their times to seconds."""
+
+
+class Shape(Enum):
+    """How memory rose."""
+
+    SPIKE = auto()
+    GROWTH = auto()
+    """Steadily, until the last sample of the process."""
+    PAST_GROWTH = auto()
+    """Steadily, and then it stopped or receded."""
+    SAWTOOTH = auto()
+    """As it does before every truncation of the raft log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """A rise of memory from sample `start` to sample `peak` of a run."""
+
+    run: Run
+    start: int
+    peak: int
+    shape: Shape
+    cause: Cause | None
+    before: Case
+    at_peak: Case
+    bytes_per_s: float = 0.0
+
+    @property
+    def rise_bytes(self) -> int:
+        """The rise, without the page cache."""
+        return round(self.run.used[self.peak] - self.run.used[self.start])
+
+    @property
+    def duration_s(self) -> float:
+        """How long the rise took."""
+        return self.run.times[self.peak] - self.run.times[self.start]
+
+    @property
+    def has_receded(self) -> bool:
+        """Whether the process outlived this rise."""
+        used = self.run.used
+        return min(used[self.peak :]) < _TOP_SHARE * used[self.peak]
+
+    @property
+    def is_rising(self) -> bool:
+        """Whether the end of the rise has at least half of its mean slope."""
+        times, used = self.run.times, self.run.used
+        least, most = _LATE_SHARES
+        share = min(max(least, _LATE_STEPS / max(1, self.peak - self.start)), most)
+        late = bisect_right(times, times[self.peak] - share * self.duration_s) - 1
+        rise = max(self.rise_bytes, RISE_BYTES_MIN)
+        return used[self.peak] - used[late] >= share * rise / 2
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether this is only a raft log of normal size filling up."""
+        full = self.cause.full_log_bytes if self.cause else 0
+        return 0 < full <= HEALTHY_LOG_BYTES and not is_near_limit(self.at_peak)
+
+
+@dataclass(frozen=True, slots=True)
+class Kill:
+    """An OOM kill between two times, and the rise before it.
+
+    It is certain with a record of it, and likely if the member restarted while memory
+    rose towards a known limit. Otherwise a planned restart or a hang looks the same.
+    """
+
+    episode: Episode
+    after_s: float
+    before_s: float
+    confidence: Confidence
+    evidence: str
+
+
+def is_near_limit(case: Case) -> bool:
+    """Return whether memory that cannot be reclaimed is close to a known limit."""
+    limit = case.ledger.limit_bytes
+    return bool(limit and unreclaimable_bytes(case) >= LIMIT_SHARE * limit)
+
+
+def episodes_of(run: Run) -> Iterator[Episode]:
+    """Yield the lasting growth and the highest peaks of a run."""
+    used = run.used
+    growing = _growth(run, run.times[-1])
+    if growing:
+        yield growing
+    peaks, busy = trends.peaks_of(used), trends.quantile(used, _BUSY_QUANTILE)
+    for peak in (_highest_rss(run, index) for index in peaks[:_PEAKS_MAX]):
+        start = trends.onset_of(run.times, used, peak)
+        if not trends.is_rise(used[start], used[peak]):
+            continue
+        episode = _episode(run, start, peak, run.times[min(peak + 1, len(used) - 1)])
+        part = _part(episode)
+        if growing and peak >= growing.start and part in (None, _part(growing)):
+            continue
+        alike = sum(PEAK_RATIO * used[other] > used[peak] for other in peaks)
+        earlier = trends.quantile(used[: start + 1], _EARLIER_QUANTILE)
+        if part is Part.RAFT_LOG and alike >= TEETH_MIN:
+            yield replace(episode, shape=Shape.SAWTOOTH)
+        # Without a cause, a peak must stand out from garbage and from a sawtooth.
+        elif part or (
+            trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
+            and trends.is_rise(earlier, used[peak])
+            and (alike == 1 or trends.is_rise(busy, used[peak]))
+        ):
+            yield _as_growth(episode) or _as_past_growth(episode) or episode
+
+
+def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
+    """Judge a process that ended before `end_s`; None without a sign of an OOM kill."""
+    last, last_s = len(run.used) - 1, run.times[-1]
+    episode = _episode(run, trends.onset_of(run.times, run.used, last), last, end_s)
+    episode = _as_growth(episode) or episode
+    is_sudden = episode.duration_s <= SUDDEN_S
+    has_risen = trends.is_rise(run.used[episode.start], run.used[last])
+    if not (is_sudden and has_risen) and (growing := _growth(run, end_s)):
+        episode, has_risen, is_sudden = growing, True, False
+    is_rising = episode.is_rising
+    has_rested = run.used[max(0, last - _REST_STEPS)] > _NEAR_SHARE * run.used[last]
+    is_suspect = has_risen and (is_rising or not has_rested) and not episode.is_healthy
+    if episode.is_healthy:  # the raft log is not to blame
+        episode = _episode(run, last, last, end_s)
+    logged = logged_end(run, end_s)
+    if at_s := logged.get("oom"):
+        return Kill(
+            episode, at_s, at_s, Confidence.CERTAIN, "The log reports the kill."
+        )
+    if proof := following and _proof(run, following):
+        return Kill(episode, last_s, end_s, Confidence.CERTAIN, proof)
+    limit = episode.at_peak.ledger.limit_bytes
+    is_suspect &= run.used[last] > _SURVIVED_RATIO * max(run.used[: episode.start + 1])
+    is_suspect &= run.used[last] >= _TOP_SHARE * max(run.used)
+    is_suspect &= not limit or (is_sudden and run.used[last] > _REACHABLE_SHARE * limit)
+    is_full = is_near_limit(episode.at_peak)
+    if "stop" in logged or not (is_full or is_suspect):
+        return None
+    reach = run.used[last] + _REACH_STEPS * (
+        run.used[last] - run.used[max(0, last - 1)]
+    )
+    # A member that never restarted may still be alive, thrashing at its memory limit.
+    is_likely = following and is_rising and (is_full or (limit and reach >= limit))
+    return Kill(
+        episode,
+        last_s,
+        end_s,
+        Confidence.LIKELY if is_likely else Confidence.POSSIBLE,
+        "No source records an OOM kill or a clean shutdown at that time.",
+    )
+
+
+def logged_end(run: Run, end_s: float) -> dict[str, float | None]:
+    """Return the times of the log's events between a run's last sample and `end_s`."""
+    log = run.log_between(run.times[-1] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
+    return {event.kind: event.time_s for event in (log.events if log else ())}
+
+
+def _proof(run: Run, following: Run) -> str:
+    kills = run.samples[-1].series.get(OOM_KILLS)
+    if kills is not None and following.samples[0].series.get(OOM_KILLS, 0) > kills:
+        return "The OOM kill counter of the member's cgroup increased."
+    # The pod status lags, but then lasts until the next termination.
+    if following.samples[len(following.samples) // 2].series.get(AFTER_OOM_KILL):
+        return "Kubernetes reports the container as OOMKilled."
+    return ""
+
+
+def _part(episode: Episode) -> Part | None:
+    return episode.cause.part if episode.cause else None
+
+
+def _growth(run: Run, end_s: float) -> Episode | None:
+    growth = trends.growth_of(run.times, run.used)
+    if growth is None:
+        return None
+    episode = _episode(run, growth.start, len(run.used) - 1, end_s)
+    if _part(episode) is Part.RANGES and episode.duration_s <= SUDDEN_S:
+        return None  # a burst that is still building up
+    return replace(episode, shape=Shape.GROWTH, bytes_per_s=growth.bytes_per_s)
+
+
+def _highest_rss(run: Run, peak: int) -> int:
+    """Prefer an adjacent sample with as much heap and more RSS: reports show RSS."""
+    around = range(max(0, peak - 1), min(len(run.used), peak + 2))
+    alike = (n for n in around if run.used[n] >= _NEAR_SHARE * run.used[peak])
+    return max(alike, key=run.resident.__getitem__)
+
+
+def _as_growth(episode: Episode) -> Episode | None:
+    """Recognize growth that is too short for `_growth`, or below an earlier peak."""
+    if episode.has_receded or not _is_steady(episode, len(episode.run.used) - 1):
+        return None
+    rate = episode.rise_bytes / episode.duration_s
+    return replace(episode, shape=Shape.GROWTH, bytes_per_s=rate)
+
+
+def _as_past_growth(episode: Episode) -> Episode | None:
+    """Recognize growth with a known cause that has ended."""
+    run, start = episode.run, episode.start
+    top = run.used[start] + _NEAR_SHARE * episode.rise_bytes
+    end = next(n for n in range(start, episode.peak + 1) if run.used[n] >= top)
+    if not episode.cause or not _is_steady(episode, end):
+        return None
+    rate = (run.used[end] - run.used[start]) / (run.times[end] - run.times[start])
+    return replace(episode, shape=Shape.PAST_GROWTH, bytes_per_s=rate)
+
+
+def _is_steady(episode: Episode, end: int) -> bool:
+    run, period = episode.run, slice(episode.start, end + 1)
+    return (
+        _part(episode) is not Part.RANGES
+        and episode.rise_bytes >= RISE_BYTES_MIN
+        and run.times[end] - run.times[episode.start] >= GROWTH_S_MIN
+        and trends.is_steady(run.times[period], run.used[period])
+    )
+
+
+def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
+    log = run.log_between(run.times[start] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
+    before, after = run.case(start), run.case(peak, log)
+    rise, cause = run.used[peak] - run.used[start], None
+    if rise >= RISE_BYTES_MIN:
+        cause = cause_of(before, after, rise) or _profiled(run, start, peak, before)
+    logged = after.facts.concurrent_range_bytes
+    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, _LOGGED_SHARE * rise):
+        text = f"The log shows {size(logged)} of concurrent responses."
+        cause = Cause(Part.RANGES, text)
+    if cause:
+        after = explained(after, cause.part, before.ledger)
+    return Episode(run, start, peak, Shape.SPIKE, cause, before, after)
+
+
+def _profiled(run: Run, start: int, peak: int, before: Case) -> Cause | None:
+    """Ask the last heap profile of a rise, for causes that no metric shows."""
+    for detail in reversed(run.details):
+        index = bisect_left(run.times, detail.time_s)
+        if detail.heap and start < index <= peak:
+            rise = max(RISE_BYTES_MIN, run.used[index] - run.used[start])
+            return cause_of(before, run.case(index, profile=True), rise)
+    return None

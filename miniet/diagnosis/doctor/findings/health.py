@@ -1,0 +1,396 @@
+"""Rules about what stops a cluster: alarms, no leader, members that are down."""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from miniet.common.units import counted, number, size
+from miniet.diagnosis.doctor import remedies
+from miniet.diagnosis.doctor.case import Case, NotKnownError
+from miniet.diagnosis.doctor.finding import (
+    Confidence,
+    Finding,
+    Severity,
+    Step,
+    by_hand,
+    run,
+)
+from miniet.diagnosis.doctor.space import Filler, Space, steps_without_sizes
+from miniet.diagnosis.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
+from miniet.memory.health import Alarm, Member
+
+
+def no_space(case: Case) -> Finding | None:
+    """Find a NOSPACE alarm: a database has reached its quota, and writes are rejected.
+
+    Compaction and defragmentation free space, but only `alarm disarm` ends the alarm.
+    """
+    raised = _raised(case, "NOSPACE")
+    if not raised:
+        return None
+    evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
+    space = None
+    try:
+        space = Space.of(case)
+    except NotKnownError:  # an alarm is reported however little is known
+        if case.knows("backend_size_bytes"):
+            space = Space.at_unknown_quota(case)
+    if space:
+        evidence += space.describe()
+    # A log may end before the disarm, and etcd's metric can stay above 0 after it.
+    is_stated = remedies.knows_alarms(case) or case.evidence.alarms
+    if not is_stated:
+        evidence.append("The sources do not show whether the alarm was cleared.")
+    is_sure = is_stated or space is None or space.filler is not Filler.NOTHING
+    steps, price = _free_space(case, raised, space)
+    return Finding(
+        kind="no-space",
+        severity=Severity.STOPPED,
+        confidence=Confidence.CERTAIN if is_sure else Confidence.POSSIBLE,
+        title="The cluster rejects writes: a backend reached its quota"
+        if is_sure
+        else "An earlier NOSPACE alarm may still block writes",
+        evidence=evidence,
+        steps=steps,
+        price=price,
+    )
+
+
+def corrupt(case: Case) -> Finding | None:
+    """Find a CORRUPT alarm, and the members whose data differs from the majority's.
+
+    The alarm is no evidence of who is corrupt: a corrupt leader blames its followers.
+    """
+    raised = _raised(case, "CORRUPT")
+    if not raised:
+        return None
+    evidence = [f"The CORRUPT alarm names {_names(case, raised)}."]
+    evidence += [
+        f"{member.label} has hash {found.value} at revision {found.revision}."
+        for member in case.health.members
+        if (found := member.data_hash)
+    ]
+    majority = _agreeing_majority(case, raised)
+    minority = [member for member in case.health.voters if member not in majority]
+    if not majority:
+        evidence.append(_why_undecided(case))
+        steps, price = (
+            _investigate(case),
+            (
+                "Keep every member's data directory until you know which data is "
+                "correct."
+            ),
+        )
+    elif minority:
+        evidence.append(f"The data of {_list(minority)} differs from the majority's.")
+        steps = remedies.replace_members(case, minority, majority[0])
+        when = f"When {remedies.ALL_SERVE}:"
+        steps += remedies.disarm(case, when, through=majority[0])
+        price = "The leader sends its whole backend to each replaced member."
+    else:
+        evidence.append("All members now hold the same keys and values.")
+        steps = [*remedies.backup(case), *remedies.disarm(case)]
+        price = "If the alarm returns, the leader's log shows which check failed."
+    return Finding(
+        kind="corrupt",
+        severity=Severity.STOPPED,
+        title="The cluster rejects requests: a corruption check failed",
+        evidence=evidence,
+        steps=steps,
+        price=price,
+    )
+
+
+def no_leader(case: Case) -> Finding | None:
+    """Find a member without a leader: it serves only serializable reads."""
+    if case.health.has_leader is not False:
+        return None
+    voters = case.health.voters
+    missing = _silent(voters)
+    evidence = [
+        (
+            "The cluster has lost quorum, or this member is partitioned from the other "
+            "members."
+        )
+    ]
+    if missing:
+        evidence.append(f"Of {len(voters)} members, {_list(missing)} did not respond.")
+    check = (
+        "Check that the other members are running and that their peer ports are "
+        "reachable."
+    )
+    return Finding(
+        kind="no-leader",
+        severity=Severity.STOPPED,
+        title="The member has no leader and rejects writes",
+        evidence=evidence,
+        steps=[_start(member) for member in missing] or [by_hand(check)],
+        price=(
+            "Once a majority of the members is connected, the cluster elects a "
+            "leader within seconds."
+        ),
+    )
+
+
+def members_away(case: Case) -> Finding | None:
+    """Find members that did not respond: each is down, or its state is unknown.
+
+    A peer connection proves nothing, because it outlives a process that hangs.
+    """
+    health = case.health
+    if health.has_leader is False:
+        return None
+    if not health.members and case.facts.has_peers:
+        raise NotKnownError("the member list")
+    silent = _silent([member for member in health.members if not member.is_observer])
+    down = [member for member in silent if member.is_down]
+    unknown = [member for member in _silent(health.voters) if member not in down]
+    quorum = len(health.voters) // 2 + 1
+    spare = sum(member not in silent for member in health.voters) - quorum
+    # A leader needs a quorum. Without one here, this host cannot reach running members.
+    suspects = down if spare < 0 else down + unknown
+    if unknown and not suspects:
+        raise NotKnownError(f"the status of {_list(unknown)}")
+    if not suspects:
+        return None
+    title = f"{_list(down)} {'are' if down[1:] else 'is'} down or cut off"
+    evidence = [
+        f"Neither this host nor the examined member can reach {_list(down)}."
+    ] * bool(down)
+    if unknown:
+        title = title if down else f"{_list(unknown)} did not respond"
+        evidence.append(
+            f"The state of {_list(unknown)} is unknown: a member that hangs looks the "
+            "same as one that this host cannot reach."
+        )
+    if spare > 0:
+        evidence.append(
+            f"The cluster tolerates {counted(spare, 'more member failure')}."
+        )
+    else:
+        evidence.append(
+            f"One more member failure {'may lose' if unknown else 'loses'} quorum."
+        )
+    return Finding(
+        kind="members-away",
+        severity=Severity.SOON,
+        title=f"Member{'s' * (len(down or unknown) > 1)} {title}",
+        evidence=evidence,
+        steps=[step for member in suspects for step in _recover(case, member)],
+        price="After a long outage, the leader sends a member its whole backend.",
+    )
+
+
+def abandoned_observer(case: Case) -> Finding | None:
+    """Find a learner that a killed `miniet observe` left in the member list."""
+    if case.health.has_leader is False:
+        return None
+    observers = [
+        member
+        for member in case.health.members
+        if member.is_observer and member.applied_index is None
+        if not member.is_connected
+    ]
+    if not observers:
+        return None
+    is_proven = all(member.is_connected is False for member in observers)
+    state = "is disconnected" if is_proven else "may or may not be running"
+    check = "If `miniet observe` is no longer running, remove its learner:"
+    return Finding(
+        kind="abandoned-observer",
+        severity=Severity.SOON,
+        confidence=Confidence.CERTAIN if is_proven else Confidence.POSSIBLE,
+        title="A learner added by `miniet observe` is still in the member list",
+        evidence=[
+            *(
+                f"Learner {member.member_id:x} ({', '.join(member.peer_urls)}) {state}."
+                for member in observers
+            ),
+            "An abandoned learner can block membership changes and cluster version "
+            "upgrades.",
+            "A killed observer also leaves a copy of all data, including secrets, on "
+            "its host.",
+        ],
+        steps=[
+            *(
+                step
+                for member in observers
+                for step in remedies.remove_member(case, member, precondition=check)
+            ),
+            by_hand(
+                "On the host that ran the observer, delete its directory "
+                "$TMPDIR/miniet-observe-* (TMPDIR defaults to /var/tmp)."
+            ),
+        ],
+        price="A learner does not vote, so removing it does not affect quorum.",
+    )
+
+
+def member_behind(case: Case) -> Finding | None:
+    """Find a follower so far behind that the leader sends it the whole database."""
+    applied = [
+        (member.applied_index, member)
+        for member in case.health.members
+        if member.applied_index is not None and not member.is_observer
+    ]
+    if len(applied) < 2:
+        return None
+    newest = max(index for index, _ in applied)
+    oldest, member = min(applied, key=lambda pair: pair[0])
+    if newest - oldest <= BEHIND_ENTRIES:
+        return None
+    return Finding(
+        kind="member-behind",
+        severity=Severity.SOON,
+        title=f"{member.label} is {number(newest - oldest)} entries behind",
+        evidence=(
+            f"{member.label} has applied {number(oldest)} of {number(newest)} raft "
+            "entries. By default, the leader may send its whole backend to a "
+            f"follower that is more than {number(BEHIND_ENTRIES)} entries behind.",
+        ),
+        steps=[
+            by_hand(f"Check the disk latency and the network of {member.label}."),
+            run(case.ctl("endpoint", "status", "--cluster", "--write-out=table")),
+        ],
+        price="Repeat the command to see whether the member catches up.",
+    )
+
+
+def _free_space(
+    case: Case, raised: Sequence[Alarm], space: Space | None
+) -> tuple[list[Step], str]:
+    """Return the steps that end a NOSPACE alarm, and a closing remark."""
+    if _raised(case, "CORRUPT"):
+        first = "Resolve the CORRUPT alarm first, then run `miniet doctor` again."
+        return [by_hand(first)], (
+            "Do not run `etcdctl alarm disarm` yet: it would clear both the NOSPACE "
+            "and the CORRUPT alarm."
+        )
+    present = {member.member_id for member in case.health.members}
+    is_listed = any(member.peer_urls for member in case.health.members)
+    if is_listed and not any(alarm.member_id in {0, *present} for alarm in raised):
+        return remedies.disarm(case), (
+            "The member that raised the alarm has left the cluster, but the alarm "
+            "remains."
+        )
+    when = "When all members have room," if case.facts.has_peers else "Then"
+    if space and space.filler is Filler.NOTHING:
+        when = "There is room, so just"
+        if not space.has_all_members:
+            when = (
+                "This backend has room. Run `miniet doctor` on each other member, and "
+                "follow the steps for one that is full. If all have room,"
+            )
+    clear = remedies.clear_no_space(case, when)
+    if space is None:
+        return steps_without_sizes(case, clear), ""
+    steps = space.steps(clear)
+    is_own = {alarm.member_id for alarm in raised} == {case.health.member_id}
+    if not space.knows_quota and (is_own or not case.facts.has_peers):
+        enough = size(space.fullest.size_bytes / QUOTA_SHARE)
+        shortcut = (
+            f"If the quota is above {enough} by now, only clear the alarm, with the "
+            "server running."
+        )
+        steps.insert(0, by_hand(shortcut))
+    return steps, ""
+
+
+def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:
+    """Return the majority of voters with equal data; empty if that is not proven.
+
+    Every voter needs a hash: an unchecked one could become leader and send its data to
+    the replaced member.
+    """
+    voters = case.health.voters
+    named = {alarm.member_id for alarm in raised}
+    relevant = [*voters, *(m for m in case.health.members if m.member_id in named)]
+    if len(voters) < 2 or not all(member.data_hash for member in relevant):
+        return []
+    [(common, count)] = Counter(member.data_hash for member in voters).most_common(1)
+    if 2 * count <= len(voters):
+        return []
+    majority = [member for member in voters if member.data_hash == common]
+    majority.sort(key=lambda member: not remedies.endpoint_of(case, member))
+    return majority if remedies.endpoint_of(case, majority[0]) else []
+
+
+def _why_undecided(case: Case) -> str:
+    unchecked = [member for member in case.health.members if not member.data_hash]
+    if unchecked:
+        return (
+            f"No data hash is available for {_list(unchecked)}, so miniet cannot "
+            "determine which member is corrupt."
+        )
+    return (
+        "No majority of reachable members has the same data hash, so miniet cannot "
+        "determine which data is correct."
+    )
+
+
+def _investigate(case: Case) -> list[Step]:
+    """Return read-only steps, for when the corrupt member is unknown."""
+    backups = [
+        step
+        for member in case.health.voters
+        if remedies.endpoint_of(case, member)
+        for step in remedies.backup(case, member)
+    ]
+    return [
+        *(backups or remedies.backup(case)),
+        run(case.ctl("endpoint", "hashkv", "--cluster", remedies.timeout_flag(case))),
+        by_hand(
+            "If hashes are missing, run `miniet doctor` again from a host that "
+            "reaches every member, as an etcd user with the root role. If no "
+            "majority has the same hash, compare the backups with your application's "
+            "data."
+        ),
+    ]
+
+
+def _raised(case: Case, kind: str) -> list[Alarm]:
+    if not (case.health.alarms or remedies.knows_alarms(case)):
+        raise NotKnownError("the output of `etcdctl endpoint status`")
+    return [alarm for alarm in case.health.alarms if alarm.kind == kind]
+
+
+def _names(case: Case, alarms: Sequence[Alarm]) -> str:
+    named = (member for member in case.health.members if member.name)
+    names = {member.member_id: f"member {member.name}" for member in named}
+    names[0] = "an unidentified member"
+    return " and ".join(
+        names.get(alarm.member_id) or f"member {alarm.member_id:x}" for alarm in alarms
+    )
+
+
+def _silent(members: Sequence[Member]) -> list[Member]:
+    return [member for member in members if member.is_silent]
+
+
+def _recover(case: Case, member: Member) -> list[Step]:
+    if member.name or not member.is_learner:
+        return [_start(member)]
+    # An observer that is killed while it joins has no name yet.
+    check = (
+        f"Learner {member.label} ({', '.join(member.peer_urls)}) was added but never "
+        "started. Start it, or remove it if it is not needed:"
+    )
+    return remedies.remove_member(case, member, precondition=check)
+
+
+def _start(member: Member) -> Step:
+    where = f" ({member.endpoint})" if member.endpoint else ""
+    if not member.name:
+        return by_hand(
+            f"Start {member.label} ({', '.join(member.peer_urls)}), which was added "
+            "but never started, with the settings that `member add` printed."
+        )
+    if member.is_down:
+        return by_hand(f"Start {member.label}{where}, or restore its network.")
+    return by_hand(
+        f"On the host of {member.label}{where}, check whether etcd responds. Restart "
+        "it only if it does not."
+    )
+
+
+def _list(members: Iterable[Member]) -> str:
+    return ", ".join(member.label for member in members)

@@ -1,0 +1,46 @@
+"""The rule for every row of `OPERATIONS`."""
+
+from dataclasses import replace
+
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.diagnosis.doctor.operations import Operation
+from miniet.diagnosis.doctor.parts import Part, rough_part
+from miniet.diagnosis.doctor.usage import (
+    Usage,
+    is_large,
+    is_spike_notable,
+    spike_bytes,
+    usage_of,
+)
+
+
+def operation_finding(operation: Operation, case: Case) -> Finding | None:
+    """Find an operation that holds much memory, or caused the heap's spike."""
+    facts, part = case.facts, operation.part
+    usage, seen = usage_of(case, part), operation.activity(facts).measured_bytes
+    if is_large(case, seen):
+        usage = usage or Usage(seen, seen, Confidence.CERTAIN, "")
+        usage = replace(usage, confidence=Confidence.CERTAIN, candidate=None)
+    if usage is None:
+        if part is Part.RANGES and case.is_running and not case.evidence.metrics:
+            case.require("range_response_bytes_max")
+        return None
+    is_past = not is_large(case, facts.cost_factor * case.ledger.size(part))
+    is_past &= usage.candidate is None
+    if operation.is_routine and is_past and not is_spike_notable(case):
+        return None
+    peak = max(usage.size_bytes, spike_bytes(case, part))
+    peak = min(peak, case.ledger.peak_bytes or peak)
+    finding = replace(usage, size_bytes=peak, basis="peak memory").finding(
+        operation.kind,
+        operation.title.format(rough_part(peak, case.ledger.peak_bytes or 0)),
+        evidence=(*operation.signs(facts), operation.cost),
+        steps=[by_hand(operation.remedy(facts))],
+        price=operation.price,
+        condition="at the peak",
+    )
+    # A peak that has doubled the process decides its memory limit.
+    if operation.is_routine and is_past and peak < case.ledger.total_bytes:
+        return replace(finding, severity=Severity.PASSES)
+    return finding

@@ -1,0 +1,703 @@
+"""The limit policy: memory limits for the observed workload and for the worst case.
+
+Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
+is below the observed peak or an OOM kill. The worst case adds a raft log full of the
+newest writes, and clients that list all keys. The advised limit also covers the
+advised steps, but extends no write rate into the future. Only the predicted limit after
+the fixes does that.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from miniet.common.units import MIB, rough_size, size
+from miniet.diagnosis.doctor import usage
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.claims import total
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Step, by_hand
+from miniet.diagnosis.doctor.findings.container import (
+    RAISE_LIMIT,
+    highest_bytes,
+    killed_bytes,
+    startup_limit_bytes,
+    unreclaimable_bytes,
+)
+from miniet.diagnosis.doctor.findings.period import kind_of
+from miniet.diagnosis.doctor.findings.raft import (
+    advised_flags,
+    burst_bytes,
+    entry_bytes,
+    knows_entry_bytes,
+    mean_entry_bytes,
+    write_bytes,
+)
+from miniet.diagnosis.doctor.operations import OPERATIONS
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.doctor.period import Period
+from miniet.diagnosis.doctor.retention import (
+    advised_retention_s,
+    kept_s,
+    retained_batch_bytes,
+)
+from miniet.diagnosis.doctor.setting_forms import can_configure
+from miniet.diagnosis.doctor.step_memory import steps_bytes, with_precondition
+from miniet.diagnosis.doctor.thresholds import LIMIT_SHARE, NOISE_BYTES, RECENT_S
+from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
+from miniet.memory.capture import Capture, Source
+from miniet.memory.go_numbers import go_integer
+from miniet.memory.predict import MemoryLimit, limit_of, under_release
+from miniet.memory.predict.calibration import SEGMENT_BYTES
+from miniet.memory.predict.limit import (
+    DEFRAGMENTED_COPIES,
+    LEARNT_ENTRIES,
+    MARGIN,
+    Observed,
+    Situation,
+    Term,
+    rounded_limit,
+)
+from miniet.memory.predict.raft_log import (
+    CATCH_UP,
+    SNAPSHOT_COUNT,
+    LogLength,
+    Replication,
+)
+from miniet.releases import CURRENT, release_of
+
+
+@dataclass(frozen=True, slots=True)
+class Unknown:
+    """A fact without which no limit is advised."""
+
+    text: str
+    """The fact, and how to obtain it."""
+    asks_for_source: bool = False
+    """Whether the text ends with a further source to pass."""
+
+
+_FREED_BY = {
+    "raft-log": Part.RAFT_LOG,
+    "gogc": Part.GARBAGE,
+    "slow-watchers": Part.WATCH_BACKLOG,
+    "watchers": Part.WATCHERS,
+    "connections": Part.CONNECTIONS,
+    "open-calls": Part.OPEN_CALLS,
+    "leases": Part.LEASES,
+    "leases-without-keys": Part.LEASES,
+    "auth-tokens": Part.AUTH_TOKENS,
+    "v2-store": Part.V2_STORE,
+    "history": Part.MAPPED_FILE,
+    **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
+}
+RAISE_FIRST = "The fixes need more memory, so first"
+SET_FIRST = "First set the memory limit to at least"
+_FIND_OUT = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
+LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
+_LIMIT_SUFFICES = by_hand(
+    "The present limit is well above the usage at the kill. Unless it was raised since "
+    "then, check whether the node ran out of memory."
+)
+_MAX_WALS = 5
+"""The default of --max-wals."""
+_UNLIMITED_WAL = Unknown(
+    "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
+    f"{_MAX_WALS}, or move the WAL to a disk"
+)
+MEMORY_VOLUME = Unknown(
+    "the size of the files on a volume in memory, which count against the limit; run "
+    "`miniet doctor` on the running member's host, or move the data to a disk"
+)
+VALUE_SIZES = Unknown(
+    "the sizes of the values, which decide what a defragmentation needs; diagnose one "
+    "member again, and also pass its data directory or a new snapshot file",
+    asks_for_source=True,
+)
+_ON_HOST = "run `miniet doctor` as root on the member's host"
+_UNREAD_WAL = Unknown(f"the size of the WAL; {_ON_HOST}")
+_SHORT_WAL = Unknown("the size of the writes, of which the WAL has too few")
+_DAMAGED_VALUES = Unknown(
+    "the sizes of the values, which the damaged files do not show; pass an intact "
+    "snapshot instead, if necessary from another member"
+)
+_OPEN_WALS = 2
+"""The file that etcd writes, and the one that it has preallocated."""
+_PURGE_INTERVAL_S = 30
+"""etcd deletes WAL files beyond --max-wals this often."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReducedLimit:
+    """A prediction of the limit after some fixes. Diagnose again before setting it."""
+
+    limit_bytes: int
+    go_limit_bytes: int | None
+    depends_on: Sequence[str]
+    """The kinds of these findings."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sizing:
+    """Calculates the limits for one moment of a member."""
+
+    case: Case
+    findings: Sequence[Finding] = ()
+    listing_clients: int = 1
+    full_log_bytes: int = 0
+    """A raft log full of the writes that a time series has shown."""
+    replication: Replication | None = None
+    """Replaces that of the moment, such as by the highest rate of a whole period."""
+    least_bytes: int = 0
+    """The lowest limit that agrees with the findings and their steps."""
+    is_past: bool = False
+    """Only the present backend can still be defragmented, or have its keys scanned."""
+
+    def worst_case(self) -> list[MemoryLimit]:
+        """Return the limit without any fix; for files, one for each release that fits.
+
+        The list is empty if the member's contents, usage or release are unknown.
+        """
+        case = self.case
+        if not case.knows("backend_in_use_bytes"):
+            return []
+        if not case.is_running:
+            newer = (
+                r for r in map(release_of, CURRENT) if r.minor >= case.release.minor
+            )
+            return [self.for_release(release.line) for release in newer]
+        is_known = case.ledger.resident_bytes is not None and case.facts.knows_release
+        return [self.for_release()] if is_known else []
+
+    def for_release(
+        self, release: str = "", variables: Mapping[str, str] | None = None
+    ) -> MemoryLimit:
+        """Return the worst case under an etcd release, by default the member's own.
+
+        Args:
+            variables: Go's variables to change, such as GOGC.
+        """
+        capture, observed = self.case.capture, self._measurements()
+        if self.case.is_running:
+            capture = self._capture(self.case.facts.log_length)
+        if release:
+            capture = under_release(capture, release)
+            observed = replace(observed, advised_flags=None)
+        capture = replace(capture, flags={**capture.flags, **(variables or {})})
+        return self._limit(capture, observed, self.listing_clients)
+
+    def observed_workload(self) -> MemoryLimit:
+        """Return the limit for a running member's load so far."""
+        held = self.case.ledger.size(Part.RAFT_LOG)
+        return self._for_entries(mean_entry_bytes(self.case, held))
+
+    def same_traffic(self) -> MemoryLimit:
+        """Return the worst case, but with the present mix of writes and probes."""
+        facts, observed = self.case.facts, self._measurements()
+        means = facts.mean_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
+        each = max(
+            mean_entry_bytes(self.case, self.case.ledger.size(Part.RAFT_LOG)),
+            facts.log_heap_bytes(max(means), 1),
+            self.full_log_bytes // facts.full_log_count,
+        )
+        mixed = replace(observed, entry_bytes=min(each, observed.entry_bytes))
+        return self._limit(self._capture(facts.log_length), mixed, self.listing_clients)
+
+    def without_forecast(self) -> MemoryLimit:
+        """Return the same, but let the raft log grow only as this process has shown.
+
+        The present entries may come from a burst, and say little about the next ones.
+        """
+        facts, held = self.case.facts, self.case.ledger.size(Part.RAFT_LOG)
+        count, mean = facts.full_log_count, mean_entry_bytes(self.case, held)
+        if facts.applied_count > count:
+            missing = max(0, count - facts.log_count)
+            held += facts.log_heap_bytes(facts.log_payload_bytes(missing), missing)
+        if facts.counts.raft_last_index > count:  # the limit assumes a full log
+            mean = min(mean, held // count)
+        return self._for_entries(mean)
+
+    def _for_entries(self, mean: int) -> MemoryLimit:
+        observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
+        return self._limit(self._capture(self.case.facts.log_length), observed, 0)
+
+    def after_remedies(self) -> ReducedLimit | None:
+        """Return `predicted` if there are fixes, and nothing that it has to omit."""
+        case, fixed = self.case, self._fixed()
+        limit = self.predicted(advised_retention_s(case, self.findings))
+        hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
+        if case.facts.has_large_reads and hides_ranges:
+            return None  # their peak is hidden in the heap that the fixes would free
+        if not fixed or limit.lacks_write_rate:
+            return None
+        return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
+
+    def later_bytes(self) -> int:
+        """Return the limit once the fixes apply to the writes so far; else 0."""
+        case, retention = self.case, advised_retention_s(self.case, self.findings)
+        has_filled = retention and case.facts.uptime_s >= kept_s(case, retention)
+        if not self._fixed():
+            return 0
+        return self.predicted(retention if has_filled else None).limit_bytes
+
+    def predicted(self, retention: float | None) -> MemoryLimit:
+        """Return the worst case after the fixes; None keeps the present history."""
+        case, facts, ledger = self.case, self.case.facts, self.case.ledger
+        fixed = self._fixed()
+        length = facts.log_length.with_flags(self._flags_of_findings())
+        capture, observed = self._capture(length), self._measurements()
+        if Part.MAPPED_FILE in fixed and retention:
+            counts = replace(
+                capture.counts,
+                backend_in_use_bytes=facts.live_data_bytes,
+                index_revision_count=capture.counts.key_count,
+            )
+            capture = replace(capture, counts=counts)
+        if Part.GARBAGE in fixed:
+            capture = replace(capture, flags={**capture.flags, "GOGC": "100"})
+        freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
+        spike, spike_bytes = ledger.spike, observed.spike_bytes
+        if spike and spike.suspects and spike.suspects[0].part in fixed:
+            # Fixing a reader leaves whatever share of the spike the writers had.
+            spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
+        each = burst_bytes(case, length.longest) // length.longest
+        observed = replace(
+            observed,
+            other_bytes=observed.other_bytes - freed,
+            entry_bytes=max(observed.entry_bytes, each),
+            spike_bytes=spike_bytes,
+            peak_resident_bytes=0,
+            replay_bytes=0 if Part.RAFT_LOG in fixed else observed.replay_bytes,
+            batch_bytes=retained_batch_bytes(case, retention)
+            if retention
+            else observed.batch_bytes,
+        )
+        return self._limit(capture, observed, self.listing_clients)
+
+    def _fixed(self) -> dict[Part, str]:
+        sure = (f for f in self.findings if f.confidence is not Confidence.POSSIBLE)
+        return {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
+
+    def _flags_of_findings(self) -> Mapping[str, int]:
+        return next((each.flags for each in self.findings if each.flags), {})
+
+    def _capture(self, length: LogLength) -> Capture:
+        flags = {
+            **self.case.capture.flags,
+            SNAPSHOT_COUNT: str(length.snapshot_count),
+            CATCH_UP: str(length.catch_up_count),
+        }
+        return replace(self.case.capture, flags=flags)
+
+    def _limit(self, capture: Capture, observed: Observed, lists: int) -> MemoryLimit:
+        facts = self.case.facts
+        replication = self.replication or facts.replication
+        v2_bytes = observed.fills_log * facts.v2_snapshot_bytes
+        return limit_of(
+            capture,
+            listing_clients=lists,
+            peer_count=replication.has_peers * max(1, facts.peer_count),
+            observed=replace(observed, other_bytes=observed.other_bytes + v2_bytes),
+            write_rate=replication.rate,
+        )
+
+    def _measurements(self) -> Observed:
+        case, facts, ledger = self.case, self.case.facts, self.case.ledger
+        each = max(
+            entry_bytes(case),
+            round(ALLOCATION_FACTOR * facts.recent_entry_bytes),
+            round(ALLOCATION_FACTOR * facts.recent_write_bytes),
+            facts.log_heap_bytes(write_bytes(case), 1),
+            self.full_log_bytes // facts.full_log_count,
+        )
+        return Observed(
+            other_bytes=total(e for e in ledger.entries if _is_lasting(e.part)),
+            entry_bytes=each,
+            data_bytes=facts.live_data_bytes,
+            spike_bytes=facts.heap_peak_bytes if ledger.spike else 0,
+            peak_resident_bytes=max(
+                ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
+            ),
+            replay_bytes=0 if self.is_past else facts.wal_replay_bytes,
+            pinned_bytes=pinned_bytes(facts),
+            batch_bytes=facts.batch_bytes if self.is_past else facts.batch_bytes_max,
+            can_set_go_limit=can_configure(case.evidence.context, "GOMEMLIMIT"),
+            advised_flags=self._flags_of_findings()
+            or advised_flags(case, self.replication),
+        )
+
+
+def limit_text(limit_bytes: int, go_limit_bytes: int | None) -> str:
+    """Return a limit with the variable that it requires."""
+    text = f"{limit_bytes // MIB} MiB"
+    return (
+        f"{text}, with GOMEMLIMIT={go_limit_bytes // MIB}MiB"
+        if go_limit_bytes
+        else text
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """A member's limits, and its findings in agreement with them."""
+
+    findings: Sequence[Finding]
+    worst_case: Sequence[MemoryLimit] = ()
+    observed: MemoryLimit | None = None
+    after_remedies: ReducedLimit | None = None
+    knows_recent_writes: bool = False
+    withheld: Unknown | None = None
+    """Why there is no limit."""
+    startup_bytes: int | None = None
+    with_fixes: MemoryLimit | None = None
+    same_traffic: MemoryLimit | None = None
+
+    def leaves_open(self, limit_bytes: int) -> bool:
+        """Return whether a limit may be too low, although no finding reports that."""
+        needed = self.observed.unreclaimable_bytes if self.observed else 0
+        is_reported = any(each.kind in LIMIT_KINDS for each in self.findings)
+        return not is_reported and (bool(self.withheld) or limit_bytes < needed)
+
+
+def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
+    """Return the limits that cover every moment of a period."""
+    case, facts = period.present, period.present.facts
+    if reason := _unknown_fact(period):
+        return Advice(_raising_first(case, findings, None), withheld=reason)
+    logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
+    full_log, least = max(logs, default=0), _least_bytes(period, findings)
+    now = Sizing(case, findings, listing_clients, full_log, facts.replication, least)
+    sizings = [replace(now, case=at, is_past=at is not case) for at in period.peaks]
+    sizing, limits = max(
+        ((each, each.worst_case()) for each in sizings),
+        key=lambda pair: [limit.limit_bytes for limit in pair[1]],
+    )
+    is_recent = bool(full_log or sizing.case.facts.recent_write_bytes)
+    if not limits:
+        return Advice(findings, startup_bytes=_startup_bytes(case, 0))
+    steps = steps_bytes(facts, findings, Sizing(case, findings).observed_workload())
+    if not case.is_running:
+        startup = _startup_bytes(case, steps)
+        if startup:
+            findings = _raising_first(case, findings, steps)
+        limits = [] if unmeasured_load(case) else limits
+        return Advice(
+            findings, limits, knows_recent_writes=is_recent, startup_bytes=startup
+        )
+    least = max(least, steps, *(each.later_bytes() for each in sizings))
+    limits = replace(sizing, least_bytes=least).worst_case()
+    observed = max((each.observed_workload() for each in sizings), key=_size)
+    raised = [replace(each, least_bytes=least) for each in sizings]
+    needed = max((each.observed_workload() for each in raised), key=_size)
+    findings = _in_agreement(case, findings, needed, sizings)
+    is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
+    must_rise = is_too_low or any(s.lacks_limit for f in findings for s in f.steps)
+    findings = _raising_first(case, findings, steps, must_rise * needed.limit_bytes)
+    lacks_writes = all(map(_unmeasured_writes, period.peaks))
+    if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
+        return Advice(findings, withheld=unmeasured_load(case))
+    reduced = _after_remedies(period, sizings)
+    # With new flags, the raft log never reaches the length of the worst case.
+    advised = needed if is_too_low or any(each.flags for each in findings) else None
+    findings = [_naming_limit(each, advised or limits[0]) for each in findings]
+    advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+    if case.evidence.wal is None:  # only it shows whether probes accompany the writes
+        return advice
+    same = max((each.same_traffic() for each in raised), key=_size)
+    return replace(advice, same_traffic=same)
+
+
+def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
+    """Return whether a startup on the WAL of higher flags may have raised a limit."""
+    facts, spike = case.facts, case.ledger.spike
+    is_first_startup = facts.has_replayed_long_wal
+    if not (case.is_running and facts.is_restarted):
+        return False
+    if not (is_first_startup or facts.has_low_log_flags):
+        return False
+    full = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
+    if facts.has_replayed_log and case.ledger.size(Part.RAFT_LOG) > full + NOISE_BYTES:
+        return True  # its entries are still in the heap
+    is_from_peak = limit.largest.situation is Situation.SPIKE or limit.terms[Term.PEAK]
+    if spike is None or not is_from_peak:
+        return False
+    has_other_cause = any(usage.spike_bytes(case, each.part) for each in spike.suspects)
+    return is_first_startup or not has_other_cause
+
+
+def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
+    """Replace the step "Raise the memory limit" with one that states `limit`."""
+    if not (finding.steps and finding.steps[0].lacks_limit):
+        return finding
+    advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
+    text = f"{SET_FIRST} {advised}."
+    step = Step(How.BY_HAND, text, demands_limit=True, limit_request=text)
+    return replace(finding, steps=[step, *finding.steps[1:]])
+
+
+def _unknown_fact(period: Period) -> Unknown | None:
+    """Name what even a limit for the present state would have to guess."""
+    case, facts = period.present, period.present.facts
+    if facts.has_unmeasured_tmpfs:
+        return MEMORY_VOLUME
+    if not (case.is_running and case.ledger.resident_bytes):
+        return None
+    if not facts.knows_release:
+        source = "miniet does not know" if facts.version else "no source shows"
+        return Unknown(f"the etcd release, which {source}")
+    if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
+        return Unknown(
+            "the size at the OOM kill; pass --memory-limit or the kernel log"
+        )
+    return _unread_log(case) or (
+        _UNLIMITED_WAL if facts.has_unlimited_wal_on_tmpfs else None
+    )
+
+
+def _unread_log(case: Case) -> Unknown | None:
+    """Name what is missing to know the raft entries that a restart would load."""
+    facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
+    most = known + case.ledger.suspected(Part.RAFT_LOG)
+    if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
+        known = min(known, facts.written_bytes)  # the ledger assumes the rest
+    if most - known > max(known, NOISE_BYTES):
+        return _UNREAD_WAL
+    if not facts.needs_wal:
+        return None
+    return _UNREAD_WAL if facts.knows_catch_up else _flags(facts)
+
+
+def _unknown_growth(case: Case) -> Unknown | None:
+    """Name what is missing to know the size of a full raft log."""
+    return _unknown_flags(case) or uncounted_entries(case)
+
+
+def uncounted_entries(case: Case) -> Unknown | None:
+    """Name the entries' size if txns of many keys could use up the limit's reserve."""
+    facts = case.facts
+    if facts.is_log_read:
+        return None
+    # Other entries hide the number of writes, as keys hide the number of entries.
+    largest = facts.put_bytes // max(1, facts.write_count_min)
+    excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
+    if facts.may_overcount_entries:
+        largest = facts.written_bytes // max(1, facts.applied_count_min)
+        expected = max(entry_bytes(case), facts.mean_entry_bytes)
+        excess = max(excess, largest - MARGIN * expected)
+    if excess * max(facts.full_log_count, facts.snapshot_count) <= NOISE_BYTES:
+        return None
+    log_may_help = facts.has_all_entries and facts.startup_index is None
+    log = ", or also pass the log of etcd's latest startup" * log_may_help
+    return Unknown(
+        f"the size of the WAL entries, which may each hold many keys; {_ON_HOST}{log}",
+        asks_for_source=log_may_help,
+    )
+
+
+def _unknown_flags(case: Case) -> Unknown | None:
+    """Name the flags if they were not read, and a full raft log doubles the limit."""
+    facts, each = case.facts, entry_bytes(case)
+    # The heap shows the length of a log that writes have filled, but not of probes.
+    has_cycled = facts.write_count_max > facts.full_log_count
+    is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
+    if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
+        return None
+    if not facts.knows_catch_up:  # the log may have fewer and larger entries
+        each = max(each, facts.mean_entry_bytes)
+    full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
+    is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
+    return (
+        _flags(facts) if is_large and case.is_running and not case.is_miniet else None
+    )
+
+
+def _flags(facts: Facts) -> Unknown:
+    host = f"{_ON_HOST}, or " * (facts.evidence.wal is None)
+    return Unknown(
+        f"the raft log flags; {host}also pass etcd's startup log", asks_for_source=True
+    )
+
+
+def _startup_bytes(case: Case, steps: int) -> int | None:
+    if not _has_wal(case):
+        return None
+    return max(startup_limit_bytes(case), rounded_limit(steps))
+
+
+def _raising_first(
+    case: Case, findings: Sequence[Finding], needed: int | None, advised: int = 0
+) -> Sequence[Finding]:
+    """Make a higher limit the precondition of steps that may exceed the present one.
+
+    Args:
+        needed: the peak of the steps; None if it is unknown.
+        advised: the limit that a finding already asks for.
+    """
+    present = case.ledger.limit_bytes
+    if case.is_miniet or (not present and case.facts.own_cgroup):
+        return findings
+    if needed is None:
+        is_at_risk = present or _unread_log(case)
+        return with_precondition(findings, _FIND_OUT) if is_at_risk else findings
+    if needed <= (present or highest_bytes(case)):
+        return findings
+    action = (
+        "raise the memory limit to" if present else "check that any memory limit is"
+    )
+    least = rounded_limit(max(needed, advised)) // MIB
+    text = f"{RAISE_FIRST} {action} at least {least} MiB."
+    if case.facts.needs_value_sizes:
+        return with_precondition(findings, _FIND_OUT)
+    return with_precondition(findings, text, demands_limit=True)
+
+
+def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
+    """Return the sentence that takes the place of a limit."""
+    reason = unknown.text
+    if any(step.demands_limit for finding in findings for step in finding.steps):
+        return f"The limit in the steps is a minimum. The full one depends on {reason}."
+    return f"No memory limit is advised, because it depends on {reason}."
+
+
+def unmeasured_load(case: Case) -> Unknown | None:
+    """Name what a limit for the future load would have to guess, if anything."""
+    return (
+        unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
+    )
+
+
+def unmeasured_contents(case: Case) -> Unknown | None:
+    """Return the reason to withhold a limit if the WAL or the values are unknown."""
+    files = case.capture.files
+    values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
+    return _unread_log(case) or (values if case.facts.needs_value_sizes else None)
+
+
+def _unmeasured_writes(case: Case) -> Unknown | None:
+    facts = case.facts
+    if not case.is_running:
+        is_short = _has_wal(case) and not knows_entry_bytes(case)
+        return _SHORT_WAL if is_short else None
+    if facts.has_unread_load:
+        return _UNREAD_WAL
+    retry = f"try again after {LEARNT_ENTRIES} writes of the usual load"
+    if not knows_entry_bytes(case):
+        wal_may_help = facts.is_restarted and not facts.is_log_read
+        retry += ", or pass the data directory" * wal_may_help
+        return Unknown(
+            f"the size of the writes, of which too few were measured; {retry}",
+            asks_for_source=wal_may_help,
+        )
+    is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
+    if is_new and facts.load_count < LEARNT_ENTRIES and not facts.was_oom_killed:
+        return Unknown(
+            f"the clients, which may not have resumed since the restart; {retry}"
+        )
+    return None
+
+
+def _has_wal(case: Case) -> bool:
+    return case.capture.source is Source.DIRECTORY and case.knows("raft_entry_count")
+
+
+def _size(limit: MemoryLimit | ReducedLimit) -> int:
+    return limit.limit_bytes
+
+
+def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
+    """Return the limit under which no recorded usage is close to an OOM kill."""
+    if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
+        return 0
+    ends = [kill.episode.at_peak for kill in period.kills]
+    sizes = [end.ledger.limit_bytes or unreclaimable_bytes(end) for end in ends]
+    most = max(highest_bytes(period.present), killed_bytes(period.present), *sizes)
+    return int(most / LIMIT_SHARE) + 1
+
+
+def _after_remedies(period: Period, sizings: Sequence[Sizing]) -> ReducedLimit | None:
+    """Return the prediction if the fixes cover every peak and each kill's cause."""
+    limits = [sizing.after_remedies() for sizing in sizings]
+    if None in limits or (period.present.facts.was_oom_killed and not period.kills):
+        return None
+    limit = max(filter(None, limits), key=_size)
+    causes = {kind_of(kill.episode) for kill in period.kills}
+    return limit if causes.issubset(limit.depends_on) else None
+
+
+def _in_agreement(
+    case: Case,
+    findings: Sequence[Finding],
+    needed: MemoryLimit,
+    sizings: Sequence[Sizing],
+) -> list[Finding]:
+    """Advise a higher limit exactly if the present one is below what is needed."""
+    if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
+        too_low = limit_too_low(case, needed)
+        if too_low and not _rests_on_forecast(case, findings, sizings):
+            return [*findings, too_low]
+        return list(findings)
+    is_too_low = (case.ledger.limit_bytes or 0) < needed.limit_bytes
+    if is_too_low or case.facts.needs_value_sizes:
+        return list(findings)
+    return [
+        replace(f, steps=[_LIMIT_SUFFICES if s == RAISE_LIMIT else s for s in f.steps])
+        for f in findings
+    ]
+
+
+def _rests_on_forecast(
+    case: Case, findings: Sequence[Finding], sizings: Sequence[Sizing]
+) -> bool:
+    """Return whether the limit suffices unless a raft log that is no finding grows."""
+    if any(finding.kind == "raft-log" for finding in findings):
+        return False
+    return not any(limit_too_low(case, each.without_forecast()) for each in sizings)
+
+
+def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
+    """Find a limit under which a routine event would kill the member."""
+    present, least = case.ledger.limit_bytes, needed.unreclaimable_bytes
+    advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
+    advice = f"Raise the memory limit to at least {advised}."
+    step = Step(How.BY_HAND, advice, demands_limit=True)
+    if case.facts.needs_value_sizes:
+        step = by_hand("Raise the memory limit; see the note on it.")
+    elif needed.largest.situation is Situation.DEFRAGMENTATION:
+        likely, most = case.facts.batch_range
+        least -= DEFRAGMENTED_COPIES * (most - likely)  # a worst case is no finding
+    if present is None or present >= least:
+        return None
+    return Finding(
+        kind="limit-too-low",
+        title=f"The memory limit of {size(present)} is too low for this workload",
+        evidence=(
+            f"The member needs about {rough_size(least)} of "
+            f"unreclaimable memory {needed.largest.situation.label}.",
+        ),
+        steps=[step],
+        price="",
+        confidence=Confidence.LIKELY,
+    )
+
+
+def pinned_bytes(facts: Facts) -> int:
+    """Return the most that files on tmpfs, or locked pages, will take."""
+    counts = facts.counts
+    if not facts.tmpfs_bytes:
+        return max(facts.locked_bytes, facts.lockable_bytes)
+    rate = facts.replication.rate
+    # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
+    files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1
+    each = max(facts.mean_entry_bytes, facts.knows_mean_write * facts.mean_write_bytes)
+    unsnapped = facts.snapshot_count * each + _OPEN_WALS * SEGMENT_BYTES
+    wal = max(files * SEGMENT_BYTES, unsnapped)
+    wal += round(rate.bytes_per_s * _PURGE_INTERVAL_S) if rate else 0
+    # A defragmentation, or a received snapshot, writes a second database file.
+    second = (
+        counts.backend_size_bytes if facts.has_peers else counts.backend_in_use_bytes
+    )
+    return max(facts.tmpfs_bytes, wal + counts.backend_size_bytes) + second
+
+
+def _is_lasting(part: Part) -> bool:
+    is_held = part.is_live or part is Part.UNEXPLAINED
+    return is_held and part is not Part.RAFT_LOG and part not in OPERATIONS

@@ -1,0 +1,302 @@
+"""`MemberFacts`: a member's release, settings, process and container."""
+
+from dataclasses import replace
+from functools import cached_property
+from math import inf
+
+from miniet.diagnosis.doctor.thresholds import (
+    JUST_RESTARTED_S,
+    LIMIT_SHARE,
+    NOISE_BYTES,
+    RECENT_S,
+)
+from miniet.diagnosis.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
+from miniet.diagnosis.evidence.metrics import STARTED, MetricSample
+from miniet.diagnosis.evidence.model import Cgroup, Evidence
+from miniet.diagnosis.evidence.traffic import Traffic
+from miniet.memory.capture import Source
+from miniet.memory.counts import Counts
+from miniet.memory.go_numbers import go_integer
+from miniet.memory.predict import profile_of
+from miniet.memory.predict.calibration import (
+    HEAP_MIN_BYTES,
+    SEGMENT_BYTES,
+)
+from miniet.memory.predict.go_model import parse_go_limit, parse_gogc
+from miniet.memory.predict.limit import CACHE_BYTES
+from miniet.memory.predict.raft_log import CATCH_UP
+from miniet.releases import release_of
+
+DEFAULT_HEAP_FACTOR = 2.0
+"""With the default GOGC, the heap grows to twice its live size."""
+_ARENA_BYTES = 64 << 20
+"""Old Go releases map heap in steps of this size, without touching it."""
+_OFF = 1 << 60
+"""With GOGC=off and no GOMEMLIMIT, the collector's goal is at least this."""
+_GOAL_RATIO_MAX = 2.5
+"""With the default GOGC, the collector's goal is at most twice the heap."""
+_EMPTY_GOAL_BYTES = 2 * HEAP_MIN_BYTES
+"""Below this, the goal follows Go's minimum heap and says nothing about GOGC."""
+COLLECTIONS = "go_gc_duration_seconds_count"
+_COLLECTED = "go_memstats_last_gc_time_seconds"
+_OWN_PROCESSES_MAX = 4
+"""A container may also have an init process, a wrapper script and a probe."""
+
+
+class MemberFacts(Traffic):
+    """The facts that do not depend on what the member stores."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self.evidence = evidence
+        self.capture = capture = evidence.capture
+        go = capture.go.version if capture.go else ""
+        self.profile = profile_of(capture.profile, go=go)
+        self.peer_count = evidence.peer_count
+        self.is_running = capture.source is Source.SERVER
+        super().__init__(
+            evidence.metrics[-1] if evidence.metrics else MetricSample(series={}),
+            self._typical_counts(),
+            self.profile.release,
+            is_miniet=capture.product.startswith("miniet"),
+            log=evidence.log,
+        )
+
+    def setting(self, name: str) -> str:
+        """Return a flag or runtime variable; empty if it is unset or unknown."""
+        written = self.evidence.configuration.settings.get(name)
+        return self.capture.flags.get(name, written.value if written else "")
+
+    def knows(self, *counts: str) -> bool:
+        """Return whether these fields of `Counts` were read or estimated."""
+        return all(name not in self.capture.unseen for name in counts)
+
+    def is_exact(self, count: str) -> bool:
+        """Return whether a field of `Counts` was read, not estimated."""
+        return self.knows(count) and count not in self.capture.estimated
+
+    @cached_property
+    def version(self) -> str:
+        """The version as a source states it, such as `3.5`; empty if it is assumed."""
+        if self.is_miniet:
+            return self.release.name
+        stated = self.capture.product.removeprefix("etcd").strip()
+        return self.evidence.identity.version or stated
+
+    @property
+    def knows_release(self) -> bool:
+        """Whether the minor release is stated, and is one that miniet knows."""
+        return bool(self.version) and release_of(self.capture.profile).is_known
+
+    @cached_property
+    def catch_up_flag(self) -> str:
+        """The flag's name if the member is sure to accept it; otherwise empty."""
+        if self.is_miniet:
+            return CATCH_UP
+        if not self.knows_release:
+            return ""
+        has_patch = self.version.count(".") > 1
+        oldest = self.release if has_patch else release_of(f"{self.release.line}.0")
+        return oldest.catch_up_flag
+
+    @cached_property
+    def has_peers(self) -> bool:
+        """False only if a source shows that this member is alone.
+
+        A time series may have dropped the peer metrics. A whole scrape has them.
+        """
+        health, evidence = self.capture.health, self.evidence
+        if self.peer_count or (health and health.members):
+            return self.peer_count > 0
+        if evidence.metrics:
+            return not (evidence.history is None and self.version)
+        received = self.counts.peer_received_bytes_total
+        return received > 0 or not self.knows("peer_received_bytes_total")
+
+    def _typical_counts(self) -> Counts:
+        """Return the capture's counts, with typical values for those a scrape lacks."""
+        counts = self.capture.counts
+        leased = min(counts.lease_count, counts.key_count)
+        typical = {
+            "index_key_bytes": ASSUMED_KEY_BYTES * counts.index_key_count,
+            "keyed_lease_count": leased,
+            "attached_key_count": leased,
+            "attached_key_bytes": ASSUMED_KEY_BYTES * leased,
+        }
+        missing = {name: n for name, n in typical.items() if not self.knows(name)}
+        return replace(counts, **missing)
+
+    # The process
+
+    @cached_property
+    def gogc(self) -> int | None:
+        """GOGC; None if it is off. If unknown, the least that Go's statistics allow."""
+        go, stated = self.capture.go, self.setting("GOGC")
+        if stated or go is None:
+            return 0 if go_integer(stated) == 0 else parse_gogc(stated)
+        collections = self.sample.get(COLLECTIONS)
+        peak = go.heap_in_use_bytes + go.heap_idle_bytes
+        if go.next_gc_bytes >= _OFF or (collections == 0 and peak > NOISE_BYTES):
+            return None
+        heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, _EMPTY_GOAL_BYTES)
+        ratio = go.next_gc_bytes / heap
+        if collections:
+            # The live heap was at most the peak, less what a mean collection freed.
+            freed = self.total("go_memstats_alloc_bytes_total") - go.heap_alloc_bytes
+            live = max(peak - freed / collections, _EMPTY_GOAL_BYTES)
+            ratio = max(ratio, peak / live)
+        return 100 if ratio <= _GOAL_RATIO_MAX else int(100 * ratio) - 100
+
+    @cached_property
+    def go_limit_bytes(self) -> int | None:
+        """GOMEMLIMIT, which may be 0; None if off, unknown, or ignored by this Go."""
+        limit = parse_go_limit(self.setting("GOMEMLIMIT"))
+        return limit if self.profile.go.has_memory_limit else None
+
+    @property
+    def heap_factor(self) -> float:
+        """How far Go lets the heap grow between collections, per live byte."""
+        gogc = 100 if self.gogc is None else self.gogc
+        return 1.0 if self.is_miniet else 1 + gogc / 100
+
+    @property
+    def cost_factor(self) -> float:
+        """RSS per live byte that is a part's own fault, and not that of GOGC."""
+        return min(self.heap_factor, DEFAULT_HEAP_FACTOR)
+
+    def with_garbage(self, live_bytes: float, heap_factor: float) -> float:
+        """Return the size that a heap can reach under the present GOMEMLIMIT."""
+        go_limit = inf if self.go_limit_bytes is None else self.go_limit_bytes
+        return max(live_bytes, min(heap_factor * live_bytes, go_limit))
+
+    @cached_property
+    def live_heap_bytes(self) -> int:
+        """The live heap at the last collection, from the goal of the next; 0: unknown.
+
+        Near GOMEMLIMIT the goal follows the limit instead, and little heap is garbage,
+        unless a high GOGC is what fills the limit.
+        """
+        go, limit = self.capture.go, self.go_limit_bytes
+        if go is None or self.gogc is None:
+            return 0
+        goal = go.next_gc_bytes + go.stack_in_use_bytes
+        if limit is not None and LIMIT_SHARE * limit < goal:
+            return go.heap_alloc_bytes if self.gogc <= 100 else 0
+        return max(0, go.live_bytes(self.gogc))
+
+    @property
+    def heap_peak_bytes(self) -> int:
+        """The largest size that Go's heap has had; 0 if unknown."""
+        go, process = self.capture.go, self.capture.process
+        if go is None:
+            return 0
+        peak = go.heap_in_use_bytes + go.heap_idle_bytes
+        if not self.profile.go.has_memory_limit:
+            peak -= min(_ARENA_BYTES, go.heap_idle_bytes)
+        return min(peak, (process and process.peak_resident_bytes) or peak)
+
+    @property
+    def least_limit_bytes(self) -> int:
+        """What every limit includes. An unknown of this size could double a limit."""
+        return self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
+
+    def is_after_collection(self, time_s: float | None) -> bool:
+        """Return whether something that ended then outlasted the last collection."""
+        collected_s = self.sample.get(_COLLECTED)
+        return bool(time_s and collected_s and time_s + 1 >= collected_s)
+
+    def may_be_recent(self, count: int) -> bool:
+        """Return whether one of `count` undated events may be in the heap."""
+        return 0 < self.uptime_s <= RECENT_S * count
+
+    def logged_times(self, kind: str) -> list[float]:
+        """Return when this process logged a kind of `LogEvent`, oldest first."""
+        events = self.evidence.log.events if self.evidence.log else ()
+        started_s = self.total(STARTED)
+        times = (event.time_s for event in events if event.kind == kind)
+        return [time_s for time_s in times if time_s and time_s >= started_s]
+
+    @cached_property
+    def keeps_released_heap(self) -> bool:
+        """Whether heap that Go returned to the OS still counts as RSS (MADV_FREE)."""
+        debug, process = self.setting("GODEBUG"), self.capture.process
+        if process and process.lazy_free_bytes:
+            return True
+        by_default = self.profile.go.keeps_freed_pages and "madvdontneed=1" not in debug
+        return by_default or "madvdontneed=0" in debug
+
+    @cached_property
+    def uptime_s(self) -> float:
+        """Time since startup; 0 if unknown. Go's last collection dates a scrape."""
+        started = self.sample.get(STARTED)
+        now_s = self.sample.get(_COLLECTED) or self.sample.time_s
+        return max(0.0, now_s - started) if started and now_s else 0.0
+
+    @property
+    def is_just_restarted(self) -> bool:
+        """Whether the member has restarted on existing data a short time ago."""
+        return self.is_restarted and 0 < self.uptime_s < JUST_RESTARTED_S
+
+    @property
+    def limit_bytes(self) -> int | None:
+        """The memory limit of the cgroup, or else of the manifest."""
+        process = self.evidence.process
+        cgroup = process.cgroup.limit_bytes if process and process.cgroup else None
+        return cgroup or self.evidence.configuration.memory_limit_bytes
+
+    @cached_property
+    def own_cgroup(self) -> Cgroup | None:
+        """The member's cgroup; None if it is unknown or shared with other programs."""
+        process, memory = self.evidence.process, self.capture.process
+        cgroup = process.cgroup if process else None
+        if cgroup is None or (cgroup.process_count or 1) > _OWN_PROCESSES_MAX:
+            return None
+        own = (memory.anonymous_bytes or memory.resident_bytes) if memory else 0
+        others = (cgroup.anonymous_bytes or 0) - own
+        is_alone = cgroup.process_count == 1 or others <= NOISE_BYTES
+        return cgroup if is_alone else None
+
+    @property
+    def tmpfs_bytes(self) -> int:
+        """The member's files on a file system in memory."""
+        process = self.evidence.process
+        return (process and process.tmpfs_bytes) or 0
+
+    @property
+    def has_unmeasured_tmpfs(self) -> bool:
+        """Whether only a manifest shows that the member's files are in memory."""
+        process = self.evidence.process
+        is_measured = process is not None and process.tmpfs_bytes is not None
+        return self.evidence.configuration.has_memory_volume and not is_measured
+
+    @property
+    def has_unlimited_wal_on_tmpfs(self) -> bool:
+        """Whether the WAL is in memory, and etcd never deletes a file of it."""
+        has_wal = self.tmpfs_bytes - self.counts.backend_size_bytes > SEGMENT_BYTES // 2
+        return has_wal and go_integer(self.setting("max-wals")) == 0
+
+    @property
+    def lockable_bytes(self) -> int:
+        """The part of the database that --memory-mlock locks at startup."""
+        names = ("memory-mlock", "experimental-memory-mlock")
+        is_set = any(self.setting(name) in ("true", "1") for name in names)
+        return is_set * self.counts.backend_size_bytes
+
+    @property
+    def locked_bytes(self) -> int:
+        """Pages of the database that are locked now, and are therefore part of RSS."""
+        process, memory = self.evidence.process, self.capture.process
+        if process and process.locked_bytes is not None:
+            return process.locked_bytes
+        if memory is None:
+            return self.lockable_bytes
+        heap = self.capture.go.heap_in_use_bytes if self.capture.go else 0
+        return min(self.lockable_bytes, max(0, memory.resident_bytes - heap))
+
+    @property
+    def was_oom_killed(self) -> bool:
+        """Whether the cgroup, the pod status or a log reports an OOM kill."""
+        log = self.evidence.log
+        if self.own_cgroup and self.own_cgroup.oom_kill_count:
+            return True
+        is_logged = log is not None and log.event_counts.get("oom", 0) > 0
+        return is_logged or self.evidence.configuration.was_oom_killed

@@ -1,0 +1,34 @@
+"""Operations in flight: what they cost, how to recognize them, and their remedies.
+
+Structures such as the key index hold memory at rest. An operation holds it only for a
+moment, but Go's statistics describe the last garbage collection, and freed heap stays
+in RSS for minutes. So the ledger, the search for a spike's cause and the findings all
+read this table before they blame a structure.
+"""
+
+from miniet.diagnosis.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
+from miniet.diagnosis.doctor.operations.model import Activity, Operation
+from miniet.diagnosis.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
+from miniet.diagnosis.doctor.operations.responses import (
+    DELETES,
+    FAN_OUT,
+    RANGES,
+    UNREAD,
+)
+
+OPERATIONS = {
+    operation.part: operation
+    for operation in (
+        UNREAD,
+        DELETES,
+        RANGES,
+        FAN_OUT,
+        SNAPSHOT_SEND,
+        SLOW_PEER,
+        DEFRAGMENTATION,
+    )
+}
+"""The operations that use Go's heap, the likelier first if the signs are equal.
+`BACKUP` uses only the page cache."""
+
+__all__ = ["BACKUP", "OPERATIONS", "Activity", "Operation"]

@@ -1,0 +1,76 @@
+"""Operations that read the whole database: defragmentation and backups."""
+
+from collections.abc import Iterator
+
+from miniet.common.units import counted, size, utc
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.operations.model import Activity, Operation
+from miniet.diagnosis.doctor.parts import Part
+from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
+
+
+def _defragmentation(facts: Facts) -> Activity:
+    is_running = facts.total("etcd_disk_defrag_inflight") > 0
+    ends = facts.logged_times("defragment")
+    count = max(facts.defragment_count, len(ends))
+    if not count and not is_running:
+        return Activity()
+    most = DEFRAGMENTED_COPIES * facts.batch_bytes
+    is_current = is_running or any(map(facts.is_after_collection, ends))
+    may_be_held = is_current or (not ends and facts.may_be_recent(count))
+    return Activity(
+        held_bytes_max=may_be_held * most,
+        peak_bytes_max=facts.heap_factor * most,
+        is_shown=True,
+        is_current=is_current,
+    )
+
+
+def _defragmentation_signs(facts: Facts) -> Iterator[str]:
+    if facts.total("etcd_disk_defrag_inflight"):
+        yield "A defragmentation is running."
+    elif ends := facts.logged_times("defragment"):
+        yield f"The log shows a defragmentation at {utc(ends[-1])}."
+    elif count := facts.defragment_count:
+        yield f"The member was defragmented {counted(count, 'time')} since startup."
+
+
+def _backup_signs(facts: Facts) -> Iterator[str]:
+    if count := facts.calls("Snapshot"):
+        yield (
+            f"The member has served {counted(count, 'backup')} of its backend of "
+            f"{size(facts.counts.backend_size_bytes)}."
+        )
+
+
+DEFRAGMENTATION = Operation(
+    part=Part.DEFRAGMENTATION,
+    kind="defragmentation",
+    name="a defragmentation",
+    title="A defragmentation adds about {} at its peak",
+    activity=_defragmentation,
+    signs=_defragmentation_signs,
+    cost="It holds two copies of 10,000 revisions at a time.",
+    remedy=lambda _: (
+        "Compact before each defragmentation, and leave room for this peak in the "
+        "memory limit."
+    ),
+    is_routine=True,
+)
+BACKUP = Operation(
+    part=Part.MAPPED_FILE,
+    kind="page-cache",
+    name="a backup",
+    title="{} of the working set are page cache",
+    activity=lambda facts: Activity(is_shown=facts.calls("Snapshot") > 0),
+    signs=_backup_signs,
+    cost="A backup, or any other read of the data files, fills the container's page "
+    "cache without raising RSS.",
+    remedy=lambda _: (
+        "Page cache alone needs no higher limit. Alert on anonymous memory "
+        "(container_memory_rss) instead of the working set."
+    ),
+    price="The kernel reclaims the page cache before an OOM kill, but the kubelet "
+    "counts its active part when it ranks pods for eviction.",
+    is_routine=True,
+)

@@ -1,0 +1,395 @@
+"""Remedies: the steps that findings advise, in an order that is safe in production.
+
+- A command addresses the examined endpoint, or an endpoint at which the intended
+  member identified itself. An advertised URL alone is not trusted: from here,
+  `localhost:2379` may be another cluster.
+- A backup precedes every step that discards data.
+- Members are defragmented and restarted one at a time, the leader last, and each must
+  serve a read again before the next one stops. No step waits for a health check,
+  because those fail while an alarm is active.
+- No member is defragmented while a snapshot stream is open.
+- A remedy starts or restarts each member at most once.
+"""
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from miniet.common.commands import Etcdctl, command
+from miniet.common.units import MIB, counted
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.finding import How, Step, by_hand, run, run_at_server
+from miniet.diagnosis.doctor.setting_forms import Settings, setting_steps
+from miniet.diagnosis.evidence import etcd_flags
+from miniet.diagnosis.evidence.series import ALARM
+from miniet.memory.capture import Source
+from miniet.memory.health import Member
+
+ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
+"""What to wait for: this read needs a quorum, and works under any alarm."""
+_MEMORY_VOLUME = (
+    "The data is on a volume in memory, which a new container or pod loses. Run "
+    "`etcdctl snapshot save` first, and be ready to restore it."
+)
+_SLOW_DISK_BYTES_PER_S = 2 * MIB
+_TIMEOUT_MINUTES_MIN = 5
+_AUTO_COMPACTION = {
+    "auto-compaction-mode": "periodic",
+    "auto-compaction-retention": "1h",
+}
+"""The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """Settings and the sentences that introduce them, or else advice for a person."""
+
+    text: str
+    settings: Settings = field(default_factory=dict)
+
+
+def backup(case: Case, member: Member | None = None) -> list[Step]:
+    """Save a snapshot of `member`, by default of the examined one."""
+    ctl = case.ctl.at(endpoint_of(case, member)) if member else case.ctl
+    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(case.capture.time_s))
+    source = f"{member.member_id:x}" if member else "backup"
+    return [
+        run(
+            ctl("snapshot", "save", f"etcd-{source}-{stamp}.db"),
+            member=member.label if member else "",
+            side_effect="The backup contains every key, including secrets.",
+        )
+    ]
+
+
+def compact(case: Case, revision: int | None = None) -> list[Step]:
+    """Back up, then discard the history before `revision` (default: the current)."""
+    if revision is None and case.knows("current_revision"):
+        revision = case.counts.current_revision
+    if revision is None:
+        words = case.ctl("compact", "--physical", timeout_flag(case)).stages[0]
+        compaction = (
+            case.ctl("endpoint", "status", "--write-out=fields")
+            | command("sed", "-n", 's/^"Revision" : //p')
+            | command("xargs", *words)
+        )
+    elif revision > case.capture.counts.compact_revision:
+        compaction = case.ctl(
+            "compact", "--physical", str(revision), timeout_flag(case)
+        )
+    else:
+        return []
+    effect = "Compacted revisions can no longer be read or watched."
+    return [*backup(case), run(compaction, side_effect=effect)]
+
+
+def regular_compaction(case: Case) -> Change | None:
+    """Keep the history short from now on; None if Kubernetes already does."""
+    facts = case.facts
+    retention = facts.setting("auto-compaction-retention")
+    counts_revisions = facts.setting("auto-compaction-mode") == "revision"
+    if case.evidence.context.kubernetes:
+        check = (
+            "kube-apiserver should compact every 5 minutes: check its "
+            "--etcd-compaction-interval."
+        )
+        return None if facts.compacts_regularly else Change(check)
+    if retention in ("", "0", "0s"):
+        if facts.compacts_regularly:
+            return Change("To keep less history, make the client compact sooner.")
+        why = "From now on, let etcd discard revisions that are older than an hour."
+        written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
+        if etcd_flags.lacks_compaction_mode(written, case.release):
+            why = (
+                f"etcd {case.release.line} ignores the retention in its config file, "
+                f"because the file has no auto-compaction-mode. {why}"
+            )
+        settings = _AUTO_COMPACTION
+    elif counts_revisions and not retention.isdecimal():
+        why = (
+            f"In revision mode, etcd reads auto-compaction-retention={retention} as "
+            "billions of revisions and never compacts."
+        )
+        settings = {**_AUTO_COMPACTION, "auto-compaction-retention": retention}
+    else:
+        kept = retention
+        if retention.isdecimal():
+            kept = counted(int(retention), "revision" if counts_revisions else "hour")
+        advice = "To keep less, lower auto-compaction-retention."
+        return Change(f"etcd keeps {kept} of history. {advice}")
+    return Change(why, settings)
+
+
+def apply(case: Case, *changes: Change | None) -> list[Step]:
+    """Make all changes with one restart, which follows the last setting."""
+    given = [change for change in changes if change]
+    advice = [by_hand(change.text) for change in given if not change.settings]
+    settings = {name: v for change in given for name, v in change.settings.items()}
+    if not settings:
+        return advice
+    first, *others = change_settings(case, settings)
+    sentences = [*(each.text for each in given if each.settings), first.precondition]
+    others = [replace(step, precondition="Together with that:") for step in others]
+    return [*advice, replace(first, precondition=" ".join(sentences).strip()), *others]
+
+
+def is_stopped(case: Case) -> bool:
+    """Return whether the member may have to start before commands can reach it."""
+    files = case.capture.files
+    return case.capture.source is Source.DIRECTORY and not (files and files.is_in_use)
+
+
+def start_with(case: Case, *changes: Change | None) -> list[Step]:
+    """Make each change, and only then start the stopped member."""
+    steps = [
+        replace(step, side_effect="") for each in changes for step in apply(case, each)
+    ]
+    start = "Start the server if it is not running."
+    if any(step.how is How.START_WITH for step in steps):
+        start += " Otherwise, restart it to apply your changes."
+        if order := _restart_order(case):
+            start = (
+                "Start all stopped members with these changes. Only then restart the "
+                f"running members with them. {order}"
+            )
+    return [*steps, by_hand(start, restarts=True)]
+
+
+def defragment(case: Case) -> list[Step]:
+    """Return free pages to the file system: offline if an etcd is not running."""
+    files = None if case.is_running else case.capture.files
+    if files is None or not files.data_dir or files.is_in_use or case.is_miniet:
+        return defragment_online(case)
+    if files.damages:
+        return [by_hand("Do not defragment damaged files; recover the member first.")]
+    tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
+    step = run_at_server(
+        command(tool, "defrag", f"--data-dir={files.data_dir}"),
+        precondition=(
+            "Keep the member stopped, and run this command as the owner of the data "
+            "directory."
+        ),
+    )
+    return [replace(step, defragments=True)]
+
+
+def make_room(case: Case) -> list[Step]:
+    """Back up, compact and defragment: shrink the database to its live keys."""
+    return [*compact(case), *defragment_online(case)]
+
+
+def drop_history(case: Case) -> list[Step]:
+    """Make room, and keep the history short from then on."""
+    steps, retention = make_room(case), regular_compaction(case)
+    if is_stopped(case):
+        return [*start_with(case, retention), *steps]
+    return [*steps, *apply(case, retention)]
+
+
+def change_settings(case: Case, settings: Settings) -> list[Step]:
+    """Restart the members with new settings.
+
+    Args:
+        settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
+    """
+    evidence = case.evidence
+    *steps, last = _backup_first(
+        case, setting_steps(evidence.configuration, settings, evidence.context)
+    )
+    if last.how is How.BY_HAND:
+        return [*steps, last]
+    restarting = _restart_order(case) or "Restart the server to apply the change."
+    return [*steps, replace(last, side_effect=restarting)]
+
+
+def restart(case: Case) -> list[Step]:
+    """Restart the members with unchanged settings."""
+    text = _restart_order(case) or "Restart the server."
+    return _backup_first(case, [by_hand(text, restarts=True)])
+
+
+def _backup_first(case: Case, steps: Sequence[Step]) -> list[Step]:
+    """Warn before the steps of a restart if that can erase the member's data."""
+    first, *others = steps
+    if case.evidence.configuration.has_memory_volume:
+        text = f"{_MEMORY_VOLUME} {first.precondition}".strip()
+        first = replace(first, precondition=text)
+    return [first, *others]
+
+
+def remove_member(case: Case, member: Member, *, precondition: str = "") -> list[Step]:
+    """Remove a member from the cluster."""
+    removal = case.ctl("member", "remove", f"{member.member_id:x}")
+    return [run(removal, member=member.label, precondition=precondition)]
+
+
+def replace_members(
+    case: Case, members: Sequence[Member], healthy: Member
+) -> list[Step]:
+    """Give `members` a new copy of the data; all commands go to `healthy`.
+
+    All of them leave before any rejoins, so that none can lead and pass on its data.
+    """
+    ctl = case.ctl.at(endpoint_of(case, healthy))
+    steps = backup(case, healthy)
+    for member in members:
+        steps += [
+            by_hand(f"Stop {member.label} and rename its data directory."),
+            run(
+                ctl("member", "remove", f"{member.member_id:x}"),
+                member=member.label,
+                precondition=(
+                    "Once the remaining members have a leader, remove the stopped "
+                    "member:"
+                ),
+            ),
+        ]
+    for member in members:
+        urls = f"--peer-urls={','.join(member.peer_urls)}"
+        steps += [
+            run(ctl("member", "add", urls, "--", member.label), member=member.label),
+            by_hand(
+                f"Start {member.label} with the settings that `etcdctl member add` "
+                "printed."
+            ),
+        ]
+    return steps
+
+
+def disarm(
+    case: Case, precondition: str = "", *, through: Member | None = None
+) -> list[Step]:
+    """Clear all alarms."""
+    ctl = case.ctl.at(endpoint_of(case, through)) if through else case.ctl
+    return [run(ctl("alarm", "disarm"), precondition=precondition)]
+
+
+def knows_alarms(case: Case) -> bool:
+    """Return whether a source lists all alarms. Scrapes and logs do not."""
+    evidence, health = case.evidence, case.capture.health
+    files = case.capture.files
+    if (files and files.data_dir) or (health and health.members):
+        return True
+    if evidence.status:  # that of 3.3 has neither the applied index nor the alarms
+        return evidence.status.applied_index is not None
+    is_recorded = ALARM in case.facts.sample.series
+    return is_recorded or not (evidence.metrics or evidence.log)
+
+
+def clear_no_space(case: Case, when: str) -> list[Step]:
+    """Clear a NOSPACE alarm. `when` begins the sentence above the first command."""
+    if knows_alarms(case):
+        return disarm(case, f"{when} clear the alarm:")
+    return check_and_disarm(case, f"{when} list the alarms:")
+
+
+def check_and_disarm(case: Case, precondition: str) -> list[Step]:
+    """Clear a NOSPACE alarm when the current alarms are unknown."""
+    return [
+        run(case.ctl("alarm", "list"), precondition=precondition),
+        *disarm(case, "If the list shows NOSPACE and no other alarm, clear it:"),
+    ]
+
+
+def endpoint_of(case: Case, member: Member) -> str:
+    """Return an endpoint that is known to reach `member`; empty if there is none."""
+    if not case.ctl.endpoint:
+        return ""  # saved evidence: from here, its URLs may lead to another cluster
+    is_examined = member.member_id == case.health.member_id
+    return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
+
+
+def defragment_online(case: Case) -> list[Step]:
+    effect = (
+        "A member blocks requests while it is defragmented, and needs disk space for "
+        "a second copy of its data."
+    )
+
+    def step(ctl: Etcdctl, member: str = "") -> Step:
+        words = ctl("defrag", timeout_flag(case))
+        return replace(run(words, member=member, side_effect=effect), defragments=True)
+
+    voters, check = _voters(case), _no_backup(case)
+    endpoints = [endpoint_of(case, member) for member in voters]
+    if _is_alone(case):
+        steps = [step(case.ctl)]
+    elif voters and all(endpoints):
+        steps = []
+        for member, endpoint in zip(voters, endpoints, strict=True):
+            steps.append(step(case.ctl.at(endpoint), member.label))
+            if member is not voters[-1]:
+                steps.append(_caught_up(case, member))
+    else:
+        steps = [step(case.ctl)]
+        check += (
+            " Run this command with each member's endpoint, one at a time, "
+            f"{_leader_last(case)}. Each time, first wait until {ALL_SERVE}."
+        )
+    return [replace(steps[0], precondition=check), *steps[1:]]
+
+
+def _caught_up(case: Case, member: Member) -> Step:
+    """Return a read that needs a quorum, and a member that has applied its backlog.
+
+    `endpoint health` makes the same read, but also fails while an alarm is active.
+    """
+    ctl = case.ctl.at(endpoint_of(case, member))
+    return run(
+        ctl("get", "health", "--keys-only", timeout_flag(case)),
+        member=member.label,
+        side_effect="Each `get` waits until that member has caught up.",
+    )
+
+
+def _no_backup(case: Case) -> str:
+    """Return the precondition of a defragmentation, which waits for all readers."""
+    if count := case.facts.open_backup_count:
+        first = (
+            f"This member has {counted(count, 'open snapshot stream')}. Wait for that "
+            "backup to end, or stop its client"
+        )
+    else:
+        first = "Make sure that no backup or snapshot transfer is running"
+    return f"{first}: a defragmentation would block the member until it ends."
+
+
+def timeout_flag(case: Case) -> str:
+    """Return a timeout that suffices to rewrite the database on a slow disk.
+
+    After its default of 5 s etcdctl exits, but the member continues. The next command
+    would then block a second member.
+    """
+    minutes = case.capture.counts.backend_size_bytes // _SLOW_DISK_BYTES_PER_S // 60
+    return f"--command-timeout={max(_TIMEOUT_MINUTES_MIN, minutes)}m"
+
+
+def _restart_order(case: Case) -> str:
+    if _is_alone(case) or (case.evidence.metrics and not case.facts.has_peers):
+        return ""
+    order = (
+        f"Restart one member at a time, {_leader_last(case)}. Before each restart, "
+        f"wait until {ALL_SERVE}."
+    )
+    if down := ", ".join(m.label for m in _voters(case) if m.is_down):
+        order = f"Start {down} first, or a restart could lose quorum. {order}"
+    if case.capture.health and case.capture.health.alarms:
+        order += (
+            " While an alarm is active, `endpoint health` and /health fail, so do not "
+            "rely on a probe or rolling update that uses them."
+        )
+    return order
+
+
+def _leader_last(case: Case) -> str:
+    names = (f" ({member.label})" for member in _voters(case) if member.is_leader)
+    return f"the leader{next(names, '')} last"
+
+
+def _voters(case: Case) -> list[Member]:
+    """Return the voting members, the leader last; empty if they are unknown."""
+    voters = case.capture.health.voters if case.capture.health else []
+    return sorted(voters, key=lambda member: (member.is_leader, member.label))
+
+
+def _is_alone(case: Case) -> bool:
+    return len(_voters(case)) == 1

@@ -1,0 +1,314 @@
+"""`Space`: what fills a backend's quota, and the steps that make room."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from functools import cached_property
+
+from miniet.common.units import counted, rough_size, size
+from miniet.diagnosis.doctor import remedies
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.finding import Step, by_hand, run
+from miniet.diagnosis.doctor.parts import rough_part
+from miniet.diagnosis.doctor.pending_pages import pending_bytes
+from miniet.diagnosis.doctor.remedies import Change
+from miniet.diagnosis.doctor.thresholds import (
+    NAMES_SHOWN,
+    QUOTA_SHARE,
+    ROOMY_SHARE,
+    WASTE_BYTES_MIN,
+    WASTE_SHARE,
+)
+from miniet.memory.health import Backend
+from miniet.memory.prefix_table import PrefixRow
+from miniet.releases import QUOTA_BYTES
+
+_QUOTA_BYTES_MAX = 8 << 30
+"""The largest quota that etcd's documentation recommends."""
+_MINOR_SHARE = 0.1
+"""A smaller share of the data is not worth discarding, or naming."""
+
+
+class Filler(Enum):
+    """What keeps a backend at its quota."""
+
+    NOTHING = auto()
+    FREE_PAGES = auto()
+    HISTORY = auto()
+    LIVE_KEYS = auto()
+    UNKNOWN = auto()
+
+
+@dataclass(frozen=True)
+class Space:
+    """The backends of a cluster, as far as they were read."""
+
+    case: Case
+    backends: dict[str, Backend]
+    """By the name of their member; the examined member's name may be empty."""
+    knows_quota: bool = True
+
+    @classmethod
+    def of(cls, case: Case) -> "Space":
+        """Raises `NotKnownError` unless a backend's size and its quota are known."""
+        members = case.capture.health.members if case.capture.health else ()
+        backends = {each.label: each.backend for each in members if each.backend}
+        if len(backends) < 2:
+            quota = case.flag("quota-backend-bytes") or QUOTA_BYTES
+            own = cls.at_unknown_quota(case).fullest
+            backends = {"": replace(own, quota_bytes=quota)}
+        return cls(case, backends)
+
+    @classmethod
+    def at_unknown_quota(cls, case: Case) -> "Space":
+        """Assume that the backend has stopped growing at its quota."""
+        whole = case.counts.backend_size_bytes
+        is_read = case.knows("backend_in_use_bytes")
+        in_use = case.counts.backend_in_use_bytes if is_read else whole
+        return cls(case, {"": Backend(whole, in_use, whole)}, knows_quota=False)
+
+    @cached_property
+    def member(self) -> str:
+        """The member that is closest to its quota."""
+        return max(self.backends, key=lambda name: self.backends[name].share)
+
+    @property
+    def fullest(self) -> Backend:
+        """That member's backend."""
+        return self.backends[self.member]
+
+    @property
+    def has_all_members(self) -> bool:
+        """Whether no other member can be fuller."""
+        health = self.case.capture.health
+        if health and health.members:
+            return len(self.backends) == len(health.members)
+        return not self.case.facts.has_peers
+
+    @cached_property
+    def filler(self) -> Filler:
+        """What fills the fullest backend; `LIVE_KEYS` only if key sizes were read."""
+        if not self.knows_quota:
+            return Filler.UNKNOWN
+        backend, facts = self.fullest, self.case.facts
+        roomy = ROOMY_SHARE * backend.quota_bytes
+        # etcd rejects the write that would exceed the quota.
+        is_full = backend.size_bytes + facts.request_bytes_max > backend.quota_bytes > 0
+        if backend.share < QUOTA_SHARE and not is_full:
+            return Filler.NOTHING
+        if self._in_use_bytes < roomy:
+            return Filler.FREE_PAGES
+        if facts.read_live_bytes >= roomy:
+            return Filler.LIVE_KEYS
+        if self._live_bytes_max < roomy and facts.old_revision_count:
+            return Filler.HISTORY
+        return Filler.UNKNOWN
+
+    def describe(self) -> list[str]:
+        """Return sentences on the backend's size, its quota and what fills it."""
+        may_be_live = self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN)
+        prefixes = largest_live_prefixes(self.case) if may_be_live else ""
+        return [*self._sizes(), *filter(None, [prefixes])]
+
+    def _sizes(self) -> list[str]:
+        backend, case = self.fullest, self.case
+        whole = backend.size_bytes
+        if not self.knows_quota:
+            return [f"The backend is {size(whole)}; no source shows its quota."]
+        subject = f"The backend of {self.member}" if self.member else "The backend"
+        quota = size(backend.quota_bytes) if backend.quota_bytes > 0 else "disabled"
+        text = f"{subject} is {size(whole)}, and its quota is {quota}."
+        if self.filler is Filler.NOTHING:
+            return [text]
+        if self.filler is Filler.FREE_PAGES:
+            cause = f"Free pages fill it: only {size(self._in_use_bytes)} are in use."
+        elif self.filler is Filler.LIVE_KEYS:
+            live = rough_part(min(case.live_data_bytes, whole), whole)
+            cause = (
+                f"Live keys fill it: they take about {live}, so compaction would not "
+                "free enough space."
+            )
+        elif self.filler is Filler.HISTORY:
+            live = rough_part(self._live_bytes_max, whole)
+            cause = f"History fills it: live keys need no more than about {live}."
+        elif case.facts.has_key_sizes:
+            live = rough_part(min(case.facts.read_live_bytes, whole), whole)
+            cause = f"Live keys take about {live}, without the unused parts of pages."
+        else:
+            cause = "The sources do not show how much of it the live keys need."
+        return [text, cause]
+
+    def steps(self, clear: Sequence[Step]) -> list[Step]:
+        """Return the steps that make room, `clear` the alarm, and keep that room.
+
+        Unless the quota may have to grow, the alarm is cleared before any restart.
+        """
+        case, retention = self.case, self._retention()
+        shrink = remedies.compact(case) if self._needs_compaction else []
+        if self.filler not in (Filler.NOTHING, Filler.LIVE_KEYS):
+            shrink += remedies.defragment_online(case)
+        if remedies.is_stopped(case):
+            quota = self._quota_at_start()
+            leak = _check_for_leak(case) if quota else []
+            start = remedies.start_with(case, quota, retention)
+            return [*leak, *start, *shrink, *clear]
+        if self.filler is Filler.LIVE_KEYS:
+            changes = remedies.apply(case, self._larger_quota(), retention)
+            return [*_check_for_leak(case), *changes, *clear]
+        if self.filler is not Filler.UNKNOWN:
+            return [*shrink, *clear, *remedies.apply(case, retention)]
+        most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
+        quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
+        changes = remedies.apply(case, quota, retention)
+        steps = [*shrink, *_check_size(case, most), *changes, *clear]
+        if retention and retention.settings:
+            otherwise = f"Skip this if you raised the quota. {retention.text}"
+            steps += remedies.apply(case, replace(retention, text=otherwise))
+        return steps
+
+    def _retention(self) -> Change | None:
+        """Return what keeps history from filling the backend again."""
+        is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
+        if self.filler is Filler.LIVE_KEYS:  # history would fill a larger quota too
+            is_about_history = self._has_much_history
+        return remedies.regular_compaction(self.case) if is_about_history else None
+
+    def _quota_at_start(self) -> Change | None:
+        """Decide from the files: a check after the start could need a restart."""
+        if self.filler not in (Filler.LIVE_KEYS, Filler.UNKNOWN):
+            return None
+        if self.knows_quota:
+            return self._larger_quota()
+        kept = min(self._live_bytes_max, self._in_use_bytes)
+        if kept < _MINOR_SHARE * self.fullest.size_bytes:
+            return None
+        least = size(kept / ROOMY_SHARE)
+        return self._larger_quota(f"Only if the quota is below {least}")
+
+    @property
+    def _in_use_bytes(self) -> int:
+        """The pages in use, without those that only an open backup keeps."""
+        return max(0, self.fullest.in_use_bytes - pending_bytes(self.case.facts))
+
+    @property
+    def _is_counted(self) -> bool:
+        keys = self.case.evidence.keys
+        return keys is not None and keys.is_complete and keys.is_exact
+
+    @property
+    def _has_much_history(self) -> bool:
+        return self.case.facts.history_bytes > _MINOR_SHARE * self._in_use_bytes
+
+    @property
+    def _live_bytes_max(self) -> int:
+        case = self.case
+        if self._is_counted:
+            return case.live_data_bytes
+        if not case.knows("key_count"):
+            return self._in_use_bytes
+        return case.counts.key_count * case.facts.request_bytes_max
+
+    @property
+    def _needs_compaction(self) -> bool:
+        facts, in_use = self.case.facts, self._in_use_bytes
+        if self.filler is Filler.FREE_PAGES:  # spare a second defragmentation
+            return facts.history_bytes >= max(WASTE_BYTES_MIN, WASTE_SHARE * in_use)
+        if self.filler is not Filler.UNKNOWN:
+            return self.filler is Filler.HISTORY
+        if self._is_counted:
+            return self._has_much_history
+        return bool(remedies.compact(self.case))
+
+    def _larger_quota(self, condition: str = "") -> Change:
+        """Double the quota until every backend has room, and lower no member's."""
+        largest = max(each.size_bytes for each in self.backends.values())
+        quota = 2 * max(1, self.fullest.quota_bytes)
+        while largest >= ROOMY_SHARE * quota:
+            quota *= 2
+        if largest < QUOTA_SHARE * _QUOTA_BYTES_MAX:
+            quota = min(quota, _QUOTA_BYTES_MAX)
+        quotas = [each.quota_bytes for each in self.backends.values()]
+        quota = max(quota, *quotas)
+        sentences = (
+            f"{condition}, raise the quota." if condition else "Raise the quota.",
+            "A larger backend needs more memory.",
+            "etcd recommends at most 8 GiB, so also delete what you can."
+            * (quota > _QUOTA_BYTES_MAX),
+            "Do not lower the quota of any member."
+            * (min(quotas) < 0 or not (self.has_all_members and self.knows_quota)),
+        )
+        return Change(" ".join(filter(None, sentences)), {"quota-backend-bytes": quota})
+
+
+def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
+    """Make room in a backend whose size no source shows, and `clear` the alarm."""
+    retention = remedies.regular_compaction(case)
+    setting, kind = "--quota-backend-bytes", "flags"
+    if case.evidence.configuration.config_file:
+        setting, kind = "quota-backend-bytes in the config file", "keys"
+    restart = f". {remedies.restart(case)[0].text}"
+    if retention and retention.settings:
+        restart = f" when you set the {kind} below."
+    most = f"{ROOMY_SHARE:.0%} of your quota"
+    quota = Change(
+        f"Only if DB SIZE is still above {most} (by default "
+        f"{_as_db_size(QUOTA_BYTES)}), double {setting}{restart}"
+    )
+    changes = remedies.apply(case, quota, retention)
+    return [*remedies.make_room(case), *_check_size(case, most), *changes, *clear]
+
+
+def largest_live_prefixes(case: Case) -> str:
+    """Return a sentence on the prefixes that hold the most live data.
+
+    It is empty without a key scan, or if live keys are a small part of the backend.
+    """
+    keys = case.evidence.keys
+    if keys is None or not keys.live_bytes:
+        return ""
+    least = _MINOR_SHARE * case.facts.counts.backend_in_use_bytes
+    if keys.is_complete and case.facts.read_live_bytes < least:
+        return ""
+    names: list[str] = []
+    for row in sorted(keys.prefixes.rows, key=_live_bytes, reverse=True)[:NAMES_SHOWN]:
+        live = _live_bytes(row)
+        if not names or live >= _MINOR_SHARE * keys.live_bytes:
+            held = size(live) if keys.is_exact else f"about {rough_size(live)}"
+            count = counted(row.counts.key_count, "key")
+            names.append(f"{row.prefix} ({count}, {held})")
+    scope = "" if keys.is_complete else " that were scanned"
+    return f"Largest prefixes of the live keys{scope}: {', '.join(names)}."
+
+
+def _live_bytes(row: PrefixRow) -> int:
+    return row.counts.key_bytes + row.counts.value_bytes
+
+
+def _check_size(case: Case, most: str) -> list[Step]:
+    """Show whether compaction has made room; if it has not, live keys are the cause."""
+    status = run(case.ctl("endpoint", "status", "--write-out=table"))
+    first, *others = _check_for_leak(case)
+    when = f"If DB SIZE is still above {most}, live keys fill the backend."
+    first = replace(first, precondition=f"{when} {first.precondition}".strip())
+    return [status, first, *others]
+
+
+def _check_for_leak(case: Case) -> list[Step]:
+    """Ask about the live keys. Only their owner knows which ones can be deleted."""
+    start = "start the member, " if remedies.is_stopped(case) else ""
+    question = by_hand(
+        "Are the live keys a leak? Then a larger quota would fill up too. Instead, "
+        f"{start}stop the client that creates them, delete them through the "
+        "application that owns them, and run `miniet doctor` again for the steps that "
+        "free their space. Otherwise, continue."
+    )
+    if start or (case.facts.has_key_sizes and largest_live_prefixes(case)):
+        return [question]
+    listing = case.ctl.miniet("keys")
+    return [run(listing, precondition="List the largest prefixes:"), question]
+
+
+def _as_db_size(size_bytes: float) -> str:
+    """Return a size in the units of `etcdctl endpoint status`."""
+    megabytes = size_bytes / 1e6
+    return f"{megabytes / 1000:.1f} GB" if megabytes >= 1000 else f"{megabytes:.0f} MB"

@@ -1,0 +1,85 @@
+"""The memory that the advised restarts, deletes and defragmentations need.
+
+They run before any fix has taken effect: on the present WAL, and under the present
+GOMEMLIMIT. So they can need more than the member has ever used.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.finding import Finding
+from miniet.diagnosis.doctor.member_facts import DEFAULT_HEAP_FACTOR
+from miniet.memory.predict.limit import (
+    DEFRAGMENTED_COPIES,
+    MemoryLimit,
+    Situation,
+    Term,
+)
+
+_TOMBSTONE_BYTES = 128
+"""A deleted key's new arrays of two generations and two revisions, until compaction."""
+
+
+def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
+    """Return the peak of unreclaimable memory; 0 if no step adds to the load."""
+    needs = {need.situation: need.live_bytes for need in load.needs}
+    held, peak = needs[Situation.LOAD], 0
+    batch = max(facts.batch_bytes_max, *facts.batch_range)
+    # Large writes that have left the raft log may still be in the WAL.
+    count = min(facts.applied_count, facts.snapshot_count)
+    wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)
+    replayed = max(needs[Situation.RESTART], load.terms.get(Term.STATE, 0) + wal)
+    deletes = any(finding.kind == "keys" for finding in findings)
+    live_batch = facts.live_batch_bytes(after_deletes=deletes)
+    knows_live_batch = facts.has_key_sizes and not facts.needs_value_sizes
+    for finding in findings:
+        if _restarts(finding):
+            held = max(held, replayed)
+            peak = max(peak, held + batch)
+        # Without key sizes, a compaction may leave all large values.
+        if knows_live_batch and any("compact" in s.arguments for s in finding.steps):
+            batch = live_batch
+        if finding.kind == "keys":
+            held += _TOMBSTONE_BYTES * facts.counts.key_count
+            batch = max(batch, live_batch)
+        # With fewer sources, the steps for a full backend include a defragmentation,
+        # and that report refers to this one for the limit.
+        is_full = finding.kind in ("quota", "no-space") and _restarts(finding)
+        if _defragments(finding) or is_full:
+            peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
+        if finding.kind == "v2-store" and finding.at_stake_bytes:
+            # The raft snapshot that frees the old copy first encodes the store again.
+            peak = max(peak, held + finding.at_stake_bytes)
+    resets_gogc = any(finding.kind == "gogc" for finding in findings)
+    factor = DEFAULT_HEAP_FACTOR if resets_gogc else facts.heap_factor
+    beside = load.unreclaimable_bytes - load.largest.live_bytes
+    return peak and round(facts.with_garbage(peak, factor)) + beside
+
+
+def with_precondition(
+    findings: Sequence[Finding], sentence: str, *, demands_limit: bool = False
+) -> list[Finding]:
+    """Put a sentence before the steps of the first finding that needs more memory."""
+    changed = list(findings)
+    for number, finding in enumerate(findings):
+        if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":
+            first, *others = finding.steps
+            text = f"{sentence} {first.precondition}".strip()
+            first = replace(
+                first,
+                precondition=text,
+                demands_limit=demands_limit,
+                limit_request=sentence,
+            )
+            changed[number] = replace(finding, steps=[first, *others])
+            break
+    return changed
+
+
+def _restarts(finding: Finding) -> bool:
+    return any(step.restarts for step in finding.steps)
+
+
+def _defragments(finding: Finding) -> bool:
+    return any(step.defragments for step in finding.steps)

@@ -1,0 +1,41 @@
+"""Turns a server, its host and its files into facts about one member.
+
+    evidence = collect("localhost:2379")
+    evidence = collect("metrics.txt", "heap.pb.gz", "etcd.log")
+
+Each source becomes a partial `Evidence` (see `model`). `members` decides which parts
+belong together, `merge` combines them, and `derived` fills in the `Capture`.
+
+    endpoint  a running server
+    node      its process and cgroup
+    disk      files, folders, archives and data directories
+    formats   saved scrapes, manifests and status tables
+    logfiles  logs
+    profiles  Go heap profiles
+    history   metrics over time: Prometheus and recordings
+
+A real etcd does not count its own structures. `etcd_counts` derives the counts, exactly
+where it can; `Capture.estimated` and `Capture.unseen` name the rest.
+
+Collection only reads. Evidence holds key names and client addresses, but no values or
+credentials. Only databases and WALs need Unix-only modules, which are imported on use.
+"""
+
+from miniet.compat.deprecated import keep_old_names
+from miniet.diagnosis.evidence.endpoint.capture import read_capture, set_tracing
+from miniet.diagnosis.evidence.errors import EvidenceError
+from miniet.diagnosis.evidence.history.prometheus import Prometheus
+from miniet.diagnosis.evidence.model import Evidence
+from miniet.diagnosis.evidence.sources import collect, collect_members
+
+__all__ = [
+    "Evidence",
+    "EvidenceError",
+    "Prometheus",
+    "collect",
+    "collect_members",
+    "read_capture",
+    "set_tracing",
+]
+
+keep_old_names(globals())

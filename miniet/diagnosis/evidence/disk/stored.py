@@ -1,0 +1,251 @@
+"""Reads facts from a member's backend and WAL, without changing or locking them.
+
+This module needs the storage packages, which are Unix-only: import it where it is used.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from itertools import compress
+from pathlib import Path
+
+from miniet.backend import BackendDamagedError, open_tree_file
+from miniet.common.protowire import LENGTH_DELIMITED, read_varint
+from miniet.common.schema import KEY_BUCKET, LEASE_BUCKET
+from miniet.common.system import is_in_memory
+from miniet.diagnosis.evidence.endpoint.raft_log import list_snapshots
+from miniet.diagnosis.evidence.entry_sizes import (
+    CHUNK_ENTRIES,
+    PROBE_BYTES_MAX,
+    WINDOWS,
+    recent_means,
+    sustained_entry_bytes,
+    while_writing,
+)
+from miniet.diagnosis.evidence.key_sizes import KeyTally, Totals, prefix_of
+from miniet.diagnosis.evidence.model import (
+    Configuration,
+    Evidence,
+    Identity,
+    KeyFacts,
+    Kind,
+    Origin,
+    WalFacts,
+    WalWrites,
+)
+from miniet.diagnosis.evidence.options import Options
+from miniet.errors import MinietError
+from miniet.memory import datadir
+from miniet.memory.datadir.place import find_place
+from miniet.memory.datadir.reader import read_without_database
+from miniet.memory.datadir.revisions import RevisionCounter, lease_set
+from miniet.wal.segment import list_segments
+from miniet.wal.sizes import entry_heads, entry_sizes
+
+_LOG_COUNTS = ("log_entry_count", "log_bytes")
+_HEAD_BYTES = 768
+"""Enough of an entry for a comparison and a put with long keys."""
+_ENVELOPE_BYTES = 512
+"""What a header, a comparison and a read on failure add to a single write."""
+_CHUNKS_MAX = 2000
+_REQUEST_HEADER = 100
+_TYPES = {
+    2: b"v2",
+    4: b"put",
+    5: b"delete_range",
+    6: b"txn",
+    7: b"compaction",
+    8: b"lease_grant",
+    9: b"lease_revoke",
+    1012: b"authenticate",
+}
+"""Fields of InternalRaftRequest."""
+_KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
+    b"put": [(1,)],
+    b"delete_range": [(1,)],
+    # success.request_put.key, success.request_delete_range.key, compare.key
+    b"txn": [(2, 2, 1), (2, 3, 1), (1, 3)],
+}
+_TXN = 6
+_COMPARE = 1
+"""A field of TxnRequest. Each of the others is a RequestOp."""
+_PUT_OR_TXN = 2, 4
+"""Fields of RequestOp."""
+_V2_PATH, _V2_VALUE = (3,), (4,)
+
+
+def read_data(path: Path, options: Options) -> Evidence:
+    """Read a data directory or a snapshot file; errors as for `datadir.read`.
+
+    A member's unreadable database is listed as a damage, unless `options.keys` is off:
+    such callers need the database's counts, so they get the error.
+    """
+    tally = KeyTally() if options.keys else None
+    place = find_place(path, options.wal_dir)
+    try:
+        capture = datadir.read(
+            path,
+            tally=tally or options.tally,
+            on_progress=options.on_progress,
+            wal_dir=options.wal_dir,
+        )
+    except BackendDamagedError as error:
+        if place.log is None or not options.keys:
+            raise
+        capture = read_without_database(place, error)
+        origin = Origin(Kind.DATA, str(path))
+        return Evidence(capture=capture, origins=(origin,))
+    wal = keys = None
+    if tally is not None:
+        if place.log is not None:
+            wal = read_wal(place.log, place.snapshots, capture.counts.raft_first_index)
+        keys = tally.facts(
+            is_complete=not (capture.files and capture.files.damages),
+            unseen=() if wal else _LOG_COUNTS,
+        )
+    return Evidence(
+        capture=capture,
+        origins=(Origin(Kind.DATA, str(path), place.backend.stat().st_mtime),),
+        identity=Identity.of(capture),
+        configuration=Configuration(
+            has_memory_volume=bool(place.log and is_in_memory(place.log.resolve()))
+        ),
+        wal=wal,
+        keys=keys,
+    )
+
+
+def read_lease_ids(backend: Path) -> list[int] | None:
+    """List the leases in a running server's backend; None if it cannot be read."""
+    try:
+        with closing(open_tree_file(backend)) as file:
+            pairs = file.pairs(LEASE_BUCKET)
+            ids = [int.from_bytes(key, "big", signed=True) for key, _ in pairs]
+            return None if file.damage_count else ids
+    except (OSError, ValueError, MinietError):
+        return None
+
+
+def read_keys(backend: Path, options: Options) -> KeyFacts | None:
+    """Count the keys in a running server's backend; None if it cannot be read."""
+    tally, done = KeyTally(), 0
+
+    def advance(size: int) -> None:
+        nonlocal done
+        done += size
+        options.on_progress(min(done, total), total)
+
+    try:
+        total = backend.stat().st_size
+        with closing(open_tree_file(backend, advance)) as file:
+            leases, _ = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
+            counter = RevisionCounter(
+                -1, keeps_deletes=True, leases=leases, tally=tally
+            )
+            for revision, record in file.pairs(KEY_BUCKET):
+                counter.add(revision, record)
+            return tally.facts(is_complete=not file.damage_count, unseen=_LOG_COUNTS)
+    except (OSError, ValueError, MinietError):
+        return None
+
+
+def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | None:
+    """Summarize the entries from `first_index` on; None if they cannot be read."""
+    types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
+    sizes: list[int] = []
+    is_write: list[bool] = []
+    has_compare: list[bool] = []
+    try:
+        oldest = list_segments(directory)[0].first_index
+        after = max(first_index - 1, oldest)
+        for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
+            kind, key, own = _request(head)
+            at = index - after - 1  # a new leader may overwrite entries
+            sizes[at:] = [size]
+            is_write[at:] = [size > PROBE_BYTES_MAX or _has_put(kind, head)]
+            has_compare[at:] = [kind == b"txn" and _find(head, (_TXN, _COMPARE))[1] > 0]
+            types.add(kind, size)
+            if key and size - own > max(own, _ENVELOPE_BYTES):
+                batches.add(key, size)
+            elif key:
+                keys.add(key, size)
+                prefixes.add(prefix_of(key), size)
+        newest = max(snapshots.glob("*.snap"), default=None)
+        snapshot_bytes = newest.stat().st_size if newest else None
+        saved = max(dict(list_snapshots(snapshots)), default=0) if newest else 0
+        replay_bytes = (
+            sum(entry_sizes(directory, saved)) if oldest <= saved < after else 0
+        )
+    except (OSError, MinietError):
+        return None
+    sizes.reverse()
+    writes = [n for n, counts in enumerate(reversed(is_write)) if counts]
+    large = [n for n in writes if sizes[n] > PROBE_BYTES_MAX]
+    step = CHUNK_ENTRIES * (1 + len(sizes) // (CHUNK_ENTRIES * _CHUNKS_MAX))
+    return WalFacts(
+        first_index=after + 1,
+        purged_entry_count=after + 1 - max(first_index, 1),
+        entry_count=len(sizes),
+        size_bytes=sum(sizes),
+        entry_bytes_max=max(sizes, default=0),
+        chunk_entry_count=step,
+        chunk_bytes=tuple(sum(sizes[n : n + step]) for n in range(0, len(sizes), step)),
+        by_type=types.shares(),
+        by_key=keys.shares(),
+        by_prefix=prefixes.shares(),
+        batches=batches.shares(),
+        snapshot_file_bytes=snapshot_bytes,
+        replay_bytes=replay_bytes,
+        sustained_entry_bytes=sustained_entry_bytes(while_writing(sizes, writes)),
+        writes=WalWrites(
+            count=len(writes),
+            size_bytes=sum(sizes[n] for n in writes),
+            conditional_count=sum(compress(has_compare, is_write)),
+            recent_bytes=recent_means([sizes[n] for n in writes]),
+            large_count=len(large),
+            large_ages=tuple(large[n - 1] for n in (1, *WINDOWS) if n <= len(large)),
+        ),
+    )
+
+
+def _has_put(kind: bytes, request: bytes) -> bool:
+    if kind == b"v2":  # etcd keeps its own v2 keys under /0/, and a probe has no value
+        path, value = _find(request, _V2_PATH)[0], _find(request, _V2_VALUE)[0]
+        return path.startswith(b"/1/") and bool(value)
+    if kind != b"txn":
+        return kind == b"put"
+    txn = _find(request, (_TXN,))[0]
+    operations = (body for number, body, _ in _fields(txn) if number != _COMPARE)
+    return any(n in _PUT_OR_TXN for each in operations for n, _, _ in _fields(each))
+
+
+def _request(head: bytes) -> tuple[bytes, bytes, int]:
+    """Return a request's type, its first key, and the size of that key's operation."""
+    for number, _, _ in _fields(head):
+        if number != _REQUEST_HEADER:
+            kind = _TYPES.get(number, b"other")
+            for *operation, field in _KEY_PATHS.get(kind, ()):
+                message, size = _find(head, (number, *operation))
+                if key := _find(message, (field,))[0]:
+                    return kind, key, size
+            return kind, b"", 0
+    return b"other", b"", 0
+
+
+def _find(message: bytes, path: tuple[int, ...]) -> tuple[bytes, int]:
+    size = 0
+    for wanted in path:
+        found = ((body, whole) for n, body, whole in _fields(message) if n == wanted)
+        message, size = next(found, (b"", 0))
+    return message, size
+
+
+def _fields(message: bytes) -> Iterator[tuple[int, bytes, int]]:
+    """Yield the length-delimited fields of a truncated message, and their full size."""
+    position = 0
+    with suppress(ValueError, IndexError):
+        while position < len(message):
+            tag, position = read_varint(message, position)
+            value, position = read_varint(message, position)
+            if tag & 7 == LENGTH_DELIMITED:
+                yield tag >> 3, message[position : position + value], value
+                position += value

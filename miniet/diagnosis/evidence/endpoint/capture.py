@@ -1,0 +1,140 @@
+"""Captures a server's memory: miniet reports it itself, a real etcd is examined."""
+
+import json
+import tracemalloc
+from dataclasses import replace
+
+from miniet.client.credentials import NO_CREDENTIALS, Credentials
+from miniet.client.errors import ClientError
+from miniet.client.etcd import EtcdClient
+from miniet.diagnosis.evidence.endpoint.etcd_reader import read_etcd
+from miniet.diagnosis.evidence.endpoint.health import read_health
+from miniet.memory import stacks
+from miniet.memory.capture import Capture
+from miniet.pb import memory_pb2
+
+
+def read_capture(
+    endpoint: str,
+    *,
+    credentials: Credentials = NO_CREDENTIALS,
+    pid: int | None = None,
+    label: str = "",
+    collect: bool = False,
+    new_peak: bool = False,
+    samples: bool = True,
+) -> Capture:
+    """Return a `Capture` of a running server's memory usage.
+
+    Args:
+        pid: the process ID of a real etcd on this machine; by default, it is detected.
+            It is used to read etcd's flags, connections and resident pages. A miniet
+            server reports these itself.
+        label: a text to keep with the capture, such as what was done before it.
+        collect: make a real etcd with --enable-pprof collect its garbage first, so
+            that `Capture.go` shows the live heap. The process's memory is read right
+            after the collection.
+        new_peak: reset the peaks of RSS and of traced bytes after this capture.
+        samples: for a real etcd, assume a typical key length, and estimate the number
+            of keys attached to leases from a sample of the leases.
+    Raises:
+        ClientError: the server does not respond, or `pid` is not the server's process.
+    """
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        return own_capture(client, label=label, new_peak=new_peak) or read_etcd(
+            client,
+            pid=pid,
+            label=label,
+            collect=collect,
+            new_peak=new_peak,
+            samples=samples,
+        )
+
+
+def own_capture(
+    client: EtcdClient,
+    *,
+    label: str = "",
+    new_peak: bool = False,
+    with_snapshot: bool = False,
+) -> Capture | None:
+    """Fetch the capture that miniet makes of itself; None for a real etcd."""
+    request = memory_pb2.CaptureRequest(
+        label=label, reset_peak=new_peak, with_snapshot=with_snapshot
+    )
+    try:
+        response = client.call(
+            "/miniet.Memory/Capture", request, memory_pb2.CaptureResponse
+        )
+    except ClientError as error:
+        if error.code != "UNIMPLEMENTED":
+            raise
+        return None
+    try:
+        capture = Capture.from_json(json.loads(response.json))
+    except ValueError as error:
+        raise ClientError(
+            f"{client.endpoint.address} runs an incompatible miniet version: {error}"
+        ) from error
+    return replace(capture, health=read_health(client, client.status()))
+
+
+def read_snapshot(
+    endpoint: str, *, credentials: Credentials = NO_CREDENTIALS, label: str = ""
+) -> tuple[Capture, tracemalloc.Snapshot]:
+    """Return a capture of a miniet server, and the tracemalloc snapshot behind it.
+
+    Raises:
+        ClientError: the server does not respond, is a real etcd, or is not tracing.
+    """
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        capture = own_capture(client, label=label, with_snapshot=True)
+        if capture is None:
+            raise _not_miniet(client)
+        address, traced = client.endpoint.address, capture.traced
+    if traced is None:
+        raise ClientError(
+            f"tracing is off in {address}; start it with `miniet memory ENDPOINT "
+            "--trace on`"
+        )
+    if not traced.packed_snapshot:
+        raise ClientError(f"{address} cannot send snapshots; upgrade its miniet")
+    try:
+        snapshot = stacks.unpack(traced.packed_snapshot, traced.frame_count)
+    except ValueError as error:
+        raise ClientError(f"{address}: {error}") from error
+    return replace(capture, traced=replace(traced, packed_snapshot="")), snapshot
+
+
+def set_tracing(
+    endpoint: str,
+    on: bool,
+    *,
+    credentials: Credentials = NO_CREDENTIALS,
+    frame_count: int = 0,
+) -> None:
+    """Switch the memory tracing of a miniet server on or off.
+
+    Args:
+        frame_count: stack frames to keep per allocation; 0 uses the server's default.
+    Raises:
+        ClientError: the server does not respond, or is a real etcd.
+    """
+    request = memory_pb2.SetTracingRequest(on=on, frame_count=frame_count)
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        try:
+            client.call(
+                "/miniet.Memory/SetTracing", request, memory_pb2.SetTracingResponse
+            )
+        except ClientError as error:
+            if error.code != "UNIMPLEMENTED":
+                raise
+            raise _not_miniet(client) from error
+
+
+def _not_miniet(client: EtcdClient) -> ClientError:
+    return ClientError(
+        f"{client.endpoint.address} is a real etcd; memory tracing works only on a "
+        "miniet server",
+        "UNIMPLEMENTED",
+    )

@@ -1,0 +1,271 @@
+"""Finds out the counts of a real etcd from outside, as exactly as possible.
+
+exact        keys, backend size and size in use, puts, leases, watchers, streams,
+             slow watchers, pending events, calls in flight; connections if the
+             process can be read, the raft log if its files can be read
+estimated    connections and the raft log otherwise (`raft_log`, `traffic`);
+             revisions in the index, lengths of keys, keys of leases, the last
+             commit
+unseen       all other counts: events in streams, responses in flight, ...
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, fields
+from math import inf
+
+from miniet.client.errors import ClientError
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer, EtcdView
+from miniet.diagnosis.evidence.endpoint.raft_log import LogRule, log_on_disk
+from miniet.diagnosis.evidence.endpoint.samples import lease_keys
+from miniet.diagnosis.evidence.etcd_flags import CATCH_UP
+from miniet.diagnosis.evidence.traffic import (
+    DELETE_TOTAL,
+    FROM_WAL,
+    PUT_TOTAL,
+    Traffic,
+    estimate_payload,
+    heap_items_max,
+)
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
+from miniet.memory.go_memory import GoMemory
+from miniet.memory.process import connection_count
+
+ASSUMED_KEY_BYTES = 48
+"""Such as /registry/pods/NAMESPACE/NAME."""
+_LISTED_MAX = 50_000
+"""The leases, or keys of leases, that etcd lists in about 30 ms."""
+_MVCC = "etcd_debugging_mvcc_"
+_EMPTY_FILES = 17
+"""Files that an etcd without clients has open."""
+_PEER_FILES = 5
+"""Further open files for each other member."""
+
+
+@dataclass(slots=True)
+class SeenCounts:
+    """The counts found so far, and which of them are estimates."""
+
+    values: dict[str, int] = field(default_factory=dict)
+    """Counts by their names in `Counts`."""
+    estimated: dict[str, str] = field(default_factory=dict)
+    """Names of the estimated counts, each with the basis of the estimate."""
+
+    def add(self, found: Mapping[str, int | None], basis: str = "") -> None:
+        """Add counts; ignore those that are None.
+
+        Args:
+            basis: the basis of the estimates; empty for exact counts.
+        """
+        known = {name: value for name, value in found.items() if value is not None}
+        self.values |= known
+        if basis:
+            self.estimated |= dict.fromkeys(known, basis)
+
+    @property
+    def counts(self) -> Counts:
+        """All counts; 0 for those that were not found."""
+        return Counts(**self.values)
+
+    @property
+    def unseen(self) -> tuple[str, ...]:
+        """Names of the counts that were not found."""
+        return tuple(
+            spec.name for spec in fields(Counts) if spec.name not in self.values
+        )
+
+
+def count(
+    server: EtcdView,
+    go: GoMemory | None,
+    *,
+    peer_count: int = 0,
+    samples: bool,
+    is_bounded: bool = False,
+) -> SeenCounts:
+    """Find out the counts of an etcd.
+
+    Args:
+        go: the server's heap; its profile shows the log's size if nothing else does.
+        peer_count: number of other members in the cluster.
+        samples: assume a key length, and read some leases to estimate the keys of all.
+        is_bounded: request the list of leases only if it is known to be short.
+    """
+    seen = SeenCounts()
+    _add_told(seen, server)
+    _add_index(seen, server, samples=samples)
+    _add_leases(seen, server, samples=samples, is_bounded=is_bounded)
+    _add_connections(seen, server, peer_count)
+    _add_log(seen, server, go.bytes_by_component if go else None)
+    return seen
+
+
+def _add_told(seen: SeenCounts, server: EtcdView) -> None:
+    """Add the counts that the server reports itself."""
+    status, get = server.status, server.metrics.get
+    started = get("grpc_server_started_total")
+    in_use = get("etcd_mvcc_db_total_size_in_use_in_bytes")
+    if server.release.tells_space_in_use:
+        in_use = int(status.dbSizeInUse) or None
+    seen.add(
+        {
+            "raft_last_index": int(status.raftIndex) or None,
+            "key_count": get(f"{_MVCC}keys_total"),
+            "current_revision": int(status.header.revision) or None,
+            "compact_revision": get(f"{_MVCC}compact_revision"),
+            "put_total": get(*PUT_TOTAL),
+            "put_bytes_total": get(f"{_MVCC}total_put_size_in_bytes"),
+            "backend_size_bytes": int(status.dbSize) or None,
+            "backend_in_use_bytes": in_use,
+            "stream_count": get(f"{_MVCC}watch_stream_total"),
+            "watcher_count": get(f"{_MVCC}watcher_total"),
+            "slow_watcher_count": get(f"{_MVCC}slow_watcher_total"),
+            "pending_event_count": get(f"{_MVCC}pending_events_total"),
+            # A member without peers does not export this metric.
+            "peer_received_bytes_total": (
+                get("etcd_network_peer_received_bytes_total") or 0
+                if server.metrics.sample.series
+                else None
+            ),
+            "calls_in_flight": (
+                None
+                if started is None
+                else started - (get("grpc_server_handled_total") or 0)
+            ),
+        }
+    )
+    commits = get("etcd_disk_backend_commit_duration_seconds_count")
+    puts, put_bytes = seen.values.get("put_total"), seen.values.get("put_bytes_total")
+    if commits and puts is not None and put_bytes is not None:
+        # Go's buffers still point to the writes of the last commit.
+        seen.add(
+            {
+                "backend_last_commit_count": puts // commits,
+                "backend_last_commit_bytes": put_bytes // commits,
+            },
+            "the mean size of backend commits since startup",
+        )
+
+
+def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
+    """Estimate the size of the index from the writes since the start."""
+    keys = seen.values.get("key_count")
+    if keys is None:
+        return
+    get = server.metrics.get
+    operations = seen.values.get("put_total", 0) + (get(*DELETE_TOTAL) or 0)
+    # A restarted process has counted only the operations since its start.
+    current = seen.values.get("current_revision", 0)
+    compacted = seen.values.get("compact_revision", 0)
+    if operations >= current - 1:
+        revisions = operations - (get(f"{_MVCC}db_compaction_keys_total") or 0)
+    elif compacted > 0:  # upper limit: one revision per key, and all since then
+        revisions = keys + current - compacted
+    else:
+        revisions = current - 1
+    seen.add(
+        {
+            "index_key_count": keys,  # the metric does not count deleted keys
+            "index_generation_count": keys,
+            "index_revision_count": max(revisions, keys),
+        },
+        "the key count and the numbers of puts, deletes and compactions since startup",
+    )
+    if not keys:
+        seen.add({"index_key_bytes": 0})
+    elif samples:
+        basis = f"an assumed key length of {ASSUMED_KEY_BYTES} bytes"
+        seen.add({"index_key_bytes": ASSUMED_KEY_BYTES * keys}, basis)
+
+
+def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
+    """List the leases, which etcd cannot paginate; None if that is not possible."""
+    most = min(server.applied_index, heap_items_max(server.metrics.sample))
+    if most <= _LISTED_MAX or not is_bounded:
+        with suppress(ClientError):  # this user may not list leases
+            return server.client.leases()
+    if server.process is None or (snap := server.process.snap_directory) is None:
+        return None
+    from miniet.diagnosis.evidence.disk.stored import read_lease_ids
+
+    return read_lease_ids(snap / "db")
+
+
+def _add_leases(
+    seen: SeenCounts, server: EtcdView, *, samples: bool, is_bounded: bool
+) -> None:
+    """Count the leases, and read the keys of some leases."""
+    if (
+        not isinstance(server, EtcdServer)
+        or (leases := _lease_ids(server, is_bounded)) is None
+    ):
+        granted = server.metrics.get("etcd_debugging_lease_granted_total")
+        revoked = server.metrics.get("etcd_debugging_lease_revoked_total")
+        if granted is not None and revoked is not None:
+            left = max(granted - revoked, 0)
+            traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+            if not left and traffic.earlier_leases_max:
+                return
+            seen.add(
+                {"lease_count": left, "lease_heap_element_count": left},
+                "the numbers of leases granted and revoked since startup",
+            )
+        return
+    seen.add({"lease_count": len(leases), "lease_heap_element_count": len(leases)})
+    # One lease may have all keys.
+    has_few_keys = seen.values.get("key_count", inf) <= _LISTED_MAX
+    if (samples and has_few_keys) or not leases:
+        keys = lease_keys(server.client, leases)
+        seen.add(keys or {}, "a sample of leases" if leases else "")
+
+
+def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> None:
+    """Count the connections of the process, or estimate them from its open files."""
+    if isinstance(server, EtcdServer) and server.process is not None:
+        connections = connection_count(server.client_ports, server.process.pid)
+        seen.add({"connection_count": connections})
+    opened = server.metrics.get("process_open_fds")
+    if "connection_count" not in seen.values and opened is not None:
+        clients = max(opened - _EMPTY_FILES - _PEER_FILES * peer_count, 1)
+        seen.add({"connection_count": clients}, "the number of open file descriptors")
+
+
+def _add_log(
+    seen: SeenCounts, server: EtcdView, profile: Mapping[str, int] | None
+) -> None:
+    """Read the files of the raft log, or estimate its size."""
+    rule = LogRule(release=server.release, flags=server.flags)
+    if "raft_last_index" not in seen.values:
+        return
+    process = server.process if isinstance(server, EtcdServer) else None
+    applied, last = server.applied_index, seen.values["raft_last_index"]
+    found = process and log_on_disk(process, rule, applied)
+    if found:
+        start, sizes = found
+        # The snapshots on disk show only some truncations, and not what each kept.
+        is_kept_known = CATCH_UP in server.flags or not rule.release.catch_up_flag
+        is_early = applied <= rule.truncation.catchup_entries
+        is_dated = is_early or not rule.release.memory_snapshot_count
+        is_exact = not start.snapshot_index or (is_kept_known and is_dated)
+        basis = "" if is_exact else f"{FROM_WAL}, and {rule.basis}"
+        entries = len(sizes)
+        seen.add({"raft_payload_bytes": sum(sizes)}, basis)
+    else:
+        saves = "etcd_debugging_snap_save_total_duration_seconds_count"
+        start = rule.guess(applied, server.metrics.get(saves))
+        basis = f"the applied raft index, combined with {rule.basis}"
+        entries = max(last - start.first_index + 1, 0)
+    seen.add(
+        {
+            "raft_first_index": start.first_index,
+            "raft_snapshot_index": start.snapshot_index,
+            "raft_entry_count": entries,
+        },
+        basis,
+    )
+    traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+    profiled = profile.get(GoComponent.RAFT) if profile else None
+    if not found and (guess := estimate_payload(traffic, profiled)):
+        payload, rests_on = guess
+        seen.add({"raft_payload_bytes": payload}, f"{rests_on}; {basis}")

@@ -1,0 +1,141 @@
+"""`EtcdServer`: a real etcd with all sources of information about it."""
+
+import json
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from pathlib import PurePosixPath
+from typing import Any, Self
+
+from miniet.client.errors import ClientError
+from miniet.client.etcd import EtcdClient
+from miniet.diagnosis.evidence.endpoint.pages import Pages
+from miniet.diagnosis.evidence.etcd_flags import (
+    GO_VARIABLES,
+    Settings,
+    flags_in_force,
+    told_by_server,
+    variables_in_force,
+)
+from miniet.diagnosis.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess, find_process
+from miniet.memory.go_numbers import go_integer
+from miniet.releases import Release, release_of
+
+
+@dataclass(frozen=True, kw_only=True)
+class EtcdView:
+    """What an etcd reported, now or earlier."""
+
+    status: Any
+    """A StatusResponse; 0 means unknown."""
+    release: Release
+    metrics: Metrics
+    """Empty if `/metrics` cannot be read."""
+    settings: Settings
+
+    @property
+    def variables(self) -> Mapping[str, str] | None:
+        """The whole environment of the process; None if it is unknown."""
+        return None
+
+    @cached_property
+    def flags(self) -> Mapping[str, str]:
+        """The known flags and variables that affect memory, flags first."""
+        values = self.settings.values
+        found = {
+            **flags_in_force(self.settings, self.release),
+            **{name: values[name] for name in GO_VARIABLES if name in values},
+            **told_by_server(self.metrics, self.status),
+            **variables_in_force(self.variables),
+        }
+        return dict(sorted(found.items(), key=lambda pair: pair[0].isupper()))
+
+    @property
+    def applied_index(self) -> int:
+        """Log index of the last entry that the server has applied."""
+        return int(
+            self.status.raftAppliedIndex
+            or self.metrics.get("etcd_server_proposals_applied_total")
+            or self.status.raftIndex  # for 3.3 if /metrics cannot be read
+        )
+
+
+@dataclass(frozen=True, kw_only=True)
+class EtcdServer(EtcdView):
+    """A running etcd; every source but the Status may be missing."""
+
+    client: EtcdClient
+    pages: Pages
+    process: EtcdProcess | None
+    """None if the process is on another machine, or hidden from this user."""
+
+    @classmethod
+    def open(cls, client: EtcdClient, pid: int | None, *, remote: bool = False) -> Self:
+        """Read the Status, then look for the other sources.
+
+        Args:
+            pid: the server's process, if the user names it.
+            remote: do not look for the process.
+        Raises:
+            ClientError: the server does not answer, it is not an etcd from 3.3 on, or
+                `pid` is another process.
+        """
+        status = client.status()
+        try:
+            release = release_of(status.version)
+        except ValueError as error:
+            raise ClientError(f"{client.endpoint.address}: {error}") from error
+        pages = Pages(client.endpoint, client.credentials)
+        metrics = scrape(pages)
+        started_s = metrics.seconds("process_start_time_seconds")
+        process = None if remote else find_process(client.endpoint, started_s, pid)
+        settings = _settings(process, pages, metrics)
+        if started_s is None:
+            urls = settings.urls("listen-client-http-urls", "listen-metrics-urls")
+            pages.look_also_at(urls)
+            metrics = scrape(pages)
+        return cls(
+            client=client,
+            status=status,
+            release=release,
+            pages=pages,
+            metrics=metrics,
+            process=process,
+            settings=settings,
+        )
+
+    @property
+    def variables(self) -> Mapping[str, str] | None:
+        return None if self.process is None else self.process.variables
+
+    @property
+    def client_ports(self) -> set[int]:
+        """The ports of the process; behind a proxy they differ from the endpoint's."""
+        port = self.client.endpoint.port
+        is_direct = self.process is not None and self.process.listens_on(port)
+        return {port} if is_direct else self.settings.client_ports
+
+
+def scrape(pages: Pages) -> Metrics:
+    """Read `/metrics`; the result is empty if the page is unavailable."""
+    text, time_s = pages.read("/metrics") or "", time.time()
+    return Metrics(replace(Metrics(text).sample, time_s=time_s))
+
+
+def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Settings:
+    """Read the server's flags from its process, or its command line from a page."""
+    if process is not None:
+        return process.settings()
+    try:
+        path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]
+    except (ValueError, KeyError, TypeError):
+        path, words = "", []
+    settings = Settings.read(words, None, lambda _: None)
+    given = go_integer(settings.values.get("quota-backend-bytes", ""))
+    if given and metrics.get("etcd_server_quota_backend_bytes") not in (None, given):
+        # Only a config file overrides a flag, and the page does not show variables.
+        variables = {"ETCD_CONFIG_FILE": "$ETCD_CONFIG_FILE"}
+        settings = Settings.read(words, variables, lambda _: None)
+    return settings.of_program(PurePosixPath(path).name)

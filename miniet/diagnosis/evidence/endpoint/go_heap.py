@@ -1,0 +1,59 @@
+"""Reads a real etcd's heap from its metrics and, with --enable-pprof, its profile."""
+
+from miniet.diagnosis.evidence.endpoint.etcd_server import EtcdServer
+from miniet.diagnosis.evidence.endpoint.pages import Pages
+from miniet.diagnosis.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.model import HeapProfile
+from miniet.diagnosis.evidence.profiles.components import GoProfile
+from miniet.diagnosis.evidence.profiles.parser import parse_text
+from miniet.memory.go_memory import GoMemory
+
+_PATH = "/debug/pprof/heap"
+
+
+def read_heap(server: EtcdServer, *, collect: bool = False) -> GoMemory | None:
+    """Read Go's statistics of its heap; None if neither page can be read.
+
+    Args:
+        collect: force a garbage collection first; needs --enable-pprof.
+    """
+    profile = read_profile(server.pages, collect=collect)
+    return go_memory(server.metrics, profile, is_collected=collect)
+
+
+def read_profile(pages: Pages, *, collect: bool = False) -> HeapProfile | None:
+    """Fetch the heap profile; None without --enable-pprof.
+
+    `collect` forces two collections, because only the second frees a sync.Pool.
+    """
+    query = "gc=1&debug=1" if collect else "debug=1"
+    if collect:
+        pages.read(f"{_PATH}?{query}")
+    return parse_text(pages.read(f"{_PATH}?{query}") or "", _PATH)
+
+
+def go_memory(
+    metrics: Metrics, profile: HeapProfile | None, *, is_collected: bool = False
+) -> GoMemory | None:
+    """Combine a scrape and a profile; None if neither has Go's heap statistics."""
+    memstats = profile.memstats if profile else {}
+
+    def size(memstat: str, metric: str) -> int:
+        return memstats.get(memstat, metrics.get(f"go_memstats_{metric}_bytes") or 0)
+
+    if not size("HeapAlloc", "heap_alloc") or not size("NextGC", "next_gc"):
+        return None
+    components = None
+    if profile is not None and profile.shows_live_heap:
+        components = GoProfile.of(profile).bytes_by_component
+    return GoMemory(
+        version=metrics.label("go_info", "version").removeprefix("go"),
+        heap_alloc_bytes=size("HeapAlloc", "heap_alloc"),
+        heap_in_use_bytes=size("HeapInuse", "heap_inuse"),
+        heap_idle_bytes=size("HeapIdle", "heap_idle"),
+        heap_released_bytes=size("HeapReleased", "heap_released"),
+        stack_in_use_bytes=size("Stack", "stack_inuse"),
+        next_gc_bytes=size("NextGC", "next_gc"),
+        is_collected=is_collected and profile is not None,
+        bytes_by_component=components,
+    )

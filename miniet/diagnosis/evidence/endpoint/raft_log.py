@@ -1,0 +1,127 @@
+"""Finds out where a real etcd's raft log begins in memory, and its entries' sizes.
+
+`miniet.releases.Truncation` has the rule. A started process reads only the entries
+after the last snapshot on disk.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from miniet.diagnosis.evidence.etcd_flags import CATCH_UP
+from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess, exact_start_of
+from miniet.errors import MinietError
+from miniet.releases import CATCHUP_ENTRIES, LogPosition, Release, Truncation
+
+_BATCH_ENTRIES = 256
+"""etcd takes a due snapshot only after it has applied the current batch of entries; a
+batch is assumed to be smaller than this."""
+_SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
+
+
+@dataclass(frozen=True, slots=True)
+class LogStart:
+    """The beginning of the log in memory."""
+
+    first_index: int
+    snapshot_index: int
+    """Index of the last snapshot that cut the log, or with which the process started; 0
+    without either."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogRule:
+    """The rule by which a server cuts its log."""
+
+    release: Release
+    flags: Mapping[str, str]
+    """The known flags of the server."""
+
+    @property
+    def snapshot_count(self) -> int:
+        """Entries between two snapshots on disk."""
+        return int(self.flags.get("snapshot-count", self.release.snapshot_count))
+
+    @property
+    def truncation(self) -> Truncation:
+        """The rule under the known flags."""
+        catch_up = int(self.flags.get(CATCH_UP, CATCHUP_ENTRIES))
+        return self.release.truncation(self.snapshot_count, catch_up)
+
+    @property
+    def basis(self) -> str:
+        """The basis of this rule, as a text for users."""
+        if (every := self.truncation.interval) <= self.snapshot_count:
+            return (
+                f"etcd {self.release.line}'s raft log compaction interval ({every} "
+                "entries)"
+            )
+        count = f"{self.snapshot_count:,}"
+        if "snapshot-count" in self.flags:
+            return f"--snapshot-count={self.snapshot_count}"
+        return f"the default of --snapshot-count ({count})"
+
+    def start(self, began_at: int, last_snapshot: int, applied: int) -> LogStart:
+        """Compute where the log begins.
+
+        Args:
+            began_at: index of the snapshot with which the process started, or 0.
+            last_snapshot: index of the last snapshot on the disk.
+            applied: the applied index.
+        """
+        # Only snapshots in memory followed `last_snapshot`, whatever the flags say.
+        rule = replace(self.truncation, snapshot_count=applied)
+        on_disk = LogPosition(last_snapshot, last_snapshot, last_snapshot)
+        cut = rule.advance(on_disk, applied).snapshot_index
+        if cut <= began_at:
+            return LogStart(began_at + 1, began_at)
+        return LogStart(max(began_at + 1, rule.first_kept(cut)), cut)
+
+    def guess(self, applied: int, snapshots_taken: int | None) -> LogStart:
+        """Estimate where the log begins, assuming that all snapshots came when due.
+
+        Args:
+            applied: the applied index.
+            snapshots_taken: snapshots written to the disk since the process started.
+        """
+        every = self.truncation.due_on_disk(0)
+        count, beyond = divmod(applied, every)
+        taken = count if snapshots_taken is None else snapshots_taken
+        if beyond < _BATCH_ENTRIES and taken == count - 1:
+            count -= 1  # the last snapshot is due, but not yet taken
+        return self.start(max(count - taken, 0) * every, count * every, applied)
+
+
+def log_on_disk(
+    process: EtcdProcess, rule: LogRule, applied: int
+) -> tuple[LogStart, list[int]] | None:
+    """Read where the log begins, and the size of each entry, from a process's files.
+
+    Returns:
+        None if the files cannot be read.
+    """
+    wal, snap = process.wal_directory, process.snap_directory
+    started_s = exact_start_of(process.pid)
+    if wal is None or snap is None or started_s is None:
+        return None
+    from miniet.wal.sizes import entry_sizes  # Unix-only
+
+    try:
+        snapshots = dict(list_snapshots(snap))
+        began_at = max(
+            (n for n, at_s in snapshots.items() if at_s < started_s), default=0
+        )
+        start = rule.start(began_at, max(snapshots, default=0), applied)
+        return start, entry_sizes(wal, start.first_index - 1)
+    except (OSError, MinietError):
+        return None
+
+
+def list_snapshots(directory: Path) -> list[tuple[int, float]]:
+    """Return (index, time of writing) of the snapshots in a directory."""
+    return [
+        (int(found[1], 16), file.stat().st_mtime)
+        for file in directory.iterdir()
+        if (found := _SNAPSHOT_NAME.fullmatch(file.name))
+    ]

@@ -1,0 +1,283 @@
+"""Finds out which flags a running etcd uses.
+
+    --config-file        etcd then ignores the command line and the environment
+    command line         `--name value`, `-name=value`
+    environment          `ETCD_NAME`; an empty variable counts as not set
+    defaults             of the release, if both of the above could be read
+    /metrics, Status     the quota, GOGC and GOMEMLIMIT, however they were set
+
+Only flags that affect memory are returned: other flags may hold secrets. GODEBUG is
+returned only if it is set.
+
+Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, tried; v3.6 embed/config.go.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Self
+
+from miniet.client.endpoint import DEFAULT_PORT, Endpoint
+from miniet.diagnosis.evidence.metrics import Metrics
+from miniet.diagnosis.evidence.model import Configuration, Form, Setting
+from miniet.memory.go_numbers import go_integer
+from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
+
+CATCH_UP = "snapshot-catchup-entries"
+"""Name of this flag in a capture, for all releases."""
+_BATCH_INTERVAL = "100ms"
+_DEFAULTS = {
+    "quota-backend-bytes": str(QUOTA_BYTES),
+    "auto-compaction-mode": "periodic",
+    "auto-compaction-retention": "0",
+    "backend-batch-interval": _BATCH_INTERVAL,
+    "backend-batch-limit": "10000",
+}
+"""Defaults that are the same in all releases."""
+_OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
+_OLD_CATCH_UP_IN_FILE = "experimental-snapshot-catch-up-entries"
+"""In a configuration file this flag is spelled differently."""
+GO_VARIABLES = {"GOGC": "100", "GOMEMLIMIT": "off", "GODEBUG": ""}
+"""Variables that Go's runtime reads, and their defaults."""
+TUNING = frozenset({*_DEFAULTS, "snapshot-count", CATCH_UP, _OLD_CATCH_UP})
+"""The flags that the memory model uses."""
+KEPT = TUNING | {
+    "name", "data-dir", "wal-dir", "listen-client-urls", "advertise-client-urls",
+    "listen-client-http-urls", "listen-metrics-urls", "max-request-bytes",
+    "max-txn-ops", "max-concurrent-streams", "max-wals", "auth-token", "auth-token-ttl",
+    "enable-pprof", "enable-v2", "memory-mlock", "experimental-memory-mlock",
+    "enable-distributed-tracing", "experimental-enable-distributed-tracing",
+    "experimental-enable-lease-checkpoint",
+}  # fmt: skip
+"""The flags that evidence records. Others may hold secrets."""
+DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
+"""Those of them that other programs do not have."""
+KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
+"""Other spellings of those in a configuration file."""
+_GRAMMARS = {
+    "GOGC": r"off|-?\d+",
+    "GOMEMLIMIT": r"off|\d+(?:B|[KMGT]iB)?",
+    "auto-compaction-mode": "periodic|revision",
+}
+_OFF = 1 << 62
+"""Go's metrics report a GOGC or GOMEMLIMIT that is off as 2^63 - 1 or more."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """All flags of a process, from its command line, environment or a file."""
+
+    values: Mapping[str, str] = field(repr=False)
+    """Values by flag, as written. They may hold secrets, so never report them."""
+    is_whole: bool
+    """Whether all sources could be read, so that a missing flag has its default."""
+    forms: Mapping[str, Form] = field(default_factory=dict, compare=False)
+    config_file: str = field(default="", compare=False)
+    ignored: Mapping[str, Form] = field(default_factory=dict, compare=False)
+    """Those of `KEPT` that were given beside `config_file`."""
+    embedded_in: str = ""
+    """The name of the program, if it is not etcd itself."""
+
+    @classmethod
+    def read(
+        cls,
+        words: Sequence[str],
+        variables: Mapping[str, str] | None,
+        read_file: Callable[[str], str | None],
+    ) -> Self:
+        """Combine command line, environment and configuration file.
+
+        Args:
+            words: the command line without the program.
+            variables: the environment; None if it cannot be read.
+            read_file: returns the text of a file at a path that the process uses, or
+                None if the file cannot be read.
+        """
+        values = {
+            name.removeprefix("ETCD_").lower().replace("_", "-"): value
+            for name, value in (variables or {}).items()
+            if name.startswith("ETCD_") and value
+        }
+        flags = dict(_from_command_line(words))
+        forms = dict.fromkeys(values, Form.VARIABLE) | dict.fromkeys(flags, Form.FLAG)
+        if path := flags.get("config-file") or values.get("config-file"):
+            ignored = {name: form for name, form in forms.items() if name in KEPT}
+            in_file = cls.of_file(read_file(path))
+            return replace(in_file, config_file=path, ignored=ignored)
+        return cls(values | flags, variables is not None, forms)
+
+    @classmethod
+    def of_file(cls, text: str | None) -> Self:
+        """Read a configuration file; nothing is known if it is missing or invalid."""
+        # Imported here, so that a test's trace or capture does not load PyYAML.
+        from miniet.common.yaml_loader import load_config
+
+        try:
+            document = load_config(text or "")
+        except ValueError:
+            document = None
+        return (
+            cls.of_document(document) if isinstance(document, dict) else cls({}, False)
+        )
+
+    @classmethod
+    def of_document(cls, document: Mapping[Any, Any]) -> Self:
+        """Read a parsed configuration file."""
+        values = {
+            str(name): str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in document.items()
+            if isinstance(value, str | int | float)
+        }
+        values.pop(_OLD_CATCH_UP, None)
+        if _OLD_CATCH_UP_IN_FILE in values:
+            values[_OLD_CATCH_UP] = values[_OLD_CATCH_UP_IN_FILE]
+        return cls(values, True, dict.fromkeys(values, Form.CONFIG_FILE))
+
+    @classmethod
+    def of_configuration(cls, configuration: Configuration) -> Self:
+        """Return the settings that `configuration` has recorded."""
+        values = {name: each.value for name, each in configuration.settings.items()}
+        forms = {name: each.form for name, each in configuration.settings.items()}
+        return cls(values, configuration.is_complete, forms)
+
+    def of_program(self, program: str) -> Self:
+        """Mark the settings of a program that embeds etcd, and has its own defaults."""
+        if not program or "etcd" in program.lower():
+            return self
+        return replace(self, is_whole=False, embedded_in=program)
+
+    def configuration(
+        self, origin: str, variables: Mapping[str, str] | None = None
+    ) -> Configuration:
+        """Return the settings that are safe to record, with Go's from `variables`."""
+        settings = {
+            # After the token type come the paths of its keys.
+            name: Setting(
+                value.partition(",")[0] if name == "auth-token" else value,
+                self.forms.get(name, Form.REPORTED),
+                origin,
+            )
+            for name, value in self.values.items()
+            if name in KEPT and value
+        }
+        forms = [
+            each.form for each in settings.values() if each.form is not Form.REPORTED
+        ]
+        usual = max(forms, key=forms.count, default=None)
+        for name in GO_VARIABLES:
+            if value := (variables or {}).get(name, ""):
+                settings[name] = Setting(value, Form.VARIABLE, origin)
+        return Configuration(
+            settings=settings,
+            is_complete=self.is_whole,
+            form=Form.CONFIG_FILE if self.config_file else usual,
+            config_file=self.config_file,
+            ignored=self.ignored,
+        )
+
+    def urls(self, *names: str) -> list[str]:
+        """Return the URLs in the named flags, without Unix sockets."""
+        urls = [url for name in names for url in self.values.get(name, "").split(",")]
+        return [url for url in urls if url.startswith("http")]
+
+    @property
+    def client_ports(self) -> set[int]:
+        """Ports on which the server listens for clients."""
+        urls = self.urls("listen-client-urls")
+        return {Endpoint.parse(url).port for url in urls} or {DEFAULT_PORT}
+
+
+def flags_in_force(settings: Settings, release: Release) -> dict[str, str]:
+    """Return the flags that affect memory: newest names, numbers in decimal."""
+    defaults = {"snapshot-count": str(release.snapshot_count), **_DEFAULTS}
+    names = {name: name for name in defaults}
+    if release.catch_up_flag:
+        defaults[CATCH_UP] = str(CATCHUP_ENTRIES)
+        names |= dict.fromkeys(
+            filter(None, (release.old_catch_up_flag, release.catch_up_flag)), CATCH_UP
+        )
+    flags = dict(defaults) if settings.is_whole else {}
+    for name, known in names.items():
+        value = _plain(settings.values.get(name, ""), defaults[known])
+        if value is not None:
+            flags[known] = value
+    if lacks_compaction_mode(settings, release):
+        flags["auto-compaction-retention"] = "0"
+    return flags
+
+
+def lacks_compaction_mode(settings: Settings, release: Release) -> bool:
+    """Return whether a config file's retention has no effect for lack of a mode."""
+    is_in_file = settings.forms.get("auto-compaction-retention") is Form.CONFIG_FILE
+    is_omitted = settings.is_whole and not settings.values.get("auto-compaction-mode")
+    return is_in_file and is_omitted and not release.has_default_mode_in_file
+
+
+def variables_in_force(variables: Mapping[str, str] | None) -> dict[str, str]:
+    """Return the variables that Go's runtime uses; empty if they cannot be read."""
+    if variables is None:
+        return {}
+    found = {name: variables.get(name) or text for name, text in GO_VARIABLES.items()}
+    return {name: text for name, text in found.items() if text}
+
+
+def told_by_server(metrics: Metrics, status: Any) -> dict[str, str]:
+    """Return the flags and variables that a server reports itself.
+
+    Args:
+        status: a StatusResponse; from 3.6 on it has the quota.
+    """
+    flags = {}
+    quota = metrics.get("etcd_server_quota_backend_bytes") or status.dbSizeQuota
+    if quota:
+        flags["quota-backend-bytes"] = str(quota)
+    percent = metrics.get("go_gc_gogc_percent")
+    if percent is not None:
+        flags["GOGC"] = str(percent) if 0 <= percent < _OFF else "off"
+    limit = metrics.get("go_gc_gomemlimit_bytes")
+    if limit is not None:
+        flags["GOMEMLIMIT"] = str(limit) if limit < _OFF else "off"
+    return flags
+
+
+def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield flags as Go reads them: `-name value`, `--name=value`, `--switch`."""
+    for word, after in zip(words, [*words, ""][1:], strict=True):
+        name, equals, value = word.lstrip("-").partition("=")
+        if word.startswith("-"):
+            is_switch = not after or (after[0] == "-" and not after[1:].isdecimal())
+            yield name, value if equals else "true" if is_switch else after
+
+
+def is_valid(name: str, value: str) -> bool:
+    """Return False for a size, count or mode that etcd or Go would not accept."""
+    if name in KEPT and name.endswith(("-count", "-entries", "-bytes", "-limit")):
+        return not value or go_integer(value) is not None
+    return not value or bool(re.fullmatch(_GRAMMARS.get(name, "(?s).*"), value))
+
+
+def effective(name: str, value: str) -> str:
+    """Normalize a flag's value, so that two spellings compare equal."""
+    if name == "auto-compaction-retention":  # 1 and 1h are logged as 1h0m0s
+        value = _plain(value, "0") or ""
+        return re.sub(r"(?<=[hm])(0m)?0s$|ns$", "", value).removesuffix("h")
+    return _plain(value, _DEFAULTS.get(name, "")) or ""
+
+
+def _plain(text: str, default: str) -> str | None:
+    """Return the effective value of a flag: 0 means the default, 0x10 means 16.
+
+    Return None if the flag is not set, or if etcd would not start with the value.
+    """
+    if default == _BATCH_INTERVAL:
+        # A number without a unit means nanoseconds; configuration files have those.
+        number = go_integer(text.removesuffix("s"))
+        if number == 0:
+            return default
+        text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
+    if default == "0":  # a duration: 0h and 0m0s disable it, too
+        return default if re.fullmatch("0[0.hms]*", text) else text or None
+    if default.isdecimal():
+        number = go_integer(text)
+        return None if number is None else str(number or default)
+    return text or None

@@ -1,0 +1,134 @@
+"""Parses saved `/metrics` scrapes: whole, filtered with grep, or several in a row."""
+
+import re
+from collections.abc import Collection
+from dataclasses import replace
+
+from miniet.diagnosis.evidence.errors import ForeignError
+from miniet.diagnosis.evidence.metrics import MetricSample, parse_series
+from miniet.diagnosis.evidence.model import Evidence, Kind
+from miniet.diagnosis.evidence.series import identity_of, is_of_member
+
+_SERIES = re.compile(
+    r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
+    r"(?:\s+(\d{13}))?"
+)
+_SCRAPED = re.compile(r"# scraped at (\d{10}(?:\.\d+)?) *$", re.MULTILINE)
+"""The first line of a scrape that the collector saved."""
+_INSTANCE = re.compile(r'[{,] ?instance="([^"]*)"')
+_OF_ETCD = (
+    "etcd_server_",
+    "etcd_debugging_",
+    "etcd_mvcc_",
+    "etcd_network_",
+    "etcd_disk_",
+)
+_OF_SERVER = ("etcd_server_", "etcd_mvcc_", "etcd_debugging_mvcc_", "etcd_network_")
+_OF_RUNTIME = ("go_", "process_", "grpc_")
+_WHOLE = re.compile(r"(?!.*seconds).*_(?:bytes|total|revision|index)(?:_total)?")
+"""Metrics that count whole things."""
+_FLOORS = (
+    (re.compile(r"process_(?:resident|virtual)_memory_bytes"), 1 << 20),
+    (
+        re.compile(r"go_memstats_(?:(?:heap_)?(?:alloc|sys|inuse)|next_gc)_bytes"),
+        1 << 19,
+    ),
+    (re.compile(r".*(?:db_total_size\w*|quota_backend|gomemlimit)_bytes"), 4096),
+    (re.compile(r"\w+_(?:start|gc)_time_seconds"), 10**9),
+)
+"""Lowest values that a server reports, apart from 0 for none."""
+
+
+def parse_scrapes(text: str, name: str) -> list[Evidence]:
+    """Return one part per scrape in `text`.
+
+    Raises:
+        ForeignError: the metrics are those of another program.
+    """
+    by_instance: dict[str, list[dict[str, re.Match[str]]]] = {}
+    invalid = []
+    truncated = []
+    last_line = text.rstrip().rpartition("\n")[2].strip()
+    for line in map(str.strip, text.splitlines()):
+        found = _SERIES.fullmatch(line)
+        if found and line == last_line and _is_truncated(found):
+            truncated.append(
+                f"{name}: skipped the last line, {line[:80]!r}, because its value "
+                "looks truncated. Save the whole scrape again."
+            )
+        elif found:
+            instance = _INSTANCE.search(line)
+            scrapes = by_instance.setdefault(instance[1] if instance else "", [{}])
+            if _starts_next(scrapes[-1], found):
+                scrapes.append({})
+            scrapes[-1][found[1]] = found
+        elif line.startswith(_OF_ETCD + _OF_RUNTIME):
+            invalid.append(line)
+    dated = _SCRAPED.match(text.lstrip())
+    is_single = sum(map(len, by_instance.values())) == 1
+    time_s = float(dated[1]) if dated and is_single else None
+    parts = [
+        _part(list(rows.values()), name, instance, time_s)
+        for instance, scrapes in by_instance.items()
+        for rows in scrapes
+        if _is_of_etcd(rows)
+    ]
+    is_scrape = bool(parts or (by_instance and "# TYPE " in text))
+    parts = [part for part in parts if is_of_member(part.metrics[0])]
+    if is_scrape and not parts:
+        raise ForeignError(
+            f"{name}: these metrics are not etcd's, but those of another program or of "
+            "a proxy; scrape an etcd member"
+        )
+    if invalid:
+        note = (
+            f"{name}: skipped invalid metric lines ({len(invalid):,}), starting with "
+            f"{invalid[0][:80]!r}."
+        )
+        parts = [part.with_notes(note) for part in parts]
+    return [part.with_notes(*truncated) for part in parts]
+
+
+def _is_of_etcd(names: Collection[str]) -> bool:
+    """Exclude programs such as dockerd, which use only etcd's WAL and snapshots."""
+    return any(name.startswith(_OF_SERVER) for name in names) or all(
+        name.startswith(_OF_ETCD + _OF_RUNTIME) for name in names
+    )
+
+
+def _is_truncated(row: re.Match[str]) -> bool:
+    """Tell whether a value can only be the start of a longer one.
+
+    Go prints 72,207,360 as `7.220736e+07`, and most prefixes of that are numbers, too.
+    """
+    metric, text, timestamp = row[1].partition("{")[0], row[2], row[3]
+    if timestamp or not re.fullmatch(r"\d+\.?\d*(?:e[-+]\d)?", text):
+        return False
+    value = float(text)
+    is_mantissa = 1 < value < 10 and not value.is_integer()
+    return (
+        text.endswith((".", "e+0"))
+        or (is_mantissa and bool(_WHOLE.fullmatch(metric)))
+        or any(0 < value < low and names.fullmatch(metric) for names, low in _FLOORS)
+    )
+
+
+def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
+    """Tell whether the first metric comes again, or a series with another value."""
+    if not rows:
+        return False
+    series = next(iter(rows)), next(reversed(rows)), row[1]
+    first, last, own = (each.partition("{")[0] for each in series)
+    return own == first != last or rows.get(row[1], row)[2] != row[2]
+
+
+def _part(
+    rows: list[re.Match[str]], name: str, instance: str, time_s: float | None
+) -> Evidence:
+    sample = MetricSample(
+        series=parse_series("".join(f"{row[1]} {row[2]}\n" for row in rows)),
+        time_s=int(rows[0][3]) / 1000 if rows[0][3] else time_s,
+        origin=name,
+    )
+    part = Evidence.part(Kind.METRICS, name, sample.time_s)
+    return replace(part, identity=identity_of(sample, instance), metrics=(sample,))

@@ -1,0 +1,92 @@
+"""Finds OOM kills of etcd in the log of a node: the kernel's lines and systemd's."""
+
+import re
+from collections import defaultdict, deque
+from dataclasses import replace
+
+from miniet.diagnosis.evidence.logfiles.events import EVENTS_MAX, event_at
+from miniet.diagnosis.evidence.model import (
+    Evidence,
+    Identity,
+    Kind,
+    LogDigest,
+    LogEvent,
+)
+
+_HOSTS_MAX = 100
+_KERNEL = re.compile(
+    # Not etcdctl, etcd-operator or k3s-agent, which are no members.
+    r"Killed process \d+,? (?:UID \d+, )?"
+    r"\((?:etcd(?:-wrapper|[-_]?v?\d[\w.-]*)?|k3s(?:-server)?)\)"
+    r"(?:.*anon-rss:(\d+)kB)?"
+    # The kubelet relays the kernel's report as an event of the node.
+    r"|Warning +SystemOOM .* victim process: (?:etcd|k3s-server),"
+)
+_SYSTEMD = re.compile(
+    r"(?<![\w@.-])(?:etcd\d?(?:-member|@[\w.-]+)?|k3s)\.service: "
+    r"(?:Failed with result 'oom-kill'|systemd-oomd killed)"
+    # Other processes of k3s.service, such as containerd, can be killed on their own.
+    r"|(?<![\w@.-])etcd\d?(?:-member|@[\w.-]+)?\.service: "
+    r"A process of this unit has been killed by the OOM killer"
+    r"|Active: .*\(Result: oom-kill\)(?P<status>)"
+)
+_STATUS_HEAD = re.compile(r"\s*(?:\S )?([\w@.-]+)\.service(?: - |\s*$)")
+_SAME_KILL_S = 10
+
+
+class Kills:
+    """The OOM kills in one file, by host."""
+
+    def __init__(self) -> None:
+        self._events: dict[str, deque[LogEvent]] = defaultdict(
+            lambda: deque(maxlen=EVENTS_MAX)
+        )
+        self._unit = ""
+        """The unit that `systemctl status` is describing."""
+
+    def add(self, message: str, stamp: str | float, host: str) -> None:
+        """Read a line, of which `stamp` and `host` may have been split off."""
+        if found := _KERNEL.search(message):
+            size = int(found[1]) << 10 if found[1] else None
+            self._add(event_at("oom", stamp or message[: found.start()], size), host)
+        elif found := _SYSTEMD.search(message):
+            if found["status"] is None:
+                self._add(event_at("oom", stamp or message[: found.start()]), host)
+            elif re.fullmatch(r"etcd\d?(?:-member|@.+)?|k3s", self._unit):
+                self._add(event_at("oom", ""), host)
+        elif found := _STATUS_HEAD.match(message):
+            self._unit = found[1]
+
+    def _add(self, event: LogEvent, host: str) -> None:
+        events = self._events[host if len(self._events) < _HOSTS_MAX else ""]
+        # The kernel reports a kill once, with its size, and systemd twice.
+        if events and _is_same_kill(events[-1], event):
+            if event.value is not None:
+                events[-1] = event
+        else:
+            events.append(event)
+
+    def parts(self, name: str) -> list[Evidence]:
+        """Return one part for each host with a kill."""
+        parts = []
+        for host, events in self._events.items():
+            digest = LogDigest(
+                origin=name,
+                line_count=len(events),
+                first_s=events[0].time_s,
+                last_s=events[-1].time_s,
+                events=tuple(events),
+                event_counts={"oom": len(events)},
+            )
+            part = Evidence.part(Kind.NODE_LOG, name, digest.last_s)
+            parts.append(replace(part, identity=Identity(node=host), log=digest))
+        return parts
+
+
+def _is_same_kill(old: LogEvent, new: LogEvent) -> bool:
+    if old.value and new.value:
+        return False
+    if old.time_s and new.time_s:
+        return abs(new.time_s - old.time_s) <= _SAME_KILL_S
+    minute = len("Mar 01 04:00")
+    return old.stamp[:minute] == new.stamp[:minute]

@@ -1,0 +1,40 @@
+"""Completes the reading of a member with the readings of its peers."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from miniet.diagnosis.evidence.model import Evidence
+
+
+def with_peers(member: Evidence, members: Sequence[Evidence]) -> Evidence:
+    """Add the name that a peer lists for `member`, and mark the peers that responded.
+
+    A learner may refuse to list the members, and so cannot report its own name. Behind
+    a port forward, a member responds only at the endpoint that the user named.
+    """
+    who, health = member.identity, member.capture.health
+    if not member.endpoint or health is None:
+        return member
+    peers = [
+        each
+        for each in members
+        if each.endpoint and who.cluster_id in (None, each.identity.cluster_id)
+    ]
+    names = {
+        listed.member_id: listed.name
+        for each in peers
+        if each.capture.health
+        for listed in each.capture.health.members
+    }
+    read = {each.identity.member_id for each in peers if each.status}
+    marked = tuple(
+        replace(each, is_read_elsewhere=each.member_id in read)
+        if each.is_silent
+        else each
+        for each in health.members
+    )
+    return replace(
+        member,
+        identity=replace(who, name=who.name or names.get(who.member_id or 0, "")),
+        capture=replace(member.capture, health=replace(health, members=marked)),
+    )

@@ -1,0 +1,222 @@
+"""Attributes the call stacks of a Go heap profile to their owners in etcd.
+
+A profile records where an object was allocated, not who references it now. A response
+buffer is allocated by gRPC, and a value that waits in a watch channel by the raft apply
+loop. So some rules look at all callers, or at the size of the objects. Otherwise the
+frame nearest to the allocation decides.
+
+This is the only classifier: a capture's components and the doctor's parts are both
+sums of `Owner`s. The patterns ignore module paths, which differ between releases.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Self
+
+from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
+from miniet.diagnosis.evidence.profiles.parser import parse_text
+from miniet.memory.components import GoComponent
+
+
+class Owner(Enum):
+    """The structure or operation that keeps an object alive."""
+
+    RAFT_LOG = auto()
+    INDEX = auto()
+    BACKEND = auto()
+    WAL = auto()
+    LEASES = auto()
+    WATCHERS = auto()
+    WATCH_HISTORY = auto()
+    """Events that were read from the database for a watcher that is behind."""
+    WATCH_RESPONSES = auto()
+    """Events on their way to a client, whether it is slow or not."""
+    APPLIED_VALUES = auto()
+    """Values decoded from raft entries. Only undelivered events keep them."""
+    CONNECTIONS = auto()
+    TRANSPORT = auto()
+    """Queues for peers, and gRPC's pooled buffers."""
+    RANGES = auto()
+    RANGE_RESPONSES = auto()
+    """Their encoded form, which outlives the call until the client has read it."""
+    DELETES = auto()
+    RESPONSES = auto()
+    """Encoded responses whose stack does not show their type."""
+    REQUESTS = auto()
+    DEFRAGMENTATION = auto()
+    AUTH_TOKENS = auto()
+    V2_STORE = auto()
+    TRACING = auto()
+    GOROUTINES = auto()
+    HOST_PROGRAM = auto()
+    OTHER = auto()
+
+    @property
+    def component(self) -> GoComponent:
+        """The component of the memory model that includes this owner."""
+        return _COMPONENTS.get(self, GoComponent.FIXED)
+
+
+_COMPONENTS = {
+    Owner.RAFT_LOG: GoComponent.RAFT,
+    Owner.INDEX: GoComponent.MVCC,
+    Owner.BACKEND: GoComponent.BACKEND,
+    Owner.DEFRAGMENTATION: GoComponent.BACKEND,
+    Owner.WAL: GoComponent.WAL,
+    Owner.LEASES: GoComponent.LEASE,
+    Owner.WATCHERS: GoComponent.WATCH,
+    Owner.WATCH_HISTORY: GoComponent.WATCH,
+    Owner.WATCH_RESPONSES: GoComponent.WATCH,
+    Owner.APPLIED_VALUES: GoComponent.WATCH,
+    Owner.CONNECTIONS: GoComponent.CONNECTIONS,
+    Owner.TRANSPORT: GoComponent.CONNECTIONS,
+    Owner.RANGES: GoComponent.REQUESTS,
+    Owner.RANGE_RESPONSES: GoComponent.REQUESTS,
+    Owner.DELETES: GoComponent.REQUESTS,
+    Owner.RESPONSES: GoComponent.REQUESTS,
+    Owner.REQUESTS: GoComponent.REQUESTS,
+}
+
+
+def _compiled(*rules: tuple[Owner, str]) -> list[tuple[Owner, re.Pattern[str]]]:
+    return [(owner, re.compile(text, re.MULTILINE)) for owner, text in rules]
+
+
+_BY_ANY_FRAME = _compiled(
+    (Owner.WATCH_HISTORY, r"\)\.(syncWatchers|moveVictims)$|mvcc\.kvsToEvents"),
+    (
+        Owner.WATCH_RESPONSES,
+        r"\)\.sendLoop$|\(\*WatchResponse\)\.Marshal|\(\*watchableStore\)\.notify",
+    ),
+    (Owner.DELETES, r"\)\.rangeKeys\n(?s:.*)\.[dD]eleteRange$"),
+    (Owner.DELETES, r"\(\*DeleteRangeResponse\)\.(XXX_)?Marshal"),
+    (Owner.RANGE_RESPONSES, r"\(\*(Range|Txn)Response\)\.(XXX_)?Marshal"),
+    (Owner.RANGES, r"\)\.rangeKeys$|\(\*EtcdServer\)\.Range|_KV_RangeStream_Handler"),
+    (Owner.RESPONSES, r"\(\*Server\)\.sendResponse"),
+    (Owner.DEFRAGMENTATION, r"/backend\.defragdb"),
+    (
+        Owner.AUTH_TOKENS,
+        r"auth\.\(\*(tokenSimple|simpleTokenTTLKeeper)\)"
+        r"|\(\*InternalAuthenticateRequest\)\.Unmarshal",
+    ),
+    (
+        Owner.V2_STORE,
+        r"/v2store\.|etcd/store\.|etcdserverpb\.\(\*Request\)\.Unmarshal"
+        r"|raftpb\.\(\*Snapshot\)\.Unmarshal",
+    ),
+    (Owner.RAFT_LOG, r"etcdserverpb\.\(\*Request\)\.Marshal"),
+    (Owner.TRACING, r"go\.opentelemetry\.io/otel/sdk"),
+    (Owner.WATCHERS, r"\)\.(processStreamingRPC|recvLoop)$"),
+    (
+        Owner.TRANSPORT,
+        r"rafthttp\.(start|newMsgApp)|grpc\.recv|grpc/mem\."
+        r"|\(\*Server\)\.processUnaryRPC\.func",
+    ),
+    (Owner.GOROUTINES, r"runtime\.malg"),
+)
+"""The first pattern that matches anywhere in the stack decides."""
+
+_BY_NEAREST_FRAME = _compiled(
+    # The log's data: encoded by the proposer, decoded by followers and at startup.
+    (Owner.RAFT_LOG, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Marshal"),
+    (Owner.RAFT_LOG, r"raftpb\.\(\*(Entry|Message)\)\.Unmarshal"),
+    # The rest of the package holds queues of messages and of linearizable reads.
+    (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*(MemoryStorage|unstable|raftLog)\)"),
+    (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*raft\)\.appendEntry$"),
+    # Messages of 3.7 have no such methods, so match the callers of proto.Unmarshal.
+    (Owner.RAFT_LOG, r"/wal\.MustUnmarshalEntry$"),
+    (Owner.RAFT_LOG, r"/rafthttp\.\(\*\w+Decoder\)\.decode$"),
+    (Owner.RAFT_LOG, r"\(\*EtcdServer\)\.processInternalRaftRequest"),
+    # Requests decoded to be applied: new keys stay in memory, in the index.
+    (Owner.INDEX, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Unmarshal|/apply\.Apply$"),
+    (Owner.INDEX, r"/mvcc\.restore|/google/btree\."),
+    (Owner.INDEX, r"/mvcc\.\(\*(treeIndex|keyIndex|generation)\)"),
+    # Encoded key-value pairs that the backend's buffers still point to.
+    (Owner.BACKEND, r"mvccpb\.\(\*KeyValue\)\.Marshal|/backend\.|/bbolt\."),
+    (Owner.BACKEND, r"/mvcc\.\(\*storeTxnWrite\)\.put$"),
+    (Owner.WATCHERS, r"/mvcc\.(\(\*)?(watch|event|synced|newWatch)|/adt\."),
+    (Owner.WATCHERS, r"/v3rpc\.\(\*(watchServer|serverWatchStream)\)"),
+    (Owner.REQUESTS, r"/mvcc\.\(\*storeTxn(Read|Common)\)"),
+    (Owner.LEASES, r"/lease\."),
+    (Owner.WAL, r"/wal\."),
+    (Owner.REQUESTS, r"etcdserverpb\.\(\*\w+Response\)\.(Marshal|XXX_Marshal)"),
+    (Owner.REQUESTS, r"etcdserverpb\._\w+_Handler$|grpc\.(encode|prepareMsg)$"),
+    (Owner.CONNECTIONS, r"grpc/internal/transport\.|/http2?(/hpack)?\.|/cmux\."),
+    (Owner.CONNECTIONS, r"/grpc\.\(\*(Server|serverStream)\)|/rafthttp\."),
+)
+"""Tried on each frame in turn, from the one that allocated."""
+
+_DECODED = re.compile(
+    r"\(\*(InternalRaft|Put)Request\)\.Unmarshal|pbutil\.M\w+Unmarshal"
+    r"|proto\.Unmarshal\n.*/apply\.Apply$",
+    re.MULTILINE,
+)
+_OF_ETCD = re.compile(r"etcd-io/|etcd\.io/|coreos/|^runtime\.malg|grpc|/cmux\.", re.M)
+_KEY_BYTES_MAX = 512
+"""Larger objects decoded from a raft entry are taken to be values, not keys."""
+
+
+def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
+    """Return the owner of a stack's objects.
+
+    Args:
+        is_embedded: whether etcd shares its process with another program.
+    """
+    text = "\n".join(stack.frames)
+    if is_embedded and ("k8s.io/" in text or not _OF_ETCD.search(text)):
+        return Owner.HOST_PROGRAM
+    for owner, pattern in _BY_ANY_FRAME:
+        if pattern.search(text):
+            return owner
+    nearest = (
+        owner
+        for frame in stack.frames
+        for owner, pattern in _BY_NEAREST_FRAME
+        if pattern.search(frame)
+    )
+    owner = next(nearest, Owner.OTHER)
+    if owner is Owner.INDEX and _DECODED.search(text):
+        if "consumeString" in text:  # the only strings that are kept are user names
+            return Owner.AUTH_TOKENS
+        if stack.in_use_bytes > _KEY_BYTES_MAX * stack.in_use_count > 0:
+            return Owner.APPLIED_VALUES
+    return owner
+
+
+def component_of(frames: list[str]) -> GoComponent:
+    """Return the component of a block; `frames` begin with the one that allocated."""
+    return owner_of(HeapStack(frames=frames)).component
+
+
+@dataclass(frozen=True, slots=True)
+class GoProfile:
+    """The contents of a heap profile."""
+
+    bytes_by_component: Mapping[str, int]
+    """Bytes in use after the last garbage collection, by `GoComponent`."""
+    memstats: Mapping[str, int]
+    """Fields of `runtime.MemStats`, such as `HeapAlloc`, when the profile was read."""
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Parse a profile.
+
+        Raises:
+            ValueError: `text` is not a heap profile in text form.
+        """
+        profile = parse_text(text)
+        if profile is None:
+            raise ValueError("the file is not a Go heap profile in text form")
+        return cls.of(profile)
+
+    @classmethod
+    def of(cls, profile: HeapProfile) -> Self:
+        """Add up the stacks of a parsed profile."""
+        sizes: Counter[str] = Counter(dict.fromkeys(GoComponent, 0))
+        for stack in profile.stacks:
+            if stack.in_use_bytes:
+                sizes[owner_of(stack).component] += stack.in_use_bytes
+        return cls(dict(sizes), profile.memstats)

@@ -1,0 +1,172 @@
+"""`collect`: from what a user names to one `Evidence` per member."""
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import PurePath
+from typing import Any
+
+from miniet.client import ClientError
+from miniet.client.endpoint import split_endpoints
+from miniet.diagnosis.evidence.deployment import with_cluster_context
+from miniet.diagnosis.evidence.disk.files import name_of, read_path
+from miniet.diagnosis.evidence.endpoint.live import read_endpoint
+from miniet.diagnosis.evidence.errors import EvidenceError
+from miniet.diagnosis.evidence.history.prometheus import Prometheus, read_prometheus
+from miniet.diagnosis.evidence.members import describe, group_by_member
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.evidence.model import Evidence
+from miniet.diagnosis.evidence.options import Options
+from miniet.diagnosis.evidence.peers import with_peers
+
+Source = str | os.PathLike[str] | Prometheus
+
+SKIPPED_ENDPOINT = "Skipped an endpoint"
+"""How the note on a named endpoint that could not be read begins."""
+_URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
+_HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
+_FILE_NAME = re.compile(
+    r"[/\\*]|^[~.]|^(?:metrics|heap|logs?|db|snapshot|backup|data|member)$"
+    r"|\.(?:txt|log|jsonl?|ya?ml|conf|cfg|toml|env|service|db|snap|snapshot|bak|backup|"
+    r"gz|tgz|tar|zip|xz|zst|pb|p?prof|prom|metrics|heap|out|dump|bin|csv)(?:[.-]\d+)?$"
+    r"|^default\.etcd$",
+    re.IGNORECASE,
+)
+
+
+def collect(*sources: Source, **options: Any) -> Evidence:
+    """Read everything about one member.
+
+    Args:
+        sources: endpoints, metrics URLs, files, folders, or `-` for stdin. Of a
+            comma-separated list of endpoints, the first that responds is read.
+        options: the fields of `Options`, such as `credentials` and `pid`.
+    Raises:
+        EvidenceError: a file cannot be used, or the sources describe several members.
+        ClientError: an endpoint does not respond, or rejects the credentials.
+        DataError: a database is damaged beyond reading.
+    """
+    settings = Options(**options)
+    first, *others = _members(
+        _read(sources, settings, is_one_enough=True), sources, settings
+    )
+    if others:
+        members = ", ".join(map(describe, (first, *others)))
+        raise EvidenceError(
+            f"the sources describe different members: {members}; pass the sources of "
+            "one member, or compare the members with `miniet doctor --cluster`"
+        )
+    return first
+
+
+def collect_members(
+    *sources: Source, cluster: bool = False, **options: Any
+) -> list[Evidence]:
+    """Like `collect`, but return one result per member and read every listed endpoint.
+
+    Args:
+        cluster: also read the other members at their advertised client URLs. Those
+            that cannot be reached are named in the first result's `notes`.
+    """
+    settings = Options(**options)
+    parts = _read(sources, settings, is_one_enough=False)
+    notes = _add_peers(parts, replace(settings, pid=None)) if cluster else []
+    first, *others = _members(parts, sources, settings)
+    return [first.with_notes(*notes), *others]
+
+
+def is_path(source: Source) -> bool:
+    """Tell whether a source names a file, existing or not, rather than a server.
+
+    A name that looks like a file's needs a port or a scheme to be taken as a host.
+    """
+    if isinstance(source, Prometheus):
+        return False
+    if not isinstance(source, str) or source == "-":
+        return True
+    if _URL.match(source):
+        return False
+    if os.path.lexists(source):
+        return True
+    return not _HOST_AND_PORT.match(source) and bool(_FILE_NAME.search(source))
+
+
+def _members(
+    parts: Sequence[Evidence], sources: Sequence[Source], options: Options
+) -> Iterator[Evidence]:
+    paths = [os.fspath(s) for s in sources if not isinstance(s, Prometheus)]
+    bundles = tuple(name_of(path) for path in paths if is_path(path))
+    names = {origin.name for part in parts for origin in part.origins[:1]}
+    named = {name for name in names if name in bundles or not _is_in(name, bundles)}
+    members = list(map(merge, group_by_member(parts, named)))
+    for member in (with_cluster_context(each, members) for each in members):
+        limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
+        configuration = replace(member.configuration, memory_limit_bytes=limit)
+        yield with_peers(replace(member, configuration=configuration), members)
+
+
+def _is_in(name: str, bundles: Sequence[str]) -> bool:
+    return any(PurePath(name).is_relative_to(bundle) for bundle in bundles)
+
+
+def _read(
+    sources: Sequence[Source], options: Options, *, is_one_enough: bool
+) -> list[Evidence]:
+    if not sources:
+        raise EvidenceError("nothing to read; pass an endpoint, a file or a folder")
+    parts = []
+    # Files go first, so that a mistyped name fails before a server does any work.
+    for source in sorted(dict.fromkeys(sources), key=is_path, reverse=True):
+        if isinstance(source, Prometheus):
+            parts += read_prometheus(source, options.on_progress)
+        elif is_path(source):
+            parts += read_path(os.fspath(source), options)
+        else:
+            parts += _read_endpoints(str(source), options, is_one_enough=is_one_enough)
+    return parts
+
+
+def _read_endpoints(
+    text: str, options: Options, *, is_one_enough: bool
+) -> list[Evidence]:
+    parts, errors = [], []
+    for endpoint in split_endpoints(text):
+        try:
+            parts.append(read_endpoint(endpoint, options))
+        except ClientError as error:
+            errors.append(error)
+        if parts and is_one_enough:
+            break
+    if not parts:
+        raise ClientError("; ".join(map(str, errors)), errors[0].code) from errors[0]
+    parts[0] = parts[0].with_notes(*(f"{SKIPPED_ENDPOINT}: {each}." for each in errors))
+    return parts
+
+
+def _add_peers(parts: list[Evidence], options: Options) -> list[str]:
+    """Append the members that the live parts list; return notes on the missing."""
+    notes = []
+    done = {part.identity.member_id for part in parts if part.endpoint}
+    for part in [part for part in parts if part.endpoint]:
+        given = options.credentials.endpoint(part.endpoint)
+        for member in part.capture.health.members if part.capture.health else ():
+            if member.member_id in done:
+                continue
+            done.add(member.member_id)
+            # An advertised URL such as localhost may lead to another server from here.
+            url = member.verified_endpoint
+            if not url:
+                notes.append(
+                    f"Member {member.label} was not read at its client URLs. If it is "
+                    "running, pass its endpoint to include it."
+                )
+                continue
+            credentials = options.credentials.for_advertised(url, given)
+            try:
+                parts.append(
+                    read_endpoint(url, replace(options, credentials=credentials))
+                )
+            except ClientError as error:
+                notes.append(f"Member {member.label} was not read: {error}.")
+    return notes

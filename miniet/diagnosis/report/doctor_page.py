@@ -1,0 +1,500 @@
+"""Present a diagnosis: the verdict, the ledger, the findings and the memory limit."""
+
+from collections.abc import Iterator, Sequence
+
+from miniet.common.units import MIB, counted, rough_size, size
+from miniet.diagnosis.doctor.diagnosis import Diagnosis
+from miniet.diagnosis.doctor.finding import Confidence, Finding, How, Severity
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.limit import LIMIT_KINDS, limit_text
+from miniet.diagnosis.doctor.parts import Part, rough_part
+from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
+from miniet.diagnosis.report.document import (
+    Bar,
+    BarChart,
+    Block,
+    Document,
+    Heading,
+    Paragraph,
+)
+from miniet.diagnosis.report.limit import (
+    flags_text,
+    largest_term,
+    limit_verdict,
+    missing_terms,
+    releases_sheet,
+    terms_sheet,
+)
+from miniet.diagnosis.report.process import container_blocks
+from miniet.diagnosis.report.steps import step_blocks
+from miniet.memory.capture import Capture, Source
+from miniet.memory.predict.limit import MemoryLimit, Term
+from miniet.memory.predict.prediction import Prediction
+
+WHOLE_COUNT = 3
+"""Findings that a brief page shows in full; the others get one line each."""
+_SMALL_SHARE = 0.01
+_WORST_CASE = "for the present data and clients in the worst case"
+_BRIEF_SHARE = 0.05
+"""Smaller parts of the ledger share one bar."""
+_LOWER_SHARE = 0.9
+"""Two limits are both worth printing if one is below this share of the other."""
+_OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
+"""Findings that only the container's usage shows."""
+_DIAGNOSE_AGAIN = (
+    "After the fixes, run `miniet doctor` again under the usual load before you lower "
+    "the limit."
+)
+_SECOND_RESTART = "It falls after a second restart: the first still loads the old WAL."
+_OLD_WAL = (
+    "The limit covers the peak since startup. If that was the first startup with lower "
+    "raft log flags, it still loaded the old WAL: to get a lower limit, restart once "
+    "more and diagnose again under the usual load."
+)
+_MOSTLY_MAPPED = (
+    "Most of RSS is the backend in the page cache. The kernel reclaims that "
+    "under pressure, so it does not cause an OOM kill."
+)
+_FULL_LOG_OF_MEAN = (
+    "The limit rests on the mean size of the writes, and is too low if later writes "
+    "are larger."
+)
+_NO_BYTE_LIMIT = (
+    "etcd has no --max-raft-log-bytes, so its raft log would outgrow this server's."
+)
+_FILLED_LOG = (
+    "The table assumes that entries like the present ones fill the raft log up to the "
+    "snapshot count."
+)
+_NO_GROWTH = (
+    "If you expect more data or clients, add room for them to the limit and to any "
+    "GOMEMLIMIT."
+)
+_VERDICTS = {
+    Confidence.CERTAIN: "{}.",
+    Confidence.LIKELY: "{} (likely).",
+    Confidence.POSSIBLE: "{}; more evidence is needed to confirm it.",
+}
+
+
+def doctor_page(
+    capture: Capture,
+    diagnosis: Diagnosis,
+    prediction: Prediction | None = None,
+    *,
+    where: str = "",
+    needs: Sequence[Block] = (),
+    is_brief: bool = False,
+) -> Document:
+    """Return a diagnosis as a page.
+
+    Args:
+        prediction: ignored; the ledger has replaced it.
+        where: the sources, as the user gave them.
+        needs: blocks to show instead of those about the memory limit.
+        is_brief: show only the causes, the ledger, the steps and one limit.
+    """
+    ledger, findings = diagnosis.ledger, folded(diagnosis.findings)
+    blocks: list[Block] = [Paragraph(headline(capture, diagnosis))]
+    if diagnosis.timeline.summary:
+        blocks.append(Paragraph(diagnosis.timeline.summary))
+    if not is_brief or any(each.kind in _OF_CONTAINER for each in findings):
+        blocks += container_blocks(ledger)
+    if ledger.entries:
+        blocks.append(ledger_chart(ledger, _BRIEF_SHARE if is_brief else _SMALL_SHARE))
+    is_pinned = any(Term.PINNED in limit.terms for limit in diagnosis.limits)
+    is_mapped = 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes
+    if is_mapped and not is_pinned and not (is_brief and findings):
+        blocks.append(Paragraph(_MOSTLY_MAPPED))
+    blocks += _paragraph([_one_restart(findings)])
+    others = []
+    for number, finding in enumerate(findings, 1):
+        title = numbered_title(number, finding)
+        if number <= WHOLE_COUNT or finding.kind == "unexplained" or not is_brief:
+            blocks.append(Heading(title))
+            blocks += finding_blocks(finding, capture, is_brief=is_brief)
+        else:
+            others.append(Paragraph(title))
+    if others:
+        blocks += [Heading("Other findings (use --verbose for details)"), *others]
+    notes = list(diagnosis.notes)
+    if findings and diagnosis.not_judged:
+        notes.append(not_checked(diagnosis))
+    if is_brief:
+        blocks += needs or _paragraph([one_limit(capture, diagnosis)[1]])
+        notes = [each for each in notes if each not in diagnosis.background]
+        blocks += _paragraph([f"Note: {notes[0]}", *notes[1:]] if notes else [])
+    else:
+        blocks += needs or limit_blocks(capture, diagnosis)
+        blocks += [Heading("Notes"), *map(Paragraph, notes)] if notes else []
+    return Document(_title(capture, where), blocks)
+
+
+def headline(capture: Capture, diagnosis: Diagnosis) -> str:
+    """Return the first finding, or else the largest part and what was not checked."""
+    sentences, ledger = [verdict(capture, diagnosis.findings)], diagnosis.ledger
+    if not diagnosis.findings:
+        whole = "RSS" if ledger.resident_bytes else "the live heap"
+        sentences += (
+            f"Largest part of {whole}: {entry.part.label}, "
+            f"{entry.size_bytes / ledger.total_bytes:.0%}."
+            for entry in ledger.entries[:1]
+        )
+        sentences += [diagnosis.largest_prefix, not_checked(diagnosis)]
+    return " ".join(filter(None, sentences))
+
+
+def not_checked(diagnosis: Diagnosis) -> str:
+    """Name the rules that lacked data; empty if all ran."""
+    subjects = ", ".join(dict(diagnosis.not_judged))
+    return subjects and f"Not checked, for lack of data: {subjects}."
+
+
+def numbered_title(number: int, finding: Finding) -> str:
+    """Return the heading of a finding."""
+    doubt = finding.title_confidence
+    return f"{number}. {finding.title}" + f" ({doubt})" * (doubt != Confidence.CERTAIN)
+
+
+def verdict(
+    capture: Capture, findings: Sequence[Finding], prediction: Prediction | None = None
+) -> str:
+    """Return the result in one sentence. `prediction` is ignored."""
+    if findings := folded(findings):
+        return _VERDICTS[findings[0].title_confidence].format(findings[0].title)
+    scope = "" if capture.source is Source.SERVER else " in the stored data"
+    return f"No findings{scope}."
+
+
+def folded(findings: Sequence[Finding]) -> list[Finding]:
+    """Fold the candidates for unexplained memory into that finding, at their rank."""
+    rest = next((each for each in findings if each.kind == "unexplained"), None)
+    if rest is None:
+        return list(findings)
+    group = [each for each in findings if each.steps == rest.steps]
+    group = [f for f in group if f is rest or f.confidence is Confidence.POSSIBLE]
+    return [
+        rest if each is group[0] else each for each in findings if each not in group[1:]
+    ]
+
+
+def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
+    """Return the ledger as bars: live parts, then overhead, then the unexplained."""
+    title = f"Live heap {size(ledger.total_bytes)} (RSS is unknown)"
+    if ledger.resident_bytes is not None:
+        title = f"RSS {size(ledger.resident_bytes)}"
+    if ledger.peak_bytes:
+        peak = f"about {rough_size(ledger.peak_bytes)}"
+        title += (
+            f", peak {size(ledger.peak_bytes) if ledger.is_peak_measured else peak}"
+        )
+    if ledger.limit_bytes:
+        title += f", limit {size(ledger.limit_bytes)}"
+    bars, small = [], 0
+    for entry in sorted(ledger.entries, key=lambda entry: not entry.part.is_live):
+        if entry.part is Part.UNEXPLAINED:
+            continue
+        if entry.size_bytes < small_share * ledger.total_bytes:
+            small += entry.size_bytes
+            continue
+        method = entry.method
+        bars.append(Bar(entry.part.label, entry.size_bytes, method.is_exact, method))
+    if small:
+        bars.append(Bar("smaller parts", small, False))
+    if ledger.resident_bytes is not None or ledger.size(Part.UNEXPLAINED):
+        bars.append(Bar(Part.UNEXPLAINED.label, ledger.size(Part.UNEXPLAINED), False))
+    return BarChart(title, bars)
+
+
+def _one_restart(findings: Sequence[Finding]) -> str:
+    """Return the advice to apply several findings' settings in one restart."""
+    numbers = [
+        str(number)
+        for number, finding in enumerate(findings, 1)
+        if any(step.how is How.START_WITH for step in finding.steps)
+    ]
+    if len(numbers) < 2:
+        return ""
+    return (
+        f"Findings {', '.join(numbers[:-1])} and {numbers[-1]} change settings. Make "
+        "those changes together, so that each member restarts once."
+    )
+
+
+def finding_blocks(
+    finding: Finding, capture: Capture | None = None, *, is_brief: bool = False
+) -> Iterator[Block]:
+    """Yield a finding's evidence, fix and side effects."""
+    text = list(finding.evidence)
+    if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
+        amount = rough_part(finding.at_stake_bytes, *_wholes(capture))
+        basis = "" if is_brief else f" ({finding.basis})"
+        condition = finding.condition and f", {finding.condition}"
+        text.append(f"Reclaimable: about {amount}{condition}{basis}.")
+    if finding.estimated and not is_brief:
+        text.append(f"Estimated from {'; '.join(finding.estimated)}.")
+    yield Paragraph(" ".join(text))
+    yield from step_blocks(finding.steps, finding.price)
+
+
+def _wholes(capture: Capture | None) -> Iterator[int]:
+    """Yield the measured sizes of which a reclaimable amount can be a part."""
+    if capture:
+        yield capture.counts.backend_size_bytes
+        yield capture.counts.backend_in_use_bytes
+        if capture.process:
+            yield capture.process.resident_bytes
+
+
+def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
+    """Return the limit to act on, with its sentences; (0, "") if none can be given.
+
+    That is the limit for the load so far and the fixes, or else the worst case. A
+    stopped member gets the limit for its startup, unless the worst case costs little
+    more.
+    """
+    startup = diagnosis.startup_limit_bytes
+    if not diagnosis.limits:
+        return (startup, _to_start(startup)) if startup else (0, "")
+    limit = diagnosis.limits[0]
+    observed, scope = diagnosis.observed_limit, _WORST_CASE
+    is_too_low = any(each.kind in LIMIT_KINDS for each in diagnosis.findings)
+    if startup and (is_too_low or not startup <= limit.limit_bytes <= 2 * startup):
+        more = "--verbose shows the limit for a full raft log."
+        return startup, f"{_to_start(startup)} {more}"
+    if "raft_entry_count" in capture.unseen and capture.source is not Source.SERVER:
+        scope = f"for this data on etcd {limit.profile}"
+    elif capture.source is not Source.SERVER:
+        scope = f"for this data and a full raft log on etcd {limit.profile}"
+    elif needed := diagnosis.limit_during_fixes:
+        scope = "for the load so far"
+        is_shortened = any(each.flags for each in diagnosis.findings)
+        if is_shortened or any(each.at_stake_bytes for each in diagnosis.findings):
+            scope += " and the fixes"
+        if needed.log_entry_count < limit.log_entry_count and not is_shortened:
+            scope += ", but the raft log is not full yet"
+        elif _adds_log(limit, needed) and not is_shortened:
+            scope += ", but more of the same writes would enlarge the raft log"
+        limit = needed
+    least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
+    advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
+    sentences = (
+        f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
+        _worst_case_basis(diagnosis) * (scope == _WORST_CASE),
+        assumed_flags(diagnosis, limit),
+        _second_limit(diagnosis, limit),
+        _present_limit(diagnosis, limit),
+        *missing_terms(limit),
+        _FULL_LOG_OF_MEAN
+        * (
+            _adds_log(diagnosis.limits[0], observed)
+            and not diagnosis.knows_recent_writes
+        ),
+        "--verbose explains it.",
+        diagnose_again(diagnosis),
+    )
+    return limit.limit_bytes, " ".join(filter(None, sentences))
+
+
+def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
+    """Name the raft log flags of a limit that stands beside a forecast for the log."""
+    if not diagnosis.has_log_forecast:
+        return ""
+    has_new_flags = any(each.flags for each in diagnosis.findings)
+    is_new = has_new_flags and limit is diagnosis.limit_during_fixes
+    return f"This limit assumes the {'new' if is_new else 'present'} raft log flags."
+
+
+def _to_start(limit_bytes: int) -> str:
+    return (
+        f"Memory limit: {limit_bytes // MIB} MiB to start with this data. New writes "
+        "need more, so run `miniet doctor` on the member once it serves."
+    )
+
+
+def _for_etcd(capture: Capture) -> str:
+    is_miniet = capture.product.startswith("miniet") and capture.source is Source.SERVER
+    return " (for a real etcd with this load)" * is_miniet
+
+
+def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
+    """Return the section on the memory limit; empty if none can be given."""
+    if not diagnosis.limits:
+        return _paragraph([one_limit(capture, diagnosis)[1]])
+    if capture.source is not Source.SERVER:
+        blocks: list[Block] = [releases_sheet(diagnosis.limits)]
+        if "raft_entry_count" in capture.unseen:
+            blocks.append(Paragraph("These are lower bounds: they omit the raft log."))
+        elif diagnosis.limits[0].terms.get(Term.RAFT_LOG, 0) > max(
+            NOISE_BYTES, 2 * diagnosis.ledger.size(Part.RAFT_LOG)
+        ):
+            blocks.append(Paragraph(_FILLED_LOG))
+        if startup := diagnosis.startup_limit_bytes:
+            blocks.append(Paragraph(f"Startup needs {startup // MIB} MiB."))
+        return blocks
+    limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    verdict_text, sheet = two_limits(diagnosis)
+    first = [
+        "These limits are for a real etcd with the same load."
+        * capture.product.startswith("miniet"),
+        _NO_BYTE_LIMIT * ("max-raft-log-bytes" in capture.flags),
+        verdict_text,
+        _present_limit(diagnosis, limit),
+        *missing_terms(limit),
+    ]
+    last = [
+        _FULL_LOG_OF_MEAN
+        * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
+        _largest_term(diagnosis),
+        diagnose_again(diagnosis),
+        _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
+    ]
+    return [Heading("Memory limit"), *_paragraph(first), sheet, *_paragraph(last)]
+
+
+def two_limits(diagnosis: Diagnosis) -> tuple[str, Block]:
+    """Return the worst case and at most one lower limit, as text and as a table."""
+    limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    lower, column, sentence = observed, "observed", ""
+    if diagnosis.limit_during_fixes not in (None, observed):
+        lower, column = diagnosis.limit_during_fixes, "with fixes"
+        sentence = _during_fixes(diagnosis)
+    elif _has_lighter_traffic(diagnosis) and not diagnosis.limit_during_fixes:
+        lower, column = diagnosis.same_traffic_limit, "same traffic"
+        sentence = _second_limit(diagnosis, limit)
+    is_worst_case = bool(observed and observed.limit_bytes < limit.limit_bytes)
+    sentences = (
+        limit_verdict(
+            limit,
+            listing_clients=diagnosis.listing_clients,
+            observed=None if sentence else observed,
+            is_worst_case=is_worst_case,
+        ),
+        _worst_case_basis(diagnosis) * is_worst_case,
+        assumed_flags(diagnosis, limit),
+        sentence,
+    )
+    return " ".join(filter(None, sentences)), terms_sheet(limit, lower, column)
+
+
+def _worst_case_basis(diagnosis: Diagnosis) -> str:
+    """Return the sentence that lists the assumptions of the worst-case limit."""
+    text = "That case assumes a raft log full of writes like those so far"
+    if _has_lighter_traffic(diagnosis):
+        text += ", with no health probes or other small entries between them"
+    if count := diagnosis.listing_clients:
+        text += f", while {counted(count, 'client lists', 'clients list')} all keys"
+    return f"{text}."
+
+
+def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
+    """Return whether the entries between the writes make a lower limit suffice."""
+    limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
+    return bool(same and _is_lower(same, limit))
+
+
+def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
+    """Give the limit for the same traffic, or else explain a very high `first`."""
+    same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
+    has_new_flags = any(each.flags for each in diagnosis.findings)
+    if not observed or (has_new_flags and first is diagnosis.limit_during_fixes):
+        return ""
+    if same and (_is_lower(same, first) or _is_lower(first, same)):
+        least = "at least " * bool(same.unknown or same.lacks_write_rate)
+        return (
+            "If the same traffic continues and fills the raft log, the member needs "
+            f"{least}{limit_text(same.limit_bytes, same.go_limit_bytes)}."
+        )
+    if first.limit_bytes < 10 * observed.limit_bytes:
+        return ""
+    but = ", but more writes will enlarge the raft log" * _adds_log(first, observed)
+    return f"So far, {observed.limit_bytes // MIB} MiB would have been enough{but}."
+
+
+def _is_lower(limit: MemoryLimit, other: MemoryLimit) -> bool:
+    return limit.limit_bytes < _LOWER_SHARE * other.limit_bytes
+
+
+def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
+    """Return whether a tenth of a limit is for raft entries that do not exist yet."""
+    log = limit.terms.get(Term.RAFT_LOG, 0)
+    added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
+    return 10 * added > limit.limit_bytes
+
+
+def _paragraph(sentences: Sequence[str]) -> list[Block]:
+    text = " ".join(filter(None, sentences))
+    return [Paragraph(text)] if text else []
+
+
+def _largest_term(diagnosis: Diagnosis) -> str:
+    limit, rest = diagnosis.limits[0], diagnosis.ledger.size(Part.UNEXPLAINED)
+    state = limit.terms.get(Term.STATE, 0)
+    if state == max(limit.terms.values()) and 2 * rest > state:
+        return "Most of the first term is the unexplained memory."
+    return largest_term(limit, fixed_by=_raft_log_fix(diagnosis))
+
+
+def _raft_log_fix(diagnosis: Diagnosis) -> str:
+    for number, finding in enumerate(folded(diagnosis.findings), 1):
+        if finding.flags:
+            return f"the fix for finding {number}"
+    return "".join(map(flags_text, diagnosis.limits[0].savings[:1]))
+
+
+def _during_fixes(diagnosis: Diagnosis) -> str:
+    needed = diagnosis.limit_during_fixes
+    if needed is None:
+        return ""
+    advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
+    return (
+        f"The fixes need {advised}: that covers their steps, and then a full raft log "
+        "and a defragmentation with all retained history. "
+        f"{assumed_flags(diagnosis, needed)}"
+    ).strip()
+
+
+def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
+    """Say whether to act on a present limit that is below the advised one."""
+    present, observed = diagnosis.ledger.limit_bytes, diagnosis.observed_limit
+    if not present or not observed or present >= advised.limit_bytes:
+        return ""
+    if advised is diagnosis.limit_during_fixes:
+        return f"The present limit is only {size(present)}, so raise it."
+    subject = f"The present limit of {size(present)}"
+    same = diagnosis.same_traffic_limit or advised
+    if needed := diagnosis.limit_during_fixes:
+        is_enough = present >= needed.limit_bytes
+        return f"{subject} is {'enough' if is_enough else 'too low'} for the fixes."
+    if present >= same.limit_bytes and _has_lighter_traffic(diagnosis):
+        needs_go_limit = present < same.without_go_limit_bytes
+        condition = " if you set the lower GOMEMLIMIT" * needs_go_limit
+        return f"{subject} covers that, so you can keep it{condition}."
+    if present >= observed.limit_bytes:
+        action = "if you expect the worst case"
+        if _has_lighter_traffic(diagnosis):
+            action = f"to {same.limit_bytes // MIB} MiB if this traffic is typical"
+        elif diagnosis.same_traffic_limit and _adds_log(same, observed):
+            action = "if you expect more writes as large as those so far"
+        return f"{subject} is enough for now; raise it {action}."
+    if present >= observed.unreclaimable_bytes:
+        return f"{subject} leaves little reserve, so raise it."
+    return f"{subject} may be too low, so raise it."
+
+
+def diagnose_again(diagnosis: Diagnosis) -> str:
+    """Return the way to a lower limit; empty if there is none."""
+    if any(each.flags and each.at_stake_bytes for each in diagnosis.findings):
+        return f"{_DIAGNOSE_AGAIN} {_SECOND_RESTART}"
+    if diagnosis.may_cover_old_wal:
+        return _OLD_WAL
+    return _DIAGNOSE_AGAIN * any(each.at_stake_bytes for each in diagnosis.findings)
+
+
+def _title(capture: Capture, where: str) -> str:
+    what = {
+        Source.SERVER: "",
+        Source.DIRECTORY: "data directory, ",
+        Source.SNAPSHOT: "snapshot, ",
+    }[capture.source]
+    return f"{what}{capture.product}{f', {where}' if where else ''}"

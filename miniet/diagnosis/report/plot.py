@@ -1,0 +1,352 @@
+"""PNG plots of a lab run: its answer, RSS, prediction and growth.
+
+matplotlib is an optional extra and is imported when a plot is made.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from textwrap import fill
+from typing import TYPE_CHECKING, Any
+
+from miniet.common.units import KIB, MIB, size
+from miniet.compat.deprecated import keep_old_names
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.palette import COLOURS
+from miniet.diagnosis.report.run import BYTES, Chart, Run, Variant
+from miniet.diagnosis.report.series import (
+    component_growth,
+    growth_above,
+    moments,
+    series_colours,
+)
+from miniet.errors import MinietError
+from miniet.memory.components import Component
+from miniet.memory.predict.prediction import Band
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+    from matplotlib.figure import Figure as Canvas
+
+_BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
+_LESS = "#009E73"
+_WIDTH_IN = 8.0
+DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
+VISIBLE = 0.005
+"""Smallest part to draw and to name in the legend, as a share of the largest total."""
+_SHARED_RATIO = 10
+"""Panels share an axis unless one peak is this many times another."""
+_CHARACTER = 0.0098
+"""Width of a character in a stage's name, as a share of the panel's width."""
+STYLE: Any = {
+    "font.size": 10,
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+    "axes.titlesize": 10,
+    "axes.titlelocation": "left",
+    "legend.frameon": False,
+    "legend.fontsize": 9,
+    "svg.fonttype": "none",
+}
+
+
+class PlotsMissingError(MinietError):
+    """matplotlib is not installed; the message says how to install it."""
+
+    def __init__(self) -> None:
+        super().__init__("plots need matplotlib: pip install matplotlib")
+
+
+def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
+    """Write a run's plots as PNG files with a white background.
+
+    Raises:
+        PlotsMissingError: matplotlib is not installed.
+        OSError: the files cannot be written.
+    """
+    paths = []
+    for name, canvas in drawings(run):
+        path = Path(directory) / f"{name}.png"
+        canvas.savefig(path, dpi=DPI, facecolor="white", metadata={"Software": None})
+        paths.append(path)
+    return paths
+
+
+def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
+    """Yield the name and the drawing of each plot that has data."""
+    try:
+        from matplotlib import rc_context
+    except ImportError as error:
+        raise PlotsMissingError from error
+    seen = [variant for variant in run.variants if moments(variant)]
+    predicted = [v for v in run.variants if any(s.prediction for s in v.stages)]
+    grown = [variant for variant in run.variants if component_growth(variant)]
+    with rc_context(STYLE):
+        if run.charts:
+            yield "lesson", _lesson(run.charts)
+        if seen:
+            yield "resident", _resident(seen)
+        if predicted:
+            yield "prediction", _prediction(predicted)
+        if grown:
+            yield "growth", _growth(grown)
+
+
+def _lesson(charts: Sequence[Chart]) -> Canvas:
+    """Draw the charts that open the HTML report, one below the other."""
+    heights_in = [
+        1.0 + 0.2 * len(chart.categories) * len(chart.series)
+        if chart.categories
+        else 3.4
+        for chart in charts
+    ]
+    canvas, panels = new_panels(heights_in)
+    for panel, chart in zip(panels, charts, strict=True):
+        (_draw_bars if chart.categories else _draw_lines)(panel, chart)
+        panel.set_title(chart.title, pad=18 if chart.marks else 6)
+        below = _below(panel, 4 if chart.categories else 34)
+        panel.legend(
+            loc="upper left", bbox_to_anchor=(0, 0), bbox_transform=below, ncols=2
+        )
+    return canvas
+
+
+def _below(panel: Axes, points: float) -> Any:
+    """Return the panel's axes transform, shifted down by `points`."""
+    from matplotlib.transforms import offset_copy
+
+    return offset_copy(
+        panel.transAxes, panel.get_figure(root=True), y=-points, units="points"
+    )
+
+
+def _draw_bars(panel: Axes, chart: Chart) -> None:
+    height = 0.8 / len(chart.series)
+    colours = series_colours(chart.series)
+    for number, series in enumerate(chart.series):
+        known = {n: value for n, value in enumerate(series.values) if value is not None}
+        bars = panel.barh(
+            [place - 0.4 + (number + 0.5) * height for place in known],
+            [max(value, 0) for value in known.values()],
+            height=height,
+            color=colours[number],
+            edgecolor="white",
+            hatch="///" if series.is_predicted else None,
+            label=series.name,
+        )
+        texts = [chart.value_text(series, value) for value in known.values()]
+        panel.bar_label(bars, texts, padding=3, fontsize=8.5)
+    names = [fill(name, 26, break_on_hyphens=False) for name in chart.categories]
+    panel.set_yticks(range(len(chart.categories)), names)
+    panel.invert_yaxis()
+    panel.set_xlim(0, 1.15 * max(chart.highest, 1))
+    panel.set_xticks([])
+    panel.spines.bottom.set_visible(False)
+
+
+def _draw_lines(panel: Axes, chart: Chart) -> None:
+    divisor, unit = 1, chart.unit
+    if unit == BYTES:
+        divisor, unit = (KIB, "KiB") if chart.highest < 4 * MIB else (MIB, "MiB")
+    for series, colour in zip(chart.series, series_colours(chart.series), strict=True):
+        values = [(value or 0) / divisor for value in series.values]
+        style = "--" if series.is_predicted else "-"
+        panel.plot(series.positions, values, style, color=colour, label=series.name)
+    for mark in chart.marks:
+        panel.axvline(mark.position, color="black", linewidth=0.7, linestyle=":")
+        place = panel.get_xaxis_transform()
+        panel.text(mark.position, 1.01, mark.text, transform=place, fontsize=8.5)
+    panel.set(xlabel=chart.axis, ylabel=unit, xlim=(0, None), ylim=(0, None))
+    panel.xaxis.set_major_formatter(_thousands)
+    panel.yaxis.set_major_formatter(_thousands)
+
+
+def _resident(variants: Sequence[Variant]) -> Canvas:
+    """Draw the growth of RSS above the idle server, with a panel per variant."""
+    height_in = 2.6 if len(variants) <= 2 else 1.9
+    stacks = [_growth_over_time(variant) for variant in variants]
+    peaks = [max(sum(found.values()) for found in grown) for grown in stacks]
+    is_shared = max(peaks) <= _SHARED_RATIO * min(peaks)
+    canvas, panels = new_panels([height_in] * len(variants), sharey=is_shared)
+    used: set[Part] = set()
+    for panel, variant, grown in zip(panels, variants, stacks, strict=True):
+        points = moments(variant)
+        times = [point.time_s for point in points]
+        visible = VISIBLE * max(sum(found.values()) for found in grown)
+        shown = [part for part in COLOURS if any(part in found for found in grown)] or [
+            Part.UNEXPLAINED
+        ]
+        used.update(part for found in grown for part in found if found[part] > visible)
+        panel.stackplot(
+            times,
+            *([found.get(part, 0) / MIB for found in grown] for part in shown),
+            colors=[COLOURS[part] for part in shown],
+            linewidth=0,
+        )
+        panel.set_xlim(times[0], times[-1] or 1)
+        levels = mark_stages(panel, [(p.time_s, p.stage) for p in points if p.stage])
+        panel.set_title(variant.name, pad=6 + 11 * levels)
+        panel.set_ylabel("RSS above\nidle, MiB")
+        panel.yaxis.set_major_formatter(_thousands)
+    # Only now: setting a limit fixes the top too, and panels may share it.
+    for panel in panels:
+        panel.set_ylim(bottom=0)
+    panels[-1].set_xlabel("time, s")
+    _legend(canvas, [(COLOURS[part], part.label) for part in COLOURS if part in used])
+    return canvas
+
+
+def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
+    ledgers = [point.ledger() for point in moments(variant)]
+    return [growth_above(ledgers[0], ledger) for ledger in ledgers]
+
+
+def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
+    """Draw a flag for each stage; a name that would overlap a later one goes higher.
+
+    Returns:
+        Number of lines of names above the panel.
+    """
+    begin, end = panel.get_xlim()
+    taken: list[float] = []  # for each level, where its leftmost name begins
+    for time_s, name in reversed(stages):
+        place = (time_s - begin) / (end - begin)
+        width = _CHARACTER * len(name)
+        is_left = place + width > 1
+        left = place - width if is_left else place
+        level = next((n for n, at in enumerate(taken) if left + width < at), len(taken))
+        taken[level : level + 1] = [left]
+        line: dict[str, Any] = {"color": "black", "linewidth": 0.7, "linestyle": ":"}
+        panel.axvline(time_s, clip_on=False, **line)
+        above: dict[str, Any] = {
+            "xycoords": "axes fraction",
+            "textcoords": "offset points",
+        }
+        pole = {"arrowstyle": "-", "shrinkA": 0, "shrinkB": 0, **line}
+        panel.annotate("", (place, 1), (0, 11 + 11 * level), arrowprops=pole, **above)
+        panel.annotate(
+            name,
+            (place, 1),
+            (-2 if is_left else 2, 3 + 11 * level),
+            ha="right" if is_left else "left",
+            fontsize=8.5,
+            parse_math=False,
+            bbox={"color": "white", "pad": 0},
+            zorder=4,
+            **above,
+        )
+    return len(taken)
+
+
+def _prediction(variants: Sequence[Variant]) -> Canvas:
+    """Draw the predicted band and the measured RSS of each stage, on a log axis."""
+    rows = [[s for s in variant.stages if s.prediction] for variant in variants]
+    canvas, panels = new_panels(
+        [0.5 + 0.27 * len(stages) for stages in rows], sharex=True
+    )
+    for panel, variant, stages in zip(panels, variants, rows, strict=True):
+        for place, stage in enumerate(stages):
+            if stage.prediction:
+                _draw_band(panel, place, stage.prediction.resident)
+            if stage.capture.process:
+                resident = stage.capture.process.resident_bytes / MIB
+                panel.plot(resident, place, "o", color=_MEASURED, markersize=6)
+        panel.set_yticks(
+            range(len(stages)), [stage_label(stage.name) for stage in stages]
+        )
+        panel.invert_yaxis()
+        panel.set_title(variant.name)
+    panel = panels[-1]
+    panel.set_xscale("log")
+    begin, end = panel.get_xlim()
+    panel.set_xlim(begin * 0.8, end)
+    panel.xaxis.set_major_formatter(_thousands)
+    panel.xaxis.set_minor_formatter(_minor_label)
+    panel.set_xlabel("RSS, MiB (log scale)")
+    is_go = any(stage.capture.go for stages in rows for stage in stages)
+    measured = "etcd, measured" if is_go else "miniet, measured"
+    bands = [(_BAND, "etcd, predicted range"), (_LIKELY, "etcd, likely value")]
+    _legend(canvas, [*bands, (_MEASURED, measured)])
+    return canvas
+
+
+def _draw_band(panel: Axes, place: int, band: Band) -> None:
+    width = max(band.high - band.low, 1) / MIB
+    panel.barh(place, width, left=band.low / MIB, height=0.55, color=_BAND)
+    panel.plot([band.likely / MIB] * 2, [place - 0.27, place + 0.27], color=_LIKELY)
+
+
+def _growth(variants: Sequence[Variant]) -> Canvas:
+    """Draw each component's growth as a bar, with a panel per variant.
+
+    The bar of a component that has shrunk goes to the left.
+    """
+    found = [component_growth(variant) for variant in variants]
+    visible = VISIBLE * max(abs(b) for grown in found for b in grown.values())
+    shown = [
+        component
+        for component in Component
+        if any(abs(grown.get(component, 0)) > visible for grown in found)
+    ]
+    canvas, panels = new_panels([0.5 + 0.3 * len(shown)] * len(found), sharex=True)
+    for panel, variant, grown in zip(panels, variants, found, strict=True):
+        for place, component in enumerate(shown):
+            bytes_ = grown.get(component, 0)
+            colour = _LESS if bytes_ < 0 else _MEASURED
+            panel.barh(place, bytes_ / MIB, height=0.6, color=colour)
+            panel.annotate(
+                size(bytes_),
+                (max(bytes_, 0) / MIB, place),
+                xytext=(4, 0),
+                textcoords="offset points",
+                va="center",
+                fontsize=8.5,
+            )
+        panel.set_yticks(range(len(shown)), [part.label for part in shown])
+        panel.invert_yaxis()
+        panel.axvline(0, color="black", linewidth=0.7)
+        panel.margins(x=0.15)
+        panel.set_title(variant.name)
+    panels[-1].xaxis.set_major_formatter(_thousands)
+    panels[-1].set_xlabel("growth, MiB")
+    return canvas
+
+
+def _thousands(value: float, _: float | None) -> str:
+    return f"{value:,.4g}" if value < 1000 else f"{value:,.0f}"
+
+
+def _minor_label(value: float, _: int | None) -> str:
+    """Label 2 and 5 of each decade: with fewer labels, some bands would have none."""
+    return _thousands(value, _) if f"{value:e}"[0] in "25" else ""
+
+
+def new_panels(
+    heights_in: Sequence[float], *, sharex: bool = False, sharey: bool = False
+) -> tuple[Canvas, list[Any]]:
+    """Return a drawing with panels one below the other, and room for a legend."""
+    from matplotlib.figure import Figure as Canvas
+
+    canvas = Canvas(figsize=(_WIDTH_IN, sum(heights_in) + 0.7), layout="constrained")
+    axes = canvas.subplots(
+        len(heights_in),
+        1,
+        sharex=sharex,
+        sharey=sharey,
+        squeeze=False,
+        height_ratios=heights_in,
+    )
+    return canvas, list(axes[:, 0])
+
+
+def _legend(canvas: Canvas, entries: Sequence[tuple[str, str]]) -> None:
+    from matplotlib.patches import Patch
+
+    patches = [Patch(facecolor=colour, label=label) for colour, label in entries]
+    canvas.legend(handles=patches, loc="outside lower center", ncols=4)
+
+
+keep_old_names(globals())

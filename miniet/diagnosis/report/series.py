@@ -1,0 +1,149 @@
+"""Calculate the data of the plots from a run's captures."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import cycle, pairwise
+
+from miniet.compat.deprecated import keep_old_names
+from miniet.diagnosis.doctor.ledger import Ledger, ledger_of
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence.model import Evidence
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.palette import COLOURS
+from miniet.diagnosis.report.run import Series, Variant
+from miniet.memory.capture import Capture
+from miniet.memory.components import Component
+from miniet.memory.inspection.model import Inspection
+from miniet.memory.predict import Band
+
+_SERIES_COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9")
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A capture, with its time since the variant's first capture."""
+
+    time_s: float
+    capture: Capture
+    stage: str = ""
+    """The stage that ended at this time; empty between stages."""
+    predicted: Band | None = None
+    """The RSS that the model predicts for etcd at that stage."""
+    inspection: Inspection | None = None
+    is_peak: bool = False
+    """Whether it is a peak between two captures, whose time is approximate."""
+
+    def ledger(self) -> Ledger:
+        """Split the capture's RSS into parts."""
+        return ledger_of(Evidence(capture=self.capture))
+
+
+def captures_of(variant: Variant) -> list[Capture]:
+    """Return the captures of a variant's stages and timeline, by time."""
+    found = [*(stage.capture for stage in variant.stages), *variant.timeline]
+    return sorted(found, key=lambda capture: capture.time_s)
+
+
+def moments(variant: Variant) -> list[Moment]:
+    """Return the captures that have RSS, and the peaks between them, by time."""
+    found = [
+        Moment(
+            s.capture.time_s,
+            s.capture,
+            stage_label(s.name),
+            s.prediction.resident if s.prediction else None,
+            s.inspection,
+        )
+        for s in variant.stages
+    ]
+    found += [Moment(capture.time_s, capture) for capture in variant.timeline]
+    found = [moment for moment in found if moment.capture.process]
+    for before, after in pairwise(captures_of(variant)):
+        if peak := _peak_between(before, after):
+            found.append(Moment(peak.time_s, peak, is_peak=True))
+    found.sort(key=lambda moment: moment.time_s)
+    start = found[0].time_s if found else 0.0
+    return [replace(m, time_s=m.time_s - start) for m in found]
+
+
+def _peak_between(before: Capture, after: Capture) -> Capture | None:
+    """Reconstruct a peak of RSS that the kernel recorded between two captures.
+
+    Its size is exact. It is placed halfway, with the contents of the larger capture. If
+    more range responses were in flight than ever before, the excess is theirs.
+    """
+    if before.process is None or after.process is None:
+        return None
+    peak = after.process.peak_resident_bytes
+    is_rising = after.process.resident_bytes >= before.process.resident_bytes
+    base, process = (after, after.process) if is_rising else (before, before.process)
+    if peak is None or peak == before.process.peak_resident_bytes:
+        return None
+    if (excess := peak - process.resident_bytes) <= 0:
+        return None
+    counts, in_flight = base.counts, after.counts.response_in_flight_bytes_max
+    if in_flight > before.counts.response_in_flight_bytes_max:
+        counts = replace(counts, response_in_flight_bytes=max(in_flight, excess))
+    anonymous = process.anonymous_bytes
+    process = replace(
+        process,
+        resident_bytes=peak,
+        anonymous_bytes=anonymous and anonymous + excess,
+        peak_resident_bytes=peak,
+    )
+    time_s = (before.time_s + after.time_s) / 2
+    return replace(base, label="", time_s=time_s, counts=counts, process=process)
+
+
+def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
+    """Return each part's growth; the parts add up to the growth of the total, or to 0.
+
+    Memory that one part released and another reused is no growth. It is deducted from
+    the unexplained part first, then from overhead, and last from live data.
+    """
+    grown = {
+        entry.part: max(entry.size_bytes - idle.size(entry.part), 0)
+        for entry in ledger.entries
+    }
+    excess = sum(grown.values()) - max(ledger.total_bytes - idle.total_bytes, 0)
+    overhead = [part for part in grown if not part.is_live]
+    unexplained = [part for part in overhead if part is Part.UNEXPLAINED]
+    for parts in (unexplained, overhead, list(grown)):
+        left = sum(grown[part] for part in parts)
+        for part in filter(grown.get, parts):  # each in proportion to its size
+            deducted = min(grown[part], excess * grown[part] // left)
+            left -= grown[part]
+            grown[part] -= deducted
+            excess -= deducted
+    return {part: size for part, size in grown.items() if size}
+
+
+def series_colours(series: Sequence[Series]) -> list[str]:
+    """Return the colour of each series of a chart."""
+    by_part = {part.value: colour for part, colour in COLOURS.items()}
+    others = cycle(_SERIES_COLOURS)
+    return [by_part.get(each.part) or next(others) for each in series]
+
+
+def component_growth(variant: Variant) -> Mapping[Component, int]:
+    """Return how much each component has grown from the first stage to the last.
+
+    The figures are traced bytes if both stages were traced, otherwise payload.
+    """
+    if len(variant.stages) < 2:
+        return {}
+    first, last = variant.stages[0].capture, variant.stages[-1].capture
+    grown = {
+        component: _held(last, component, first) - _held(first, component, last)
+        for component in Component
+    }
+    return {component: growth for component, growth in grown.items() if growth}
+
+
+def _held(capture: Capture, component: Component, other: Capture) -> int:
+    if capture.traced and other.traced:
+        return capture.traced.bytes_by_component.get(component, 0)
+    return capture.counts.payload_bytes(component)
+
+
+keep_old_names(globals())

@@ -1,0 +1,110 @@
+"""`MemberHistory`: one member's recent readings, diagnosed together."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from miniet.diagnosis.doctor.diagnosis import Diagnosis
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence import Evidence, series
+from miniet.diagnosis.evidence.metrics import MetricSample, series_name, split_series
+from miniet.diagnosis.evidence.model import History
+from miniet.diagnosis.report.cluster_page import MemberReport
+
+POINTS_MAX = 360
+_RESCAN_S = 600
+_EARLY_RESCAN_S = 60
+_DRIFT_SHARE = 0.2
+"""A key scan no longer describes a database whose size has changed by this much."""
+_OUTDATED_SCAN = (
+    "The largest prefixes are hidden because the backend size has changed by more "
+    f"than {_DRIFT_SHARE:.0%} since the last key scan. They return with the next scan, "
+    "in about a minute."
+)
+
+
+class MemberHistory:
+    """Keeps `report` up to date with the readings that it is given."""
+
+    def __init__(self, diagnose: Callable[[Evidence], Diagnosis]) -> None:
+        self._diagnose = diagnose
+        self.report: MemberReport | None = None
+        self._scan: Evidence | None = None
+        self._scanned_s = 0.0
+        self._has_drifted = False
+
+    def needs_scan(self, now_s: float) -> bool:
+        """Return whether the next reading should scan the keys."""
+        wait_s = _EARLY_RESCAN_S if self._has_drifted else _RESCAN_S
+        return self._scan is None or now_s - self._scanned_s >= wait_s
+
+    def add(self, evidence: Evidence, now_s: float, *, is_scan: bool) -> None:
+        """Diagnose a new reading."""
+        if is_scan:
+            self._scan, self._scanned_s, self._has_drifted = evidence, now_s, False
+        self.report = self._continued(self._with_scan(evidence))
+
+    def _with_scan(self, evidence: Evidence) -> Evidence:
+        """Reuse the last scan of keys and WAL, which costs too much to repeat."""
+        scan = self._scan or evidence
+        then, now = scan.capture.counts, evidence.capture.counts
+        if now.current_revision < then.current_revision:  # restored, or set up again
+            self._scan = None
+            return evidence
+        if scan.wal:
+            # The log's total size is current; only the sizes by key and age lag.
+            evidence = replace(evidence, wal=scan.wal)
+            appended = now.raft_last_index - then.raft_last_index
+            self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
+        old, new = then.backend_in_use_bytes, now.backend_in_use_bytes
+        if abs(new - old) <= _DRIFT_SHARE * old:
+            return evidence.with_keys(scan.keys)
+        self._has_drifted = True
+        return evidence.with_notes(_OUTDATED_SCAN) if scan.keys else evidence
+
+    def _continued(self, evidence: Evidence) -> MemberReport:
+        """Diagnose new evidence together with the member's history."""
+        before = self.report
+        if before is None or before.diagnosis.time_s >= evidence.capture.time_s:
+            return MemberReport(evidence, self._diagnose(evidence))
+        if evidence.metrics:
+            samples = list(before.evidence.metrics)
+            if samples:
+                samples[-1] = _reduced(_with_state(before.evidence))
+            samples.append(_with_state(evidence))
+            del samples[:-POINTS_MAX]
+            history = History(gaps=series.gaps_in(samples))
+            evidence = replace(evidence, metrics=samples, history=history)
+        diagnosis = self._diagnose(evidence)
+        # Earlier ledgers had heap profiles, so they beat those derived from metrics.
+        points = [*before.diagnosis.timeline.points, diagnosis.timeline.points[-1]]
+        timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
+        return MemberReport(evidence, replace(diagnosis, timeline=timeline))
+
+
+def _with_state(evidence: Evidence) -> MetricSample:
+    """Return the latest sample with alarms and limit, which etcd does not export.
+
+    Its time and RSS become those of the ledger. A local process is read a moment after
+    the scrape, and findings and chart must not show two values for one reading.
+    """
+    sample, capture = evidence.metrics[-1], evidence.capture
+    values, health = dict(sample.series), capture.health
+    if capture.process:
+        values[series.RESIDENT] = capture.process.resident_bytes
+    for alarm in health.alarms if health else ():
+        labels = {"alarm": f"memberID:{alarm.member_id} alarm:{alarm.kind}"}
+        values[series_name(series.ALARM, labels)] = 1
+    if limit := Facts(evidence).limit_bytes:
+        values[series.LIMIT] = limit
+    return replace(sample, series=values, time_s=capture.time_s)
+
+
+def _reduced(sample: MetricSample) -> MetricSample:
+    """Keep only the series that the timeline reads."""
+    values: dict[str, float] = {}
+    for key, value in sample.series.items():
+        if key.startswith((series.ALARM, series.LIMIT)):
+            values[key] = value
+        elif name := series.kept_name(*split_series(key)):
+            values[name] = values.get(name, 0.0) + value
+    return replace(sample, series=values)

@@ -1,0 +1,160 @@
+"""`Roster`: which members `view` shows, and where it reads them.
+
+A member that the user did not name is read only at a URL where it has responded with
+its own ID. A member leaves the page when the others no longer list it, or when its
+whole cluster is silent and a new one responds at the named endpoint.
+"""
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from itertools import count
+
+from miniet.diagnosis.evidence import Evidence
+
+_NUMBERS = count(1)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The URLs at which one member is read."""
+
+    urls: tuple[str, ...]
+    advertised_by: str = ""
+    """The endpoint whose member list had the URL; empty if the user named it."""
+
+
+@dataclass(eq=False, slots=True, kw_only=True)
+class Seat:
+    """A member on the page, or a named endpoint that has not responded yet."""
+
+    name: str
+    member_id: int | str | None = None
+    cluster_id: int | None = None
+    key: str = field(default_factory=lambda: f"member-{next(_NUMBERS)}")
+    """Identifies the member in the browser, while others come and go."""
+    source: Target | None = None
+    """Where the member last responded."""
+    advertised: Target | None = None
+    """Where another reading last verified the member's ID."""
+    listed: Collection[int] = ()
+    """The IDs of the cluster's members, as of this member's last reading."""
+    read_s: float = 0.0
+    """When that reading began."""
+    error: str = ""
+    """The error of the last attempt to read the member; empty if it succeeded."""
+
+
+class Roster:
+    """Follows the member lists of the members that respond.
+
+    Args:
+        follows_cluster: also read the members that the user did not name.
+    """
+
+    def __init__(self, named: Iterable[Target], *, follows_cluster: bool) -> None:
+        self._follows_cluster = follows_cluster
+        self._named: dict[Target, Seat | None] = dict.fromkeys(named)
+        """The member that responded to the last attempt at each named target."""
+        self.seats = [Seat(name=each.urls[0], source=each) for each in self._named]
+
+    def targets(self) -> list[Target]:
+        """Return the named targets, and those of the members that they do not reach."""
+        urls = {url for target in self._named for url in target.urls}
+        others = (s.advertised for s in self.seats if s not in self._named.values())
+        return [*self._named, *(t for t in others if t and t.urls[0] not in urls)]
+
+    def expected_at(self, target: Target) -> list[Seat]:
+        """Return the members that a target should lead to."""
+        return [s for s in self.seats if target == (s.source or s.advertised)]
+
+    def fail(self, target: Target, error: str) -> None:
+        """Record that a target gave no reading."""
+        if target in self._named:
+            self._named[target] = None
+        for seat in self.expected_at(target):
+            seat.error = error
+
+    def place(self, evidence: Evidence, target: Target, read_s: float) -> Seat | None:
+        """Record a reading and return its member; None if it must not be shown."""
+        who, health = evidence.identity, evidence.capture.health
+        member_id = who.member_id or who.instance or who.name or target.urls[0]
+        seat = self._find(member_id, who.cluster_id)
+        if target.advertised_by and (seat is None or seat.advertised is None):
+            self.fail(target, f"another server responds at {target.urls[0]}")
+            return None
+        if seat is None:
+            seat = self._new_seat(member_id, target.urls[0])
+        elif read_s < seat.read_s:
+            return None  # overtaken by a reading at another URL
+        seat.name = who.name or seat.name
+        seat.cluster_id = who.cluster_id or seat.cluster_id
+        seat.source, seat.read_s, seat.error = target, read_s, ""
+        if seat.listed and not health:  # its metrics alone do not show that it serves
+            seat.error = "only its metrics respond"
+        if health and health.members:
+            seat.listed = {member.member_id for member in health.members}
+        if target in self._named:
+            self._named[target] = seat
+        # A load balancer leads to several members of one cluster in turn.
+        for other in self.expected_at(target):
+            if other is not seat and not _lists(seat, other):
+                other.error = f"another server responds at {target.urls[0]}"
+        if self._follows_cluster:
+            self._add_listed(seat, evidence)
+        return seat
+
+    def drop_departed(self, current: Collection[Seat]) -> None:
+        """Drop the members that no longer respond, and have provably left."""
+        self.seats = [
+            seat
+            for seat in self.seats
+            if seat in current or not self._has_left(seat, current)
+        ]
+
+    def _has_left(self, seat: Seat, current: Collection[Seat]) -> bool:
+        cluster = [seat, *(each for each in self.seats if _are_peers(seat, each))]
+        if peers := [each for each in cluster if each in current]:
+            # A member list that was read before this member joined proves nothing.
+            later = [
+                each for each in peers if each.listed and each.read_s > seat.read_s
+            ]
+            return bool(later) and not any(_lists(each, seat) for each in peers)
+        # Its whole cluster is silent, and another one has taken over a named endpoint.
+        successors = (self._named.get(each.source) for each in cluster if each.source)
+        return any(each in current for each in successors)
+
+    def _add_listed(self, seat: Seat, evidence: Evidence) -> None:
+        health = evidence.capture.health
+        for member in health.members if health else ():
+            if member.is_observer and not member.verified_endpoint:
+                continue
+            peer = self._find(member.member_id, seat.cluster_id)
+            peer = peer or self._new_seat(member.member_id, member.endpoint)
+            peer.name, peer.cluster_id = member.label, seat.cluster_id
+            url = member.verified_endpoint
+            if url and (peer.advertised is None or peer.advertised.urls != (url,)):
+                peer.advertised = Target((url,), evidence.endpoint)
+
+    def _new_seat(self, member_id: int | str, url: str) -> Seat:
+        """Add a member, in place of its URL if that was named and has been silent."""
+        silent = {seat.name: seat for seat in self.seats if seat.member_id is None}
+        if (seat := silent.get(url)) is None:
+            self.seats.append(seat := Seat(name=url))
+        seat.member_id = member_id
+        return seat
+
+    def _find(self, member_id: int | str, cluster_id: int | None) -> Seat | None:
+        """Two clusters can share a member ID, and metrics have no cluster ID."""
+        for seat in self.seats:
+            clusters = {seat.cluster_id, cluster_id} - {None}
+            if seat.member_id == member_id and len(clusters) < 2:
+                return seat
+        return None
+
+
+def _are_peers(one: Seat, other: Seat) -> bool:
+    return one.cluster_id is not None and one.cluster_id == other.cluster_id
+
+
+def _lists(seat: Seat, other: Seat) -> bool:
+    return _are_peers(seat, other) and other.member_id in seat.listed

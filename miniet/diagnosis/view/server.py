@@ -1,0 +1,73 @@
+"""`ViewServer`: serves the report to a browser on this machine."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+from urllib.parse import parse_qsl
+
+from miniet.diagnosis.report.html.diagnosis import diagnosis_page
+from miniet.diagnosis.report.html.writer import page_update, write_page
+from miniet.diagnosis.view.form import submit
+from miniet.diagnosis.view.local import LocalHandler, LocalServer
+from miniet.diagnosis.view.monitor import Reading
+
+_QUERY_LENGTH_MAX = 1000
+
+
+class ViewServer(LocalServer):
+    """Responds to GET requests for the page, its updates and predictions.
+
+    Args:
+        latest: returns the most recent reading.
+        port: 0 for any free one.
+        refresh_s: how often the page asks for an update; 0 for never.
+    Raises:
+        OSError: the port is not available.
+    """
+
+    def __init__(
+        self, latest: Callable[[], Reading], *, port: int = 0, refresh_s: float = 0
+    ) -> None:
+        super().__init__(_Handler, port)
+        self.latest = latest
+        self.refresh_s = refresh_s
+
+
+class _Handler(LocalHandler):
+    server: ViewServer
+
+    def do_GET(self) -> None:
+        route = self.admit(("", "update", "what-if"))
+        reading = self.server.latest()
+        query = self.path.partition("?")[2]
+        if route == "what-if":
+            self.send_json(_what_if(reading, query))
+        elif route == "update":
+            update = page_update(diagnosis_page(reading.members, reading.ages))
+            # One response, so that the report and the form show the same reading.
+            self.send_json(update | {"whatIf": query and _what_if(reading, query)})
+        elif route == "":
+            page = diagnosis_page(reading.members, reading.ages)
+            refresh_s = self.server.refresh_s
+            self.send_page(write_page(page, is_served=True, refresh_s=refresh_s))
+
+
+def _what_if(reading: Reading, query: str) -> dict[str, Any]:
+    """Return the prediction, or an error with the form's current measured values."""
+    if len(query) > _QUERY_LENGTH_MAX:
+        return {"error": "No prediction: a value is too long."}
+    fields = dict(parse_qsl(query))
+    members = {str(index): member for index, member in enumerate(reading.members)}
+    members |= zip((age.key for age in reading.ages), reading.members, strict=False)
+    member = members.get(fields.pop("member", "0"))
+    if member is None:
+        return {"error": "No prediction: unknown member; reload the page."}
+    result: dict[str, Any] = {"time": member.diagnosis.timeline.points[-1].time_s}
+    try:
+        return result | submit(member.evidence, fields)
+    except ValueError as error:
+        result["error"] = f"No prediction: {error}."
+    with suppress(ValueError):
+        present = submit(member.evidence, {"release": fields.get("release", "")})
+        result |= {name: present[name] for name in ("controls", "measured")}
+    return result
