@@ -17,7 +17,7 @@ from statistics import median
 
 from playwright.sync_api import Locator, Page, sync_playwright
 
-from miniet.explore.lessons import LESSONS
+from miniet.tools.explore.lessons import LESSONS
 
 TARGET_MS = 200
 TRACED = "From the diagram to its traced sizes"

@@ -11,8 +11,8 @@ from miniet.cli.html_report import html_option
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.structure_names import with_synonyms
 from miniet.common.compiled import restart_interpreted
-from miniet.demo import screens
 from miniet.errors import MinietError
+from miniet.tools.demo import screens
 
 _NAMES = with_synonyms(screens.SCREENS)
 

@@ -13,16 +13,16 @@ from miniet.cli.html_report import save_report
 from miniet.cli.lab import progress_line
 from miniet.common.commands import quote
 from miniet.common.units import number
-from miniet.demo import five_structures, page
-from miniet.demo.tracing import trace_only_marks, use_one_frame
 from miniet.diagnosis.report import text
 from miniet.diagnosis.report.run import Variant
 from miniet.embedded.cluster.member import Member
-from miniet.lab import LabError, Options
-from miniet.lab.runner import Lab
-from miniet.lab.scenarios import case_study
-from miniet.lab.subject import Progress, Subject
-from miniet.lab.target import Setup
+from miniet.tools.demo import five_structures, page
+from miniet.tools.demo.tracing import trace_only_marks, use_one_frame
+from miniet.tools.lab import LabError, Options
+from miniet.tools.lab.runner import Lab
+from miniet.tools.lab.scenarios import case_study
+from miniet.tools.lab.subject import Progress, Subject
+from miniet.tools.lab.target import Setup
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
 _PUTTING = "overwriting one key of 1 MiB"

@@ -9,8 +9,8 @@ from miniet.cli.browser import announce, cannot_listen, open_option, port_option
 from miniet.cli.errors import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.errors import MinietError
-from miniet.explore.explorer import exploring
-from miniet.explore.server import ExploreServer
+from miniet.tools.explore.explorer import exploring
+from miniet.tools.explore.server import ExploreServer
 
 
 @click.command("explore")

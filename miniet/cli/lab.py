@@ -25,13 +25,13 @@ from miniet.diagnosis.report import data, plot, text
 from miniet.diagnosis.report.html.lab import lab_page
 from miniet.diagnosis.report.run import Run
 from miniet.errors import MinietError
-from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
-from miniet.lab.scenarios import SCENARIOS
-from miniet.lab.subject import Progress
-from miniet.lab.summary import summary_page
-from miniet.lab.target import Embedded
 from miniet.releases import ARTICLE_RELEASE
 from miniet.server.settings.flag import RELEASE
+from miniet.tools.lab import LabError, Options, Scenario, run_scenario, target_of
+from miniet.tools.lab.scenarios import SCENARIOS
+from miniet.tools.lab.subject import Progress
+from miniet.tools.lab.summary import summary_page
+from miniet.tools.lab.target import Embedded
 
 _WIDTH = 80
 

@@ -33,10 +33,10 @@ from miniet.memory.predict.prediction import Prediction
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.records import to_json
-from miniet.observer import Observer, Plan, plan_of
-from miniet.observer.counts import with_learner_counts
-from miniet.observer.entry import parent_directory
-from miniet.observer.observer import NAME
+from miniet.tools.observer import Observer, Plan, plan_of
+from miniet.tools.observer.counts import with_learner_counts
+from miniet.tools.observer.entry import parent_directory
+from miniet.tools.observer.observer import NAME
 
 _PERIOD_S = 2.0
 _LEDGER_PERIOD_S = 15.0

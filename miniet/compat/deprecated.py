@@ -65,6 +65,10 @@ ALIASES: dict[str, str] = {
     "miniet.evidence": "miniet.diagnosis.evidence",
     "miniet.report": "miniet.diagnosis.report",
     "miniet.view": "miniet.diagnosis.view",
+    "miniet.demo": "miniet.tools.demo",
+    "miniet.explore": "miniet.tools.explore",
+    "miniet.lab": "miniet.tools.lab",
+    "miniet.observer": "miniet.tools.observer",
 }
 """Each old path, and its new one. A package's row covers all of its modules."""
 

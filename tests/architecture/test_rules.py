@@ -31,7 +31,7 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
     (
         "a package imports from a later layer",
         rules.imports_from_later_layers,
-        {"report/text.py": "import miniet.memory.predict\nimport miniet.lab\n"},
+        {"report/text.py": "import miniet.memory.predict\nimport miniet.tools.lab\n"},
         "report/text.py:2",
     ),
     (

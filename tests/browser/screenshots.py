@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 from PIL import Image
 from playwright.sync_api import sync_playwright
 
-from miniet.explore.lessons import LESSONS
+from miniet.tools.explore.lessons import LESSONS
 from tests.browser.conftest import OFFLINE_FLAGS
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.docs.examples import ROOT, traced_experiment

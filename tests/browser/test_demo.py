@@ -4,7 +4,7 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli import demo
-from miniet.demo.screens import SCREENS
+from miniet.tools.demo.screens import SCREENS
 
 expect = pytest.importorskip("playwright.sync_api").expect
 pytest.importorskip("plotly")

@@ -8,9 +8,9 @@ from random import Random
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.explore.lessons import LESSONS
-from miniet.explore.server import ExploreServer
 from miniet.pb import rpc_pb2
+from miniet.tools.explore.lessons import LESSONS
+from miniet.tools.explore.server import ExploreServer
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.conformance.lessons.replay import untraced_explorer
 from tests.support.binaries import find_binary

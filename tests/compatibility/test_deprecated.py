@@ -10,8 +10,8 @@ import pytest
 import miniet
 from miniet.compat.deprecated import MOVED_MODULES, MOVED_NAMES
 from miniet.engine import EngineConfig
-from miniet.lab import Setup
 from miniet.server.settings.command_line import read_config, split_arguments
+from miniet.tools.lab import Setup
 from tests.architecture.rules import COMPILED_PACKAGES
 from tests.architecture.sources import ROOT
 from tests.compatibility.member import connect

@@ -4,9 +4,9 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli import demo
-from miniet.demo.five_structures import PUTS, VALUE, new_server, overwrite
-from miniet.demo.tracing import trace_only_marks
-from miniet.lab.scenarios import case_study
+from miniet.tools.demo.five_structures import PUTS, VALUE, new_server, overwrite
+from miniet.tools.demo.tracing import trace_only_marks
+from miniet.tools.lab.scenarios import case_study
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 

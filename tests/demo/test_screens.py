@@ -8,8 +8,8 @@ from click.testing import CliRunner
 
 from miniet.cli import demo, lab
 from miniet.common.units import parse_size
-from miniet.demo.screens import SCREENS
-from miniet.lab import LabError
+from miniet.tools.demo.screens import SCREENS
+from miniet.tools.lab import LabError
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import DEMO
 

@@ -107,7 +107,7 @@ def scripts(scratch):
     yield from re.findall(
         r"`(miniet demo .+?)`", (ROOT / "README.md").read_text("utf-8")
     )
-    yield "python miniet/demo/five_structures.py"
+    yield "python miniet/tools/demo/five_structures.py"
     for command, arguments in INLINE.items():
         yield f"{command} {arguments.format(scratch=scratch)}"
 

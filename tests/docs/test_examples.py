@@ -13,7 +13,7 @@ import miniet
 from miniet.cli import demo
 from miniet.client import EtcdClient
 from miniet.common.units import KIB, parse_size
-from miniet.lab import machine
+from miniet.tools.lab import machine
 from tests.docs.examples import ROOT, blocks, commands, traced_experiment
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd

@@ -6,7 +6,7 @@ import pytest
 
 import miniet
 from miniet.common.units import parse_size
-from miniet.lab.scenarios import SCENARIOS
+from miniet.tools.lab.scenarios import SCENARIOS
 from tests.docs.cli import all_commands
 from tests.docs.examples import ROOT
 

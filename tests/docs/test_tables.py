@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from miniet.lab import LabError
-from miniet.lab.scenarios import case_study
+from miniet.tools.lab import LabError
+from miniet.tools.lab.scenarios import case_study
 from tests.docs.examples import ROOT
 from tests.docs.test_examples import run
 from tests.support.preloading import can_preload

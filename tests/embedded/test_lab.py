@@ -12,10 +12,10 @@ from miniet.client import EtcdClient
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.report.run import Run
 from miniet.diagnosis.report.series import Moment
-from miniet.lab import Lab, LabError, Options, Setup, run_scenario, target_of
-from miniet.lab.machine import Need
-from miniet.lab.runner import Findings
-from miniet.lab.scenarios import (
+from miniet.tools.lab import Lab, LabError, Options, Setup, run_scenario, target_of
+from miniet.tools.lab.machine import Need
+from miniet.tools.lab.runner import Findings
+from miniet.tools.lab.scenarios import (
     SCENARIOS,
     case_study,
     expensive_range,
@@ -23,7 +23,7 @@ from miniet.lab.scenarios import (
     slow_follower,
     write_path,
 )
-from miniet.lab.tables import table
+from miniet.tools.lab.tables import table
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.support.lab_runs import ETCD, MINIET, assert_readable, run
 from tests.support.real_etcd import RealEtcd

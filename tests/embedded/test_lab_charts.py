@@ -10,8 +10,8 @@ from miniet.common.units import MIB
 from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.report import html, plot
 from miniet.diagnosis.report.series import captures_of, growth_above, moments
-from miniet.lab.figures import stage_of
-from miniet.lab.scenarios import SCENARIOS
+from miniet.tools.lab.figures import stage_of
+from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.lab_runs import MINIET, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

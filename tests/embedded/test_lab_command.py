@@ -12,7 +12,7 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.diagnosis.report import data
 from miniet.embedded.cluster.ports import free_ports
-from miniet.lab.scenarios import SCENARIOS
+from miniet.tools.lab.scenarios import SCENARIOS
 from tests.support.binaries import CACHE
 
 

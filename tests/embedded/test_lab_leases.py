@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniet.lab.figures import counts_of
-from miniet.lab.scenarios import leases
+from miniet.tools.lab.figures import counts_of
+from miniet.tools.lab.scenarios import leases
 from tests.support.lab_runs import MINIET, TARGETS, run
 
 SCALE = 0.01

@@ -7,8 +7,8 @@ import pytest
 
 import miniet
 from miniet.client import EtcdClient
-from miniet.lab import Scenario
-from miniet.lab.scenarios import backend, leases, tree_index, watchers
+from miniet.tools.lab import Scenario
+from miniet.tools.lab.scenarios import backend, leases, tree_index, watchers
 from tests.support.lab_runs import run
 
 

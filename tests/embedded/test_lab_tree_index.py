@@ -2,12 +2,12 @@
 
 import pytest
 
-from miniet.lab import Options, run_scenario
-from miniet.lab.costs import cost_of
-from miniet.lab.figures import counts_of
-from miniet.lab.scenarios import tree_index
-from miniet.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE
 from miniet.memory.components import Component
+from miniet.tools.lab import Options, run_scenario
+from miniet.tools.lab.costs import cost_of
+from miniet.tools.lab.figures import counts_of
+from miniet.tools.lab.scenarios import tree_index
+from miniet.tools.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE
 from tests.support.lab_runs import ETCD, TARGETS, run
 
 SCALE = 0.01

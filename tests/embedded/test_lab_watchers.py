@@ -2,9 +2,9 @@
 
 import pytest
 
-from miniet.lab.figures import counts_of
-from miniet.lab.scenarios import watchers
-from miniet.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
+from miniet.tools.lab.figures import counts_of
+from miniet.tools.lab.scenarios import watchers
+from miniet.tools.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
 from tests.support.lab_runs import MINIET, TARGETS, run
 
 SCALE = 0.05

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from miniet.demo import five_structures
+from miniet.tools.demo import five_structures
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 

@@ -7,8 +7,8 @@ import pytest
 from miniet.diagnosis.report import data
 from miniet.diagnosis.report.run import Run
 from miniet.diagnosis.report.text import render, write
-from miniet.lab import Options, Scenario, run_scenario, target_of
-from miniet.lab.summary import summary_page
+from miniet.tools.lab import Options, Scenario, run_scenario, target_of
+from miniet.tools.lab.summary import summary_page
 from tests.conformance.api.conftest import NEEDS_ETCD
 from tests.conformance.api.targets import etcd_binary
 

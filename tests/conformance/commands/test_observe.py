@@ -18,9 +18,9 @@ from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
-from miniet.observer import ObserveError, Observer, plan_of, resources
-from miniet.observer import observer as observer_module
 from miniet.pb import rpc_pb2
+from miniet.tools.observer import ObserveError, Observer, plan_of, resources
+from miniet.tools.observer import observer as observer_module
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until

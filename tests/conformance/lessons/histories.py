@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from random import Random
 
 from miniet.common.units import KIB, MIB
-from miniet.explore.actions import PUT_BYTES_MAX, PUTS_MAX, READERS_MAX
-from miniet.explore.sandbox import QUOTA_BYTES
+from miniet.tools.explore.actions import PUT_BYTES_MAX, PUTS_MAX, READERS_MAX
+from miniet.tools.explore.sandbox import QUOTA_BYTES
 
 ACTION_COUNT = 16
 _REST_S = 300

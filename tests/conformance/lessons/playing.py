@@ -7,10 +7,10 @@ import re
 from collections import Counter
 from typing import NamedTuple
 
-from miniet.explore import actions
-from miniet.explore.fields import Fields
-from miniet.explore.lessons import LESSONS
 from miniet.memory.process import read_process
+from miniet.tools.explore import actions
+from miniet.tools.explore.fields import Fields
+from miniet.tools.explore.lessons import LESSONS
 from tests.conformance.lessons.replay import (
     EtcdSandbox,
     running_pages,

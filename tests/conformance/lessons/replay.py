@@ -19,16 +19,16 @@ from urllib.request import ProxyHandler, build_opener
 from miniet.common.units import MIB
 from miniet.embedded.cluster.cluster import Cluster
 from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
-from miniet.explore import actions, sandbox
-from miniet.explore.explorer import Explorer
-from miniet.explore.fields import Fields
-from miniet.explore.lessons import LESSONS
-from miniet.explore.sandbox import ROWS, Sandbox
 from miniet.memory.inspection.files import inspect_files
 from miniet.memory.inspection.selection import Selection
 from miniet.memory.predict.calibration import GIVEN_BACK_S
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
+from miniet.tools.explore import actions, sandbox
+from miniet.tools.explore.explorer import Explorer
+from miniet.tools.explore.fields import Fields
+from miniet.tools.explore.lessons import LESSONS
+from miniet.tools.explore.sandbox import ROWS, Sandbox
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
 

@@ -34,10 +34,6 @@ from miniet.client import ClientError
 from miniet.client.errors import CompactedError
 from miniet.client.slow import SlowClient
 from miniet.common.units import KIB, MIB
-from miniet.explore import actions
-from miniet.explore.fields import Fields
-from miniet.explore.lessons import LESSONS
-from miniet.explore.projection import project
 from miniet.memory.inspection.files import inspect_files
 from miniet.memory.inspection.selection import Selection
 from miniet.memory.process import read_process
@@ -48,6 +44,10 @@ from miniet.pb.rpc_pb2 import (
     HashResponse,
 )
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
+from miniet.tools.explore import actions
+from miniet.tools.explore.fields import Fields
+from miniet.tools.explore.lessons import LESSONS
+from miniet.tools.explore.projection import project
 from tests.conformance.lessons.playing import GC_TRACE, measure
 from tests.conformance.lessons.replay import EtcdSandbox, metric, untraced_explorer
 from tests.support.binaries import find_binary

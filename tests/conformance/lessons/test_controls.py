@@ -23,10 +23,10 @@ from miniet.client import ClientError
 from miniet.clock import ManualClock
 from miniet.common.units import MIB
 from miniet.engine.compactor import PeriodicCompactor
-from miniet.explore.projection import CONTROLS, Settings, project
 from miniet.memory.predict.simulation import write_seconds
 from miniet.memory.process import read_process
 from miniet.releases import DEFAULT_RELEASE
+from miniet.tools.explore.projection import CONTROLS, Settings, project
 from tests.conformance.lessons.replay import EtcdSandbox
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup

@@ -11,8 +11,8 @@ from statistics import mean, median
 
 import pytest
 
-from miniet.explore.actions import _ACTIONS
 from miniet.releases import CURRENT, DEFAULT_RELEASE
+from miniet.tools.explore.actions import _ACTIONS
 from tests.conformance.lessons.histories import history_of
 from tests.conformance.lessons.playing import on_etcd, on_page, without_page_outs
 from tests.conformance.lessons.scores import Score

@@ -9,9 +9,9 @@ from statistics import median
 
 import pytest
 
-from miniet.explore.lessons import LESSONS
 from miniet.memory.inspection import Inspection
 from miniet.releases import CURRENT, DEFAULT_RELEASE
+from miniet.tools.explore.lessons import LESSONS
 from tests.conformance.lessons.replay import replay
 from tests.support.binaries import find_binary
 

@@ -11,8 +11,8 @@ import pytest
 
 from miniet.common.units import KIB, MIB
 from miniet.errors import MinietError
-from miniet.explore.projection import CONTROLS, Settings, project
-from miniet.explore.projector import Projector
+from miniet.tools.explore.projection import CONTROLS, Settings, project
+from miniet.tools.explore.projector import Projector
 
 
 def points_of(settings):

@@ -8,12 +8,12 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.common.units import MIB
-from miniet.explore.lessons import LESSONS
-from miniet.explore.projection import project
-from miniet.lab import Options
-from miniet.lab.runner import Lab
-from miniet.lab.scenarios import case_study
 from miniet.memory.predict import predict_capture
+from miniet.tools.explore.lessons import LESSONS
+from miniet.tools.explore.projection import project
+from miniet.tools.lab import Options
+from miniet.tools.lab.runner import Lab
+from miniet.tools.lab.scenarios import case_study
 from tests.conformance.lessons.histories import history_of
 from tests.conformance.lessons.replay import BOXES, untraced_explorer
 

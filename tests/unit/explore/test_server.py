@@ -12,11 +12,11 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.common.keys import key_text
 from miniet.common.system import reserve_port
-from miniet.explore import readers, sandbox
-from miniet.explore.lessons import LESSONS
-from miniet.explore.projection import CONTROLS
-from miniet.explore.server import ExploreServer
 from miniet.pb import rpc_pb2
+from miniet.tools.explore import readers, sandbox
+from miniet.tools.explore.lessons import LESSONS
+from miniet.tools.explore.projection import CONTROLS
+from miniet.tools.explore.server import ExploreServer
 from tests.conformance.lessons.replay import untraced_explorer
 
 PUT = {"action": "put", "key": "foo", "size": "1"}

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from miniet.common.units import KIB, MIB
-from miniet.explore.explorer import exploring
 from miniet.memory.attribution import ROOT
+from miniet.tools.explore.explorer import exploring
 
 pytestmark = [pytest.mark.extended, pytest.mark.traced]
 

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.scenarios import backend
 from miniet.memory.process import ProcessMemory
+from miniet.tools.lab.scenarios import backend
 from tests.unit.lab.records import MIB, capture, column, variant
 
 # Stage, file, file when opened, in use, mapped, resident, peak, all in MiB: as of

@@ -7,7 +7,7 @@ import pytest
 
 from miniet.diagnosis.report.run import Variant
 from miniet.diagnosis.report.text import write
-from miniet.lab.scenarios import case_study
+from miniet.tools.lab.scenarios import case_study
 from tests.unit.lab.records import MIB, capture, column, live_heap, process, variant
 
 PUTS = 1000

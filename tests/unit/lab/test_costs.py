@@ -2,9 +2,9 @@
 
 import pytest
 
-from miniet.lab.costs import Cost, cost_columns, cost_of
 from miniet.memory.components import Component
 from miniet.memory.traced import Traced
+from miniet.tools.lab.costs import Cost, cost_columns, cost_of
 from tests.unit.lab.records import MIB, capture, live_heap, variant
 
 KEYS = 10_000

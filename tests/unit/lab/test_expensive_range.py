@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from miniet.lab.scenarios import expensive_range
+from miniet.tools.lab.scenarios import expensive_range
 from tests.unit.lab.records import MIB, capture, column, process, variant
 
 WHOLE = {"1 at once": 360, "2 at once": 560, "4 at once": 960, "8 at once": 1760}

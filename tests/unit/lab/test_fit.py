@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.lab.fit import fit
+from miniet.tools.lab.fit import fit
 
 ROWS = [(100, 0, 0), (20, 200, 0), (2, 10, 5_000), (50, 50, 50)]
 COSTS = (119_000, 28_000, 470)

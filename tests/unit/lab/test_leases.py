@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.costs import cost_of
-from miniet.lab.scenarios import leases
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
+from miniet.tools.lab.costs import cost_of
+from miniet.tools.lab.scenarios import leases
 from tests.unit.lab.records import capture, column, variant
 from tests.unit.lab.test_costs import traced
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from miniet.lab.errors import LabError
-from miniet.lab.machine import GIB, Need, describe
+from miniet.tools.lab.errors import LabError
+from miniet.tools.lab.machine import GIB, Need, describe
 from tests.support.proc import needs_proc
 
 HUGE = 1 << 60

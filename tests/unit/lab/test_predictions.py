@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.costs import cost_of
-from miniet.lab.record import Record
-from miniet.lab.scenarios import case_study
 from miniet.memory.components import Component
+from miniet.tools.lab.costs import cost_of
+from miniet.tools.lab.record import Record
+from miniet.tools.lab.scenarios import case_study
 from tests.unit.lab.records import MIB, capture, live_heap, process
 
 PREDICTIONS = {

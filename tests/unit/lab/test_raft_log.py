@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.scenarios import raft_log
 from miniet.memory.capture import Capture
+from miniet.tools.lab.scenarios import raft_log
 from tests.unit.lab.records import capture, column, live_heap, variant
 
 

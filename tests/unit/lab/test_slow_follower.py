@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from miniet.diagnosis.report.run import Stage, Variant
-from miniet.lab.scenarios import slow_follower
+from miniet.tools.lab.scenarios import slow_follower
 from tests.unit.lab.records import MIB, capture, live_heap, process, variant
 
 MISSED = (1_000, 10_000)

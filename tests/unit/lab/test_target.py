@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from miniet.lab.errors import LabError
-from miniet.lab.target import (
+from miniet.tools.lab.errors import LabError
+from miniet.tools.lab.target import (
     Binary,
     Embedded,
     Running,

@@ -4,10 +4,10 @@ from dataclasses import replace
 from typing import Any
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.scenarios import tree_index
-from miniet.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE, REVISIONS
 from miniet.memory.capture import Capture
 from miniet.memory.go_memory import GoMemory
+from miniet.tools.lab.scenarios import tree_index
+from miniet.tools.lab.scenarios.tree_index import HISTORY, MORE, ONE_MORE, REVISIONS
 from tests.unit.lab.records import capture, column, live_heap, variant
 from tests.unit.lab.test_costs import traced
 

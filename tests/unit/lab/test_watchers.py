@@ -4,9 +4,9 @@ from dataclasses import replace
 from typing import Any
 
 from miniet.diagnosis.report.run import Variant
-from miniet.lab.scenarios import watchers
-from miniet.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
 from miniet.memory.capture import Capture
+from miniet.tools.lab.scenarios import watchers
+from miniet.tools.lab.scenarios.watchers import BACKLOG, IDLE, TRACED
 from tests.unit.lab.records import MIB, capture, column, live_heap, process, variant
 from tests.unit.lab.test_costs import traced
 

@@ -1,0 +1,299 @@
+"""`Explorer`: what the page shows, and the actions that change it.
+
+Most reads keep the user's place in a lesson. After other actions, Resume replays the
+lesson up to the same step. Going to another lesson, or to a step that has not run yet,
+starts a new server.
+"""
+
+import gc
+import threading
+from collections import deque
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from miniet.common.directories import TemporaryDirectory
+from miniet.embedded.server import Server
+from miniet.errors import MinietError
+from miniet.memory.stacks import Lines
+from miniet.tools.explore import actions
+from miniet.tools.explore.fields import ActionError, Fields
+from miniet.tools.explore.lessons import LESSONS, Lesson
+from miniet.tools.explore.moments import (
+    Moment,
+    Scene,
+    describe_history,
+    describe_traced,
+)
+from miniet.tools.explore.sandbox import Sandbox, wait_until
+
+_HISTORY_MAX = 24
+_STEP_S_MAX = 20.0
+_FIRST_LESSON = next(iter(LESSONS))
+_OUTSIDE = "write by another client"
+_REJECTED = "rejected request"
+
+
+class Explorer:
+    """A started sandbox with its history. All methods are thread-safe."""
+
+    def __init__(self, sandbox: Sandbox) -> None:
+        self.sandbox = sandbox
+        self._lock = threading.Lock()
+        self._history: deque[Moment] = deque(maxlen=_HISTORY_MAX)
+        self._change_count = 0
+        self._lesson_name = _FIRST_LESSON
+        self._steps: list[Moment] = []  # the lesson's start, and each step done
+        self._earlier: Moment | None = None  # is shown in place of the newest moment
+        self._member = ""
+        self._empty: dict[str, Lines] = {}  # each member before the first action
+        self._begin_history()
+
+    def state(self) -> dict[str, Any]:
+        """Return everything that the page draws, as JSON values."""
+        with self._lock:
+            self._refresh(_OUTSIDE)
+            return self._describe()
+
+    def act(self, request: object) -> dict[str, Any]:
+        """Run an action, and return the new `state`.
+
+        Besides those of `actions`, there are:
+
+            lesson   begin one on a new server, and run it up to `step`
+            open     show a `step` of a `lesson`; begin it only if that has not run
+            reset    begin the same lesson again
+            next     run or show the next step
+            back     show the previous step
+            show     show a `row` of the history
+            select   show the structures of a `member`
+
+        Raises:
+            MinietError: the action is invalid, or the server has rejected it.
+        """
+        fields = Fields(request)
+        own = {
+            "lesson": self._choose_lesson,
+            "open": self._open,
+            "reset": lambda _: self._begin_lesson(0),
+            "next": self._next,
+            "back": self._back,
+            "show": self._show,
+            "select": self._select,
+        }
+        with self._lock:
+            with suppress(MinietError):  # even a failed server can be reset
+                self._refresh(_OUTSIDE)
+            own.get(fields.text("action"), self._experiment)(fields)
+            return self._describe()
+
+    def measure(self) -> dict[str, int]:
+        """Measure the newest moment with tracemalloc; return the bytes by component.
+
+        That takes as long as an action, so the page asks for it after it has drawn one.
+        """
+        with self._lock:
+            self._refresh(_OUTSIDE)
+            self._measure()
+            traced = self._history[-1].traced.get(self._member, {})
+            return {component: each["bytes"] for component, each in traced.items()}
+
+    def close(self) -> None:
+        """Stop the sandbox after the current action."""
+        with self._lock:
+            self.sandbox.stop()
+
+    @property
+    def _lesson(self) -> Lesson:
+        return LESSONS[self._lesson_name]
+
+    @property
+    def _shown(self) -> Moment:
+        return self._earlier or self._history[-1]
+
+    # ---- lessons
+
+    def _choose_lesson(self, fields: Fields) -> None:
+        name, position = _place(fields)
+        earlier, self._lesson_name = self._lesson_name, name
+        try:
+            self._begin_lesson(position)
+        except MinietError:
+            if not self.sandbox.running():  # such as a cluster on Windows
+                self._lesson_name = earlier
+                self._begin_lesson(0)
+            raise
+
+    def _open(self, fields: Fields) -> None:
+        name, position = _place(fields)
+        if name == self._lesson_name and position < len(self._steps):
+            self._view(self._steps[position])
+        else:
+            self._choose_lesson(fields)
+
+    def _begin_lesson(self, position: int) -> None:
+        self.sandbox.reset(self._lesson.process_count)
+        self._begin_history()
+        for _ in range(position):
+            self._run_step()
+
+    def _begin_history(self) -> None:
+        self.sandbox.settle()
+        scene = Scene.of(self.sandbox)
+        self._history.clear()
+        self._add("new server" if len(scene.members) == 1 else "new cluster", 0, scene)
+        self._steps, self._earlier = [self._history[-1]], None
+        self._member, self._empty = next(iter(scene.members)), {}
+
+    def _next(self, _: Fields) -> None:
+        position = self._shown.position
+        if position is None or position == len(self._lesson.steps):
+            raise ActionError("the lesson has ended; select a lesson to begin one")
+        if position + 1 < len(self._steps):
+            self._view(self._steps[position + 1])
+        elif self._history[-1].position is None:
+            self._begin_lesson(position + 1)
+        else:
+            self._run_step()
+
+    def _back(self, _: Fields) -> None:
+        if not (position := self._shown.position):
+            raise ActionError("there is no previous step")
+        self._view(self._steps[position - 1])
+
+    def _run_step(self) -> None:
+        position, sandbox = len(self._steps), self.sandbox
+        step = self._lesson.steps[position - 1]
+        self._measure_for_back()
+        try:
+            for number, each in enumerate(step.actions):
+                if number:  # etcd's RSS depends on the states in between
+                    sandbox.settle()
+                    Scene.of(sandbox)
+                self._run(Fields(each))
+        except MinietError:
+            self._record(_REJECTED, None)
+            raise
+        if is_reached := step.is_reached:
+            sandbox.settle()
+            wait_until(lambda: is_reached(Scene.of(sandbox)), _STEP_S_MAX)
+        self._record(step.button[0].lower() + step.button[1:], position)
+        self._history[-1].has_actions = bool(step.actions)
+        self._steps.append(self._history[-1])
+        self._view(self._history[-1])
+
+    # ---- other actions
+
+    def _experiment(self, fields: Fields) -> None:
+        paused_at = self.sandbox.paused_at
+        self._measure_for_back()
+        try:
+            summary = self._run(fields)
+        except MinietError:
+            # The server rejects some requests only when it applies their entries.
+            if self.sandbox.paused_at == paused_at:
+                self._refresh(_REJECTED)
+            else:  # a stepped put, whose entry is in the log already
+                self._record(_REJECTED, None)
+            raise
+        is_harmless = self._lesson.allows(fields.text("action"))
+        self._record(summary, self._history[-1].position if is_harmless else None)
+
+    def _run(self, fields: Fields) -> str:
+        summary = actions.run(self.sandbox, fields)
+        if fields.text("action") in ("put", "delete", "lease"):
+            self.sandbox.put_clients.clear()  # they would seem to be this write's
+        return summary
+
+    def _show(self, fields: Fields) -> None:
+        row = fields.integer("row", self._change_count, default=self._change_count)
+        moment = next((each for each in self._history if each.number == row), None)
+        if moment is None:
+            raise ActionError(f"row {row} is no longer in the history")
+        self._view(moment)
+
+    def _select(self, fields: Fields) -> None:
+        self._member = fields.choice("member", self._shown.scene.members)
+
+    def _view(self, moment: Moment) -> None:
+        self._earlier = None if moment is self._history[-1] else moment
+        if moment.position and (name := self._lesson.steps[moment.position - 1].member):
+            self._member = name
+
+    # ---- the history
+
+    def _refresh(self, cause: str) -> None:
+        """Update the newest moment; add one if `cause` has changed the raft log."""
+        scene, newest = Scene.of(self.sandbox), self._history[-1]
+        if not scene.has_requests_since(newest.scene):
+            newest.scene = scene
+            return
+        self._add(cause, None, scene)
+        if newest.text == cause and newest is not self._earlier:
+            del self._history[-2]
+
+    def _measure(self) -> None:
+        newest, traced = self._history[-1], {}
+        with suppress(MinietError):  # a member has just stopped
+            traced = self.sandbox.traced()
+        if newest is self._steps[0]:
+            self._empty = traced
+        newest.traced = {
+            name: describe_traced(traced.get(name, {}), self._empty.get(name))
+            for name in newest.scene.members
+        }
+
+    def _measure_for_back(self) -> None:
+        """Measure a lesson's step before an action ends it, unless the page has."""
+        if self._history[-1] is self._steps[-1] and not self._history[-1].traced:
+            self._measure()
+
+    def _record(self, summary: str, position: int | None) -> None:
+        self.sandbox.settle()
+        self._add(summary, position, Scene.of(self.sandbox))
+        self._earlier = None
+
+    def _add(self, text: str, position: int | None, scene: Scene) -> None:
+        before = self._history[-1].scene if self._history else None
+        self._change_count += 1
+        self._history.append(Moment(self._change_count, text, position, scene, before))
+
+    def _describe(self) -> dict[str, Any]:
+        return self._shown.describe(self._member) | {
+            "change_count": self._change_count,
+            "is_earlier": self._earlier is not None,
+            "is_put_paused": self.sandbox.paused_at is not None,
+            "has_processes": bool(self.sandbox.processes),
+            "endpoints": self.sandbox.endpoints,
+            "lesson": self._lesson_name,
+            "steps_done": len(self._steps) - 1,
+            "history": describe_history(self._history, self._member),
+        }
+
+
+def _place(fields: Fields) -> tuple[str, int]:
+    """Return the name of a lesson, and how many of its steps are done."""
+    name = fields.choice("lesson", LESSONS)
+    return name, fields.integer("step", len(LESSONS[name].steps), default=0)
+
+
+@contextmanager
+def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
+    """Run an explorer in a temporary directory, and delete that afterwards."""
+    _import_untraced()
+    if owns_process:
+        gc.freeze()  # the collection before each measurement can skip the modules
+    with TemporaryDirectory() as directory:
+        sandbox = Sandbox(Path(directory, "data"))
+        sandbox.start()
+        with closing(Explorer(sandbox)) as explorer:
+            yield explorer
+
+
+def _import_untraced() -> None:
+    """Run the server's lazy imports now: traced, they are slow and count as memory."""
+    with Server() as server:
+        server.client().put("key", "value")
+        server.inspect()
+        server.capture()

@@ -1,0 +1,130 @@
+"""`MemberViewer`: follows one member, and the memory of an etcd with its history."""
+
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any
+
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.server import Server
+from miniet.errors import MinietError
+from miniet.memory.inspection import Inspection
+from miniet.memory.inspection.files import inspect_files
+from miniet.memory.inspection.model import RaftLog
+from miniet.memory.inspection.selection import Selection
+from miniet.tools.explore.rss import Rss, RssModel
+
+
+@dataclass(frozen=True)
+class MemberView:
+    """One member at one moment."""
+
+    state: str
+    """`running`, `paused`, `down`, or `starting` while it waits for a quorum."""
+    inspection: Inspection
+    """Of its files, if it is down or starting."""
+    rss: Rss | None = None
+    response_bytes: int = 0
+    response_bytes_max: int = 0
+    snapshots_received: int = 0
+    sample_number: int = 0
+    """Where its graph continues: its last sample, or while it is down, the next."""
+    etcd_files: dict[str, int] = field(default_factory=dict)
+    """The used part of the last WAL segment, and the simulated sizes of etcd's `db`."""
+
+    @property
+    def log(self) -> RaftLog:
+        """The raft log, which only a snapshot file lacks."""
+        assert self.inspection.raft_log is not None
+        return self.inspection.raft_log
+
+    @cached_property
+    def document(self) -> dict[str, Any]:
+        """The inspection as JSON values."""
+        return self.inspection.to_json()
+
+
+class MemberViewer:
+    """Call `view` after every change, because etcd's RSS depends on all of them.
+
+    Args:
+        rows: the most items to list per structure.
+    """
+
+    def __init__(self, member: Server | Member, model: RssModel, rows: int) -> None:
+        self._member = member
+        self._rows = rows
+        self._model = model
+        self._view: MemberView | None = None
+        self._statistics: object = None  # when `_view` was taken
+
+    def note_restart(self) -> None:
+        """Note that the member has a new process."""
+        self._model.note_restart()
+        self._statistics = None
+
+    def note_idle(self, seconds: float) -> None:
+        """Note that the clock was moved, which changes no count."""
+        self._model.note_idle(seconds)
+        self._statistics = None
+
+    def view(self) -> MemberView:
+        """Return the member as it is now."""
+        member, view = self._member, self._view
+        if isinstance(member, Member) and member.is_paused and view is not None:
+            view, self._statistics = replace(view, state="paused"), None
+        elif isinstance(member, Member):
+            try:
+                view = self._running()
+            except MinietError:
+                state = "starting" if member.is_running else "down"
+                if view is None or view.state != state:
+                    selection = Selection.of(None, False, self._rows)
+                    found = inspect_files(member.data_dir, selection)
+                    number = view.sample_number + bool(view.rss) if view else 0
+                    files = view.etcd_files if view else {}
+                    view = MemberView(
+                        state, found, sample_number=number, etcd_files=files
+                    )
+        else:
+            view = self._running()
+        self._view = view
+        return view
+
+    def _running(self) -> MemberView:
+        """Inspect the member, unless its counts show that nothing has changed."""
+        statistics = self._member.statistics()
+        if self._view is not None and statistics == self._statistics:
+            return self._view
+        view, self._statistics = self._inspect(), statistics
+        return view
+
+    def _inspect(self) -> MemberView:
+        inspection = self._member.inspect(limit=self._rows)
+        statistics = self._member.statistics()
+        peers = statistics.network.peers
+        received = sum(each.snapshots_received_total for each in peers)
+        rss = self._model.step(statistics, inspection)
+        # Counts alone leave the mapped pages open, so the member reports these now.
+        mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
+        self._member._link().call("note_simulated", mapped_bytes)
+        size = replace(backend.size, etcd_bytes=mapped_bytes)
+        files = {"written_bytes": statistics.wal.tail_bytes}
+        if self._view and not all(each.is_committed for each in backend.records):
+            files = {**self._view.etcd_files, **files}  # the simulation has committed
+        else:
+            listed, reported = rss.db_bytes
+            reported = max(reported, backend.in_use_bytes + backend.free_bytes)
+            files |= {"db_bytes": max(listed, reported), "reported_bytes": reported}
+        files["in_use_bytes"] = backend.in_use_bytes
+        return MemberView(
+            "running",
+            replace(
+                inspection, backend=replace(backend, size=size, resident_bytes=None)
+            ),
+            rss,
+            statistics.requests.response_in_flight_bytes,
+            statistics.requests.response_in_flight_bytes_max,
+            received,
+            rss.samples[-1].number,
+            files,
+        )

@@ -1,0 +1,189 @@
+"""`Moment`: a row of the history, with all that the page needs to draw it again."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Self
+
+from miniet.memory.compare import line_growth
+from miniet.memory.stacks import Lines, with_source
+from miniet.tools.explore.members import MemberView
+from miniet.tools.explore.sandbox import Sandbox
+
+_OWN_ENTRIES = ("new leader", "publish member", "cluster version")
+"""Entries that members append without a client."""
+_LINES_MAX = 4
+_LINE_SHARE_MIN = 0.05
+"""A source line is listed from this share of its component's growth on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scene:
+    """The members and clients of a sandbox."""
+
+    members: Mapping[str, MemberView]
+    isolated: str | None
+    watch_clients: list[dict[str, Any]]
+    unread_range_count: int
+    paused_at: str | None
+    put_clients: list[dict[str, str]]
+
+    @classmethod
+    def of(cls, sandbox: Sandbox) -> Self:
+        """Read the sandbox."""
+        return cls(
+            {name: viewer.view() for name, viewer in sandbox.viewers.items()},
+            sandbox.isolated.name if sandbox.isolated else None,
+            [
+                {
+                    "number": number,
+                    "key": reader.key,
+                    "is_stalled": reader.is_stalled,
+                    "event_count": reader.event_count,
+                    "last_event": reader.last_event,
+                    "compact_revision": reader.compact_revision,
+                }
+                for number, reader in sorted(sandbox.watchers.items())
+            ],
+            len(sandbox.ranges),
+            sandbox.paused_at,
+            [dict(each) for each in sandbox.put_clients],
+        )
+
+    def has_requests_since(self, earlier: "Scene") -> bool:
+        """Return whether a log has a client's entry that `earlier` did not know."""
+        known = max(each.log.last_index for each in earlier.members.values())
+        return any(
+            entry.index > known and entry.kind not in _OWN_ENTRIES
+            for member in self.members.values()
+            for entry in member.log.entries
+        )
+
+    def describe_members(self) -> list[dict[str, Any]]:
+        """Return each member's log, role and progress as JSON values."""
+        logs = [each.log for each in self.members.values() if each.state == "running"]
+        leader = max(
+            (log for log in logs if log.role == "leader"),
+            key=lambda log: log.term,
+            default=None,
+        )
+        progress = (
+            {each.name: asdict(each) for each in leader.followers} if leader else {}
+        )
+        return [
+            {
+                "name": name,
+                "state": member.state,
+                "is_isolated": name == self.isolated,
+                "raft_log": member.document["raft_log"],
+                "progress": progress.get(name),
+                "leader_first_index": leader.first_index if leader else None,
+                "leader_last_index": leader.last_index if leader else None,
+                "snapshots_received": member.snapshots_received,
+                "etcd_files": member.etcd_files,
+            }
+            for name, member in self.members.items()
+        ]
+
+
+@dataclass(slots=True)
+class Moment:
+    """The sandbox after an action. The newest moment follows the action's effects."""
+
+    number: int
+    text: str
+    position: int | None
+    """Steps of the lesson that are done; None after an action that is not its own."""
+    scene: Scene
+    before: Scene | None
+    """What the action found; None for a new server."""
+    has_actions: bool = True
+    """False for a step of a lesson that sends nothing to the server."""
+    traced: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The result of `describe_traced` for each member that has been measured."""
+
+    def describe(self, name: str) -> dict[str, Any]:
+        """Return the drawing of one member as JSON values."""
+        scene, member = self.scene, self.scene.members[name]
+        before = self.before.members[name] if self.before else None
+        return {
+            "row": self.number,
+            "position": self.position,
+            "member": name,
+            "members": scene.describe_members(),
+            "inspection": member.document,
+            "rss": member.rss and member.rss.describe(),
+            "traced": self.traced.get(name),
+            "response_bytes": member.response_bytes,
+            "response_bytes_max": member.response_bytes_max,
+            "previous": before
+            and {
+                "state": before.state,
+                "inspection": before.document,
+                "response_bytes": before.response_bytes,
+                "rss_bytes": before.rss and before.rss.likely,
+            },
+            "watch_clients": scene.watch_clients,
+            "put_clients": scene.put_clients,
+            "unread_range_count": scene.unread_range_count,
+            "paused_at": scene.paused_at,
+        }
+
+    def describe_row(self, name: str, earlier: Self | None) -> dict[str, Any]:
+        """Return its row of the history, with one member's sizes and RSS.
+
+        Args:
+            earlier: the row before it, if that is still in the history.
+        """
+        member = self.scene.members[name]
+        start = earlier.scene if earlier else self.before
+        found = member.inspection
+        heap = {
+            "raft_log": member.log.size.miniet_bytes,
+            "index": found.index.size.miniet_bytes,
+            "leases": found.leases.size.miniet_bytes,
+            "watchers": found.watchers.size.miniet_bytes if found.watchers else 0,
+            "server": member.response_bytes,
+        }
+        if member.rss is None:  # these are the sizes of its files
+            heap = dict.fromkeys(heap, 0)
+        file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
+        since = start.members[name].sample_number if start else 0
+        return {
+            "row": self.number,
+            "text": self.text,
+            "sizes": heap | file,
+            "points": member.rss.points(since) if member.rss else [],
+        }
+
+
+def describe_history(moments: Iterable[Moment], name: str) -> list[dict[str, Any]]:
+    """Return the rows of one member. A step without actions joins the row before it."""
+    rows: list[Moment] = []
+    for moment in moments:
+        if moment.has_actions:
+            rows.append(moment)
+        elif rows:
+            rows[-1] = replace(rows[-1], scene=moment.scene)
+    pairs = zip([None, *rows], rows, strict=False)
+    return [row.describe_row(name, earlier) for earlier, row in pairs]
+
+
+def describe_traced(now: Lines, empty: Lines | None) -> dict[str, Any]:
+    """Return each component's traced bytes, and the lines that have grown most.
+
+    Args:
+        empty: the member without data, whose lines would hide a small structure's.
+    """
+    listed = {}
+    for component, lines in now.items():
+        grown = line_growth(empty[component] if empty else (), lines)
+        least = _LINE_SHARE_MIN * sum(max(each.bytes, 0) for each in grown)
+        listed[component] = tuple(e for e in grown if e.bytes > least)[:_LINES_MAX]
+    return {
+        component.value: {
+            "bytes": sum(each.bytes for each in now[component]),
+            "empty_bytes": sum(e.bytes for e in empty[component]) if empty else None,
+            "lines": [asdict(each) for each in lines],
+        }
+        for component, lines in with_source(listed).items()
+    }

@@ -1,0 +1,53 @@
+"""`Projector`: runs `project` in a child process, one JSON line for each graph.
+
+The explorer's own process is traced, which makes a simulation 20 times slower.
+"""
+
+import json
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+from dataclasses import asdict
+
+from miniet.embedded.hosting.launch import python_command
+from miniet.errors import MinietError
+from miniet.tools.explore.projection import Settings, project
+
+
+class Projector:
+    """Starts the process, which ends with its standard input. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._process = subprocess.Popen(
+            python_command("miniet.tools.explore.projector"),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            bufsize=1,
+            text=True,
+            start_new_session=True,  # Ctrl-C is for the parent
+        )
+
+    def project(self, settings: Settings) -> str:
+        """Return the graph as JSON text; raise `MinietError` without the process."""
+        requests, graphs = self._process.stdin, self._process.stdout
+        assert requests
+        assert graphs
+        with self._lock, suppress(BrokenPipeError):
+            requests.write(json.dumps(asdict(settings)) + "\n")
+            if graph := graphs.readline():
+                return graph
+        raise MinietError("the simulation has stopped; run miniet explore again")
+
+    def close(self) -> None:
+        """End the process."""
+        with self._lock, suppress(BrokenPipeError), self._process:
+            self._process.kill()
+
+
+if __name__ == "__main__":
+    for line in sys.stdin:
+        graph = project(Settings(**json.loads(line)), has_restart=True)
+        sys.stdout.write(json.dumps(graph) + "\n")
+        sys.stdout.flush()

@@ -1,0 +1,30 @@
+"""Build the bar charts that open an experiment's report."""
+
+from collections.abc import Iterable, Sequence
+
+from miniet.diagnosis.report.run import Chart, Series
+from miniet.tools.lab.costs import Cost
+
+PREDICTED = "etcd, predicted"
+
+
+def bar_charts(
+    title: str, categories: Iterable[str], series: Iterable[Series], note: str = ""
+) -> list[Chart]:
+    """Return a chart of sizes without the series that have no value; [] if none has."""
+    known = tuple(each for each in series if set(each.values) - {None})
+    if not known:
+        return []
+    return [Chart(title=title, categories=tuple(categories), series=known, note=note)]
+
+
+def cost_charts(title: str, rows: Sequence[tuple[str, Cost]]) -> list[Chart]:
+    """Return a chart with each named cost, measured and predicted."""
+    if not rows:
+        return []
+    costs = [cost for _, cost in rows]
+    series = (
+        Series(f"{costs[0].server}, measured", tuple(cost.measured for cost in costs)),
+        Series(PREDICTED, tuple(cost.predicted for cost in costs), is_predicted=True),
+    )
+    return bar_charts(title, (name for name, _ in rows), series)

@@ -1,0 +1,86 @@
+"""Describe the machine, and check that an experiment has enough memory and disk."""
+
+import os
+import platform
+import shutil
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from miniet.memory.available import available_memory_bytes
+from miniet.tools.lab.errors import LabError
+
+GIB = 1 << 30
+_MEMINFO = Path("/proc/meminfo")
+_CPUINFO = Path("/proc/cpuinfo")
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """The memory and disk that a scenario needs at its peak, for server and lab."""
+
+    memory_bytes: int
+    """Resident memory without the backend's pages, which the kernel can take back."""
+    disk_bytes: int
+    """WAL and backend, with the second copy that a defragmentation makes."""
+
+    def times(self, members: int) -> "Need":
+        """Return the need of so many members, which all hold the same."""
+        return Need(members * self.memory_bytes, members * self.disk_bytes)
+
+    def check(self) -> None:
+        """Check that this machine has enough memory and disk.
+
+        Raises:
+            LabError: too little memory is available, or too little disk is free.
+        """
+        available = available_memory_bytes()
+        if available is not None and available < self.memory_bytes:
+            raise LabError(
+                f"the experiment needs {_gib(self.memory_bytes)} of memory and "
+                f"{_gib(available)} is available; pass a smaller --scale"
+            )
+        folder = tempfile.gettempdir()
+        free = shutil.disk_usage(folder).free
+        if free < self.disk_bytes:
+            raise LabError(
+                f"the experiment needs {_gib(self.disk_bytes)} of disk and {folder} "
+                f"has {_gib(free)} free; pass a smaller --scale or set TMPDIR to a "
+                "larger disk"
+            )
+
+    def __str__(self) -> str:
+        return f"{_gib(self.memory_bytes)} of memory, {_gib(self.disk_bytes)} of disk"
+
+
+def describe() -> str:
+    """Return a line with system, processor, memory and Python version."""
+    parts = [platform.system(), platform.release(), _processor()]
+    if count := os.cpu_count():
+        parts.append(f"{count} CPUs")
+    if total := _meminfo("MemTotal"):
+        parts.append(f"{total / GIB:.0f} GiB")
+    parts.append(f"{platform.python_implementation()} {platform.python_version()}")
+    return ", ".join(part for part in parts if part)
+
+
+def _processor() -> str:
+    try:
+        lines = _CPUINFO.read_text().splitlines()
+    except OSError:
+        return platform.machine()
+    names = (line.partition(":")[2] for line in lines if line.startswith("model name"))
+    return next(names, platform.machine()).strip()
+
+
+def _meminfo(name: str) -> int | None:
+    try:
+        lines = _MEMINFO.read_text().splitlines()
+    except OSError:
+        return None
+    found = (line for line in lines if line.startswith(f"{name}:"))
+    return next((int(line.split()[1]) * 1024 for line in found), None)
+
+
+def _gib(size: int) -> str:
+    return f"{size / GIB:.1f} GiB"

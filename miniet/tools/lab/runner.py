@@ -1,0 +1,237 @@
+"""`Lab` and `run_scenario`: run a scenario's variants one after the other."""
+
+import math
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Protocol
+
+from miniet.clock import Clock, SystemClock
+from miniet.common.directories import TemporaryDirectory
+from miniet.common.units import counted
+from miniet.compat.deprecated import moved_attribute, renamed_arguments
+from miniet.diagnosis.report.labels import field_label
+from miniet.diagnosis.report.run import Chart, Run, Table, Variant
+from miniet.releases import ARTICLE_RELEASE
+from miniet.server.errors import StartError
+from miniet.tools.lab import machine
+from miniet.tools.lab.errors import LabError
+from miniet.tools.lab.figures import etcd_of, leaders
+from miniet.tools.lab.machine import Need
+from miniet.tools.lab.subject import Progress, Subject, SubjectContext
+from miniet.tools.lab.target import Embedded, Setup, Target
+
+PREFIX = "miniet-lab/"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Findings:
+    """The conclusions that a scenario draws from its measurements."""
+
+    verdict: Sequence[str]
+    """The answer, in at most three sentences, then paragraphs for the full report."""
+    tables: Sequence[Table] = ()
+    """The first is printed with the answer, so keep it small."""
+    not_shown: Sequence[str] = ()
+    charts: Sequence[Chart] = ()
+    """One or two pictures of the main answer."""
+
+
+class Scenario(Protocol):
+    """A module of `scenarios/`; the docstring of `miniet.tools.lab` says how to write it."""
+
+    NAME: str
+    QUESTION: str
+    DISTURBS: str
+    MEMBERS: int
+
+    def need(self, scale: float) -> Need:
+        """Return the memory and disk that the scenario needs for each member."""
+
+    def run(self, lab: "Lab") -> None:
+        """Run the workload on each variant's server and capture each stage."""
+
+    def explain(self, variants: Sequence[Variant]) -> Findings:
+        """Answer the scenario's question from the measurements."""
+
+
+class Silent:
+    """A `Progress` that shows nothing."""
+
+    def begin(self, text: str, total: int | None) -> None:
+        """Show nothing."""
+
+    def advance(self, steps: int) -> None:
+        """Show nothing."""
+
+    def tell(self, paragraph: str) -> None:
+        """Show nothing."""
+
+
+@renamed_arguments(profile="emulate")
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The options of an experiment."""
+
+    target: Target = field(default_factory=Embedded)
+    scale: float = 1.0
+    """Size of the load; 1 is the scenario's normal size."""
+    emulate: str = ARTICLE_RELEASE
+    """miniet's --emulate for variants that do not set their own."""
+    members: int = 0
+    """Members of each cluster; 0 for the scenario's own number."""
+    idle_s: float = 0.0
+    """Seconds without load at the end, to measure memory returned to the OS."""
+    progress: Progress = field(default_factory=Silent)
+    clock: Clock = field(default_factory=SystemClock)
+    command: str = ""
+    """The command that repeats the experiment."""
+
+    profile = moved_attribute("profile", "emulate")
+
+
+class Lab:
+    """Gives a scenario its servers, and collects the variants."""
+
+    def __init__(self, options: Options, members: int = 1) -> None:
+        self.members = members
+        self.scale = options.scale
+        self.idle_s = options.idle_s
+        self.is_own_server = options.target.is_own
+        self.variants: list[Variant] = []
+        self.left_out: list[str] = []
+        self._options = options
+        self.running = ExitStack()
+        """The current variant's server, its directory, and its client."""
+
+    def scaled(self, count: int, at_least: int = 1) -> int:
+        """Return a count of the load, multiplied by the scale that the user chose."""
+        return max(round(count * self.scale), at_least)
+
+    def subjects(self, setups: Sequence[Setup]) -> Iterator[Subject]:
+        """Yield a server for each setup; it is new if the target starts servers.
+
+        A setup that the target does not support is skipped, and the report says why.
+        """
+        for asked in setups:
+            setup = replace(asked, members=self.members)
+            reason = self._options.target.refusal(setup)
+            if not reason:
+                try:
+                    subject = self._start(setup)
+                except (LabError, StartError) as error:
+                    if setup.is_plain:
+                        raise
+                    reason = str(error)  # perhaps this release lacks a flag
+            if reason:
+                reason = reason.rstrip(".")
+                self.left_out.append(f"Variant {setup.name} was skipped: {reason}.")
+                continue
+            yield subject
+            self.variants += subject.variants()
+            self.close()
+
+    def tell(self, paragraphs: Iterable[str]) -> None:
+        """Show what is known already, before the other variants have run."""
+        for paragraph in paragraphs:
+            self._options.progress.tell(paragraph)
+
+    def close(self) -> None:
+        """Stop the current server, if there is one, and remove its files."""
+        self.running.close()
+
+    def _start(self, setup: Setup) -> Subject:
+        options = self._options
+        options.progress.begin(f"{setup.name}: starting", None)
+        prefix = "" if self.is_own_server else f"{PREFIX}{time.time_ns():x}/"
+        context = SubjectContext(options.clock, options.progress, prefix.encode())
+        enter = self.running.enter_context
+        directory = enter(TemporaryDirectory())
+        target = options.target
+        servers = enter(target.start(setup, options.emulate, Path(directory)))
+        return enter(Subject(setup, servers, context))
+
+
+def run_scenario(scenario: Scenario, options: Options) -> Run:
+    """Run an experiment and return its results.
+
+    Raises:
+        LabError: the machine is too small, the scale is not above 0, the idle time is
+            negative, or several members are requested with a running server.
+        StartError: a server does not start.
+        ClientError: a server rejected a request.
+    """
+    if not 0 < options.scale < math.inf:
+        raise LabError(f"--scale must be greater than 0, not {options.scale:g}")
+    if not 0 <= options.idle_s < math.inf:
+        raise LabError(f"--idle must be 0 or more, not {options.idle_s:g} s")
+    members = options.members or scenario.MEMBERS
+    if members > 1 and not options.target.is_own:
+        raise LabError(
+            "an experiment with several members cannot use a running server; pass "
+            "--target=embedded or the path of an etcd binary"
+        )
+    scenario.need(options.scale).times(members).check()
+    lab = Lab(options, members)
+    with lab.running:
+        scenario.run(lab)
+    findings = scenario.explain(lab.variants)
+    return Run(
+        scenario=scenario.NAME,
+        question=scenario.QUESTION,
+        command=options.command,
+        target=_target_text(lab.variants),
+        time_s=options.clock.unix_s(),
+        machine=machine.describe(),
+        variants=tuple(lab.variants),
+        tables=tuple(findings.tables),
+        charts=tuple(findings.charts),
+        verdict=(*findings.verdict, " ".join(_sources(lab, findings))),
+        not_shown=(*findings.not_shown, *lab.left_out, *_unseen(lab.variants)),
+    )
+
+
+def _target_text(variants: Sequence[Variant]) -> str:
+    products = dict.fromkeys(
+        stage.capture.product for variant in variants for stage in variant.stages
+    )
+    return ", ".join(products) or "nothing"
+
+
+def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
+    """Say what was measured, what the predictions are for, and what did not run."""
+    cluster = f" with {lab.members} members" if lab.members > 1 else ""
+    yield f"Measured on {_target_text(lab.variants)}{cluster}."
+    if not lab.is_own_server:
+        yield "Totals include this server's other data."
+    headings = (heading for table in findings.tables for heading in table.columns)
+    if any("derived" in text for text in (*findings.verdict, *headings)):
+        yield "Derived figures follow from the load, the flags and the WAL."
+    predicted = [
+        v for v in leaders(lab.variants) if any(s.prediction for s in v.stages)
+    ]
+    if predicted:
+        first = etcd_of(predicted[0])
+        others = (v for v in predicted if etcd_of(v) != first)
+        rest = "".join(f'; in variant "{v.name}", for {etcd_of(v)}' for v in others)
+        yield f"Predictions are for {first}{rest}."
+    if lab.left_out:
+        yield f"Skipped {counted(len(lab.left_out), 'variant')}; the report says why."
+
+
+def _unseen(variants: Sequence[Variant]) -> Iterator[str]:
+    """Say which counts of the servers were estimated, and which are missing."""
+    captures = [stage.capture for variant in variants for stage in variant.stages]
+    estimated: dict[str, dict[str, None]] = {}
+    for capture in captures:
+        for name, basis in capture.estimated.items():
+            estimated.setdefault(basis, {})[field_label(name)] = None
+    for basis, names in estimated.items():
+        yield f"Estimated from {basis}: {', '.join(names)}."
+    unseen = dict.fromkeys(
+        field_label(name) for capture in captures for name in capture.unseen
+    )
+    if unseen:
+        yield f"Not reported by etcd: {', '.join(unseen)}."

@@ -1,0 +1,309 @@
+"""`Subject`: put load on the servers of a variant, and read them stage by stage."""
+
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import islice
+from types import TracebackType
+from typing import Protocol, Self
+
+from miniet.client import ClientError, EtcdClient
+from miniet.clock import Clock
+from miniet.compat.deprecated import warn
+from miniet.diagnosis.report.labels import stage_label
+from miniet.diagnosis.report.run import Variant
+from miniet.memory.capture import Capture
+from miniet.memory.timeline import Timeline
+from miniet.tools.lab.record import Record
+from miniet.tools.lab.target import Server, Servers, Setup
+
+SETTLE_S = 0.25
+"""Wait before a stage is read. The backend commits every 100 ms, and miniet reports
+the new file size one interval later."""
+TXN_PUTS = 100
+"""Puts in one txn while loading; by default a server takes up to 128."""
+_POINT_PERIOD_S = 0.5
+_TRACED_POINT_PERIOD_S = 3.0
+"""Reading a traced server takes seconds: it forks, and the child reads every block."""
+_POINTS_MAX = 120
+
+
+class Progress(Protocol):
+    """Shows the progress of long work, and first answers."""
+
+    def begin(self, text: str, total: int | None) -> None:
+        """Begin a piece of work with `total` steps; None if the number is not known."""
+
+    def advance(self, steps: int) -> None:
+        """Count `steps` more steps as done."""
+
+    def tell(self, paragraph: str) -> None:
+        """Show a sentence of the answer that is known already."""
+
+
+@dataclass(frozen=True, slots=True)
+class SubjectContext:
+    """The parts of the lab that a subject uses."""
+
+    clock: Clock
+    progress: Progress
+    prefix: bytes
+    """Prefix of all keys on a server that others use; the subject deletes these keys at
+    the end. Empty on the lab's own servers."""
+
+
+class Subject:
+    """One cluster under one load; most often it has a single member.
+
+    The load goes to the member that leads at the start. Every stage reads each member
+    that runs.
+
+    members: the first leader, then the others. The subject does not stop them.
+    """
+
+    def __init__(self, setup: Setup, servers: Servers, context: SubjectContext) -> None:
+        self.name = setup.name
+        leader = servers.leader
+        others = [member for member in servers.members if member is not leader]
+        self.members = (leader, *others)
+        self._servers = servers
+        self._context = context
+        self._records = [Record(member, context.prefix) for member in self.members]
+        self._connections = ExitStack()
+        self._has_timeline = setup.has_timeline
+        self._samples: list[Capture] = []
+        self._timeline = Timeline(
+            self.read,
+            context.clock,
+            period_s=_TRACED_POINT_PERIOD_S if setup.is_traced else _POINT_PERIOD_S,
+            points_max=_POINTS_MAX,
+        )
+
+    def __enter__(self) -> Self:
+        self.client = self.connect()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        try:
+            if prefix := self._context.prefix:
+                # The range ends at the first key after all keys with the prefix.
+                self.client.delete(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
+        except ClientError:
+            # An earlier error says more than this one.
+            if error is None:
+                raise
+        finally:
+            self._connections.close()
+
+    def connect(self) -> EtcdClient:
+        """Open another connection; the subject closes it at its end."""
+        return self._connections.enter_context(EtcdClient(self.members[0].endpoint))
+
+    def key(self, name: str) -> bytes:
+        """Return a key with the subject's prefix and `name`."""
+        return self._context.prefix + name.encode()
+
+    def put_all(
+        self,
+        pairs: Iterable[tuple[bytes, bytes]],
+        *,
+        total: int | None = None,
+        in_flight: int = 16,
+        text: str = "putting",
+    ) -> int:
+        """Write each pair with its own put, and return the last revision.
+
+        Args:
+            total: number of pairs, to show the progress.
+        """
+        self.begin(text, total)
+        return self.put_more(pairs, in_flight=in_flight)
+
+    def begin(self, text: str, total: int | None = None) -> None:
+        """Show the progress of new work with `total` steps, such as puts."""
+        self._context.progress.begin(f"{self.name}: {text}", total)
+
+    def put_more(
+        self, pairs: Iterable[tuple[bytes, bytes]], *, in_flight: int = 16
+    ) -> int:
+        """Like `put_all`, as part of the work that `begin` announced."""
+        return self.client.put_all(pairs, in_flight=in_flight, on_put=self._advance)
+
+    def put_together(
+        self,
+        pairs: Iterable[tuple[bytes, bytes]],
+        *,
+        total: int | None = None,
+        text: str = "putting",
+    ) -> int:
+        """Write pairs in txns of 100, and return the last revision.
+
+        A key must not occur twice within 100 pairs.
+        """
+        self.begin(text, total)
+        revision = 0
+        for batch in _batches(iter(pairs)):
+            revision = self.client.put_together(batch)
+            self._advance(len(batch))
+        return revision
+
+    def each(self, items: Iterable[int], text: str) -> Iterator[int]:
+        """Yield the items; show the progress and take captures for the timeline."""
+        items = list(items)
+        self.begin(text, len(items))
+        for item in items:
+            yield item
+            self._advance()
+
+    def compact(self) -> int:
+        """Compact at the current revision; return it when the compaction is done."""
+        revision = self.revision()
+        self.rest(revision)
+        return revision
+
+    def revision(self) -> int:
+        """Return the revision of the last change."""
+        return int(self.client.status().header.revision)
+
+    def rest(self, revision: int) -> None:
+        """Empty Go's backend buffers, so that small structures can be measured.
+
+        The buffers point to the pairs of the last batches, up to 10,000, until a commit
+        without puts. A compaction makes such a commit.
+
+        Args:
+            revision: revision to compact at. A revision from before the last load drops
+                next to nothing.
+        """
+        self._work("compacting", lambda: self.client.compact(revision))
+
+    def defragment(self) -> None:
+        """Defragment each member's backend, which gives its free pages back."""
+        self._work("defragmenting", self.client.defragment)
+        for member in self.members[1:]:
+            with EtcdClient(member.endpoint) as client:
+                client.defragment()
+
+    def restart(self) -> None:
+        """Restart all members on their data, and connect again.
+
+        Raises:
+            LabError: the server is not the lab's own.
+            StartError: a member does not start.
+        """
+        self._connections.close()
+        self._work("restarting", self._servers.restart)
+        self.client = self.connect()
+        for record in self._records:
+            record.note_restart()
+
+    def idle(self, seconds: float, text: str = "waiting") -> None:
+        """Put no load on the server for a time; only the timeline reads it."""
+        whole = max(round(seconds), 1)
+        for _ in self.each(range(whole), text):
+            time.sleep(seconds / whole)
+
+    def read(
+        self, label: str = "", *, collect: bool = False, new_peak: bool = False
+    ) -> Capture:
+        """Read the first member without making a stage.
+
+        Args:
+            new_peak: reset the peak of the resident memory, if the system allows it.
+        """
+        capture = self._records[0].read(label, collect=collect, new_peak=new_peak)
+        if new_peak:
+            self._samples.append(capture)  # the only record of the previous peak
+        return capture
+
+    def sample(self) -> Capture:
+        """Add a capture of the first member to the timeline, which keeps it."""
+        self._samples.append(self.read())
+        return self._samples[-1]
+
+    def stage(
+        self,
+        name: str,
+        *,
+        collect: bool = False,
+        new_peak: bool = False,
+        idle_s: float = 0.0,
+        settle: bool = True,
+        members: Collection[Server] | None = None,
+        known: Mapping[str, int] | None = None,
+    ) -> Capture:
+        """Read everything at the end of a stage.
+
+        Args:
+            name: what was done in the stage, as a participle: `loaded`.
+            collect: force a garbage collection in a real etcd, to see its live heap.
+                Later stages then do not show the garbage of this stage.
+            new_peak: reset the peak of the resident memory right after.
+            idle_s: seconds without load right before.
+            settle: wait until the backend has committed all puts.
+            members: members to read, if they run; None for all.
+            known: counts that follow from the load. They replace counts that are
+                estimated or that a real etcd does not show.
+        Returns:
+            the capture of the first member.
+        """
+        self.begin(stage_label(name))
+        if settle:
+            time.sleep(SETTLE_S)
+        captures = []
+        for record in self._records:
+            is_asked = members is None or record.server in members
+            if is_asked and record.server.is_running:
+                capture = record.read(name, collect=collect, new_peak=new_peak)
+                captures.append(record.add(capture, known or {}, idle_s))
+        return captures[0]
+
+    def variant(self) -> Variant:
+        """Deprecated: use `variants`."""
+        warn("Subject.variant", "use variants")
+        return self.variants()[0]
+
+    def variants(self) -> Sequence[Variant]:
+        """Return a variant for each member that was read; the first has a timeline.
+
+        A single member has the name of the setup.
+        """
+        captures = [*self._samples, *(each.capture for each in self._timeline.points)]
+        timeline = tuple(sorted(captures, key=lambda capture: capture.time_s))
+        if len(self.members) == 1:
+            stages = tuple(self._records[0].stages)
+            return [Variant(name=self.name, stages=stages, timeline=timeline)]
+        return [
+            Variant(
+                name=f"{self.name}, {record.server.name}",
+                member=record.server.name,
+                stages=tuple(record.stages),
+                timeline=() if number else timeline,
+            )
+            for number, record in enumerate(self._records)
+            if record.stages
+        ]
+
+    def _advance(self, steps: int = 1) -> None:
+        self._context.progress.advance(steps)
+        if self._has_timeline:
+            self._timeline.step()
+
+    def _work(self, text: str, work: Callable[[], None]) -> None:
+        self.begin(text)
+        if self._has_timeline:
+            self.sample()
+        work()
+
+
+def _batches(
+    pairs: Iterator[tuple[bytes, bytes]],
+) -> Iterator[list[tuple[bytes, bytes]]]:
+    while batch := list(islice(pairs, TXN_PUTS)):
+        yield batch

@@ -1,0 +1,285 @@
+"""`Target`: where an experiment runs, on its own servers or on a running server."""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import Protocol
+
+from miniet.client import ClientError
+from miniet.client.endpoint import has_scheme
+from miniet.common.compiled import INTERPRETED_VARIABLE
+from miniet.compat.deprecated import moved_attribute, renamed_arguments
+from miniet.embedded.cluster.cluster import Cluster
+from miniet.releases import Release, release_of
+from miniet.tools.lab.errors import LabError
+
+CATCH_UP_FLAG = "--snapshot-catchup-entries"
+"""Flag for the entries that a cut leaves in the raft log. Older releases have another
+name for it."""
+BYTE_LIMIT_FLAG = "--max-raft-log-bytes"
+"""A flag that only miniet has."""
+_OPTIONAL_FLAGS = (
+    "--unsafe-no-fsync",
+    "--enable-pprof",
+    "--logger=zap",
+    "--log-level=error",
+)
+_CRASH_S_MAX = 1.0
+"""Longest wait for the end of a member that has failed to answer."""
+
+
+@renamed_arguments(profile="emulate")
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """The settings for the server of a variant."""
+
+    name: str
+    flags: Sequence[str] = ()
+    """Flags that `miniet serve` and etcd both have, as `--snapshot-count=500`, with the
+    names of the newest release."""
+    emulate: str = ""
+    """miniet's --emulate; empty for that in the lab's options."""
+    members: int = field(default=1, kw_only=True)
+    """Members of the cluster; the lab sets it."""
+    is_traced: bool = field(default=False, kw_only=True)
+    """Whether to trace Python's memory, which makes puts much slower."""
+    has_timeline: bool = field(default=True, kw_only=True)
+    """Whether to take captures between the stages."""
+
+    profile = moved_attribute("profile", "emulate")
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the variant can run on any server."""
+        return not self.flags and not self.emulate
+
+
+class Server(Protocol):
+    """One member of the cluster under load."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def endpoint(self) -> str: ...
+
+    @property
+    def pid(self) -> int | None:
+        """Process id; None if it is not known or on another machine."""
+
+    @property
+    def is_running(self) -> bool: ...
+
+    def stop(self) -> None:
+        """Stop this member; the others go on."""
+
+    @renamed_arguments(profile="emulate")
+    def start(self) -> None:
+        """Start this member again on its data."""
+
+
+class Servers(Protocol):
+    """The cluster under load; it may have a single member."""
+
+    @property
+    def members(self) -> Sequence[Server]: ...
+
+    @property
+    def leader(self) -> Server: ...
+
+    def restart(self) -> None:
+        """Stop all members and start them again on their data."""
+
+
+class Target(Protocol):
+    """Provides the servers of an experiment."""
+
+    is_own: bool
+    """Whether the lab starts its own server for every variant."""
+
+    def refusal(self, setup: Setup) -> str:
+        """Return why the target does not support a setup; empty if it does."""
+
+    @renamed_arguments(profile="emulate")
+    def start(
+        self, setup: Setup, emulate: str, directory: Path
+    ) -> AbstractContextManager[Servers]:
+        """Start a cluster, or return the server that runs already.
+
+        Raises:
+            StartError: a member does not start.
+        """
+
+
+class Embedded:
+    """Runs `miniet serve` as a child process for every member of every variant.
+
+    The server does not wait for the disk (--unsafe-no-fsync). The experiment takes less
+    time, and the memory is the same.
+    """
+
+    is_own = True
+
+    def refusal(self, setup: Setup) -> str:
+        return ""
+
+    @renamed_arguments(profile="emulate")
+    def start(
+        self, setup: Setup, emulate: str, directory: Path
+    ) -> AbstractContextManager[Servers]:
+        flags = ["--unsafe-no-fsync", *setup.flags]
+        if setup.is_traced:
+            flags.append("--memory-trace")
+        cluster = Cluster(
+            setup.members,
+            directory,
+            emulate=setup.emulate or emulate,
+            flags=flags,
+            # Tracing needs Python's frames, which compiled code does not have.
+            environment={INTERPRETED_VARIABLE: "1"},
+            has_gates=False,
+        )
+        return _watched(cluster)
+
+
+class Binary:
+    """Runs a real etcd as a child process for every member of every variant.
+
+    It enables heap profiles and, if the binary supports that, disables fsync.
+    """
+
+    is_own = True
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def refusal(self, setup: Setup) -> str:
+        if setup.emulate:
+            return f"--emulate={setup.emulate} applies only to miniet"
+        if any(flag.startswith(BYTE_LIMIT_FLAG) for flag in setup.flags):
+            return f"{BYTE_LIMIT_FLAG} applies only to miniet"
+        release = self._release
+        needs_flag = any(flag.startswith(CATCH_UP_FLAG) for flag in setup.flags)
+        if needs_flag and release is not None and not release.catch_up_flag:
+            return f"etcd {release.name} has no {CATCH_UP_FLAG} flag"
+        return ""
+
+    @renamed_arguments(profile="emulate")
+    def start(
+        self, setup: Setup, emulate: str, directory: Path
+    ) -> AbstractContextManager[Servers]:
+        cluster = Cluster(
+            setup.members,
+            directory,
+            flags=(*self._optional_flags, *self.own_flags(setup)),
+            command=(self._path,),
+            has_gates=False,
+        )
+        return _watched(cluster)
+
+    def own_flags(self, setup: Setup) -> Sequence[str]:
+        """Return the flags of a setup with the names that they have in this release."""
+        return [self._own(flag) for flag in setup.flags]
+
+    @cached_property
+    def _optional_flags(self) -> list[str]:
+        """The optional flags that the binary accepts; its --help omits some."""
+        return [flag for flag in _OPTIONAL_FLAGS if not self._version(flag).returncode]
+
+    def _version(self, *flags: str) -> subprocess.CompletedProcess[str]:
+        command = [self._path, "--version", *flags]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    @cached_property
+    def _release(self) -> Release | None:
+        """The release that the program reports; None if it reports none."""
+        found = re.match(r"etcd Version: (\S+)", self._version().stdout)
+        return None if found is None else release_of(found[1])
+
+    def _own(self, flag: str) -> str:
+        name, equals, value = flag.partition("=")
+        if name != CATCH_UP_FLAG or self._release is None:
+            return flag
+        return f"--{self._release.catch_up_flag}{equals}{value}"
+
+
+class Running:
+    """A server that runs already, miniet or a real etcd, and that others may use."""
+
+    is_own = False
+
+    def __init__(self, endpoint: str, pid: int | None) -> None:
+        self._server = RunningServer(endpoint, pid)
+
+    def refusal(self, setup: Setup) -> str:
+        if setup.is_plain:
+            return ""
+        return f"{setup.name} needs flags that cannot be set on a running server"
+
+    @renamed_arguments(profile="emulate")
+    def start(
+        self, setup: Setup, emulate: str, directory: Path
+    ) -> AbstractContextManager[Servers]:
+        return nullcontext(self._server)
+
+
+class RunningServer:
+    """The server of `Running`; the lab neither stops nor starts it."""
+
+    name = ""
+    is_running = True
+
+    def __init__(self, endpoint: str, pid: int | None) -> None:
+        self.endpoint = endpoint
+        self.pid = pid
+        self.leader = self
+        self.members = (self,)
+
+    def restart(self) -> None:
+        raise LabError("the lab cannot restart a server that it did not start")
+
+    start = stop = restart
+
+
+@contextmanager
+def _watched(cluster: Cluster) -> Iterator[Cluster]:
+    """Run a cluster; if a member ends under the load, raise its last words.
+
+    They say more than the client's error.
+    """
+    with cluster:
+        try:
+            yield cluster
+        except ClientError as error:
+            for member in cluster.members:
+                if member.has_crashed(_CRASH_S_MAX):
+                    raise LabError(f"{member.name} is {member.state}") from error
+            raise
+
+
+def target_of(text: str, pid: int | None = None) -> Target:
+    """Return the target for `--target`: `embedded`, the path of etcd, or an endpoint.
+
+    Raises:
+        LabError: there is no such program, or `pid` is given without an endpoint.
+    """
+    if text == "embedded" or (os.sep in text.rstrip("/") and not has_scheme(text)):
+        if pid is not None:
+            raise LabError(
+                "--pid requires --target to be the endpoint of a running server"
+            )
+        if text == "embedded":
+            return Embedded()
+        path = shutil.which(text)
+        if path is None:
+            raise LabError(
+                f"{text} is not executable; pass the path of an etcd binary as --target"
+            )
+        return Binary(path)
+    return Running(text, pid)
