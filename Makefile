@@ -78,8 +78,9 @@ COPY_SOURCE := tar -cf - --exclude=__pycache__ miniet setup.py pyproject.toml RE
 	| tar -xf - -C
 # The tests of the compiled modules, and of the API that they serve.
 COMPILED_SUITES := \
-	$(addprefix tests/unit/,auth backend engine inspection lease mvcc peer raft server \
-		wal watch wire test_compiled.py test_containers.py test_decoders.py test_steps.py) \
+	$(addprefix tests/unit/,auth backend engine lease memory/inspection mvcc peer raft \
+		server wal watch wire common/test_compiled.py common/test_steps.py \
+		test_containers.py test_decoders.py) \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \

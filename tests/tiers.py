@@ -46,17 +46,17 @@ EXTENDED_SUITES = (
     "tests/simulation/test_simulation.py",
     "tests/soak/",
     "tests/unit/backend/test_model.py",
-    "tests/unit/doctor/test_batches.py",
-    "tests/unit/evidence/test_key_walk.py::test_small_pages_",
-    "tests/unit/explore/test_projection.py",
+    "tests/unit/diagnosis/doctor/test_batches.py",
+    "tests/unit/diagnosis/evidence/test_key_walk.py::test_small_pages_",
+    "tests/unit/tools/explore/test_projection.py",
     "tests/unit/memory/test_prefixes.py::test_million_",
-    "tests/unit/predict/test_workload_limit.py::test_another_stage_",
-    "tests/unit/report/test_plot.py",
+    "tests/unit/memory/predict/test_workload_limit.py::test_another_stage_",
+    "tests/unit/diagnosis/report/test_plot.py",
     "tests/unit/testing/test_check_cache.py",
     "tests/unit/trace/test_key_shapes.py::test_shapes_have_the_true_counts",
     "tests/unit/trace/test_key_table.py::test_each_cell_is_true",
     "tests/unit/trace/test_key_table.py::test_key_that_becomes_hot_late_",
-    "tests/unit/view/test_membership.py",
+    "tests/unit/diagnosis/view/test_membership.py",
 )
 """Their tests have the marker `extended`."""
 NEWEST_PYTHON_SUITES = (

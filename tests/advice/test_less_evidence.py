@@ -24,7 +24,7 @@ from tests.support.ablation.rules import DEMAND, violations
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import RealEtcd
-from tests.unit.doctor.members import page
+from tests.unit.diagnosis.doctor.members import page
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(600)]
 

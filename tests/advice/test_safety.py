@@ -17,7 +17,7 @@ from tests.advice.patient import Patient
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
-from tests.unit.doctor.members import first, read
+from tests.unit.diagnosis.doctor.members import first, read
 
 TOOLS = [("etcd", "3.5"), ("etcd", "3.6"), ("etcdctl", "3.4")]
 pytestmark = [

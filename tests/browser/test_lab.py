@@ -7,8 +7,8 @@ import pytest
 import miniet
 from miniet.diagnosis.report import html
 from miniet.diagnosis.report.run import Chart, Mark, Series
-from tests.unit.lab.records import capture, process, variant
-from tests.unit.report.records import run
+from tests.unit.diagnosis.report.records import run
+from tests.unit.tools.lab.records import capture, process, variant
 
 expect = pytest.importorskip("playwright.sync_api").expect
 

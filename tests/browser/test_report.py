@@ -28,8 +28,8 @@ from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
 from tests.support.view import viewing
-from tests.unit.doctor.members import scraped
-from tests.unit.report.records import run
+from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.report.records import run
 
 expect = pytest.importorskip("playwright.sync_api").expect
 

@@ -35,8 +35,8 @@ from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
 from benchmarks.workloads.http2 import CallError
 from miniet.diagnosis.doctor.finding import Confidence, by_hand
-from tests.unit.doctor.members import scraped
-from tests.unit.doctor.test_restarts import SHORT_LOG, written
+from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.doctor.test_restarts import SHORT_LOG, written
 
 HEALTHY = Truth({}, {})
 TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})

@@ -26,8 +26,8 @@ from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import Files
-from tests.unit.evidence.bundles import pack
-from tests.unit.evidence.texts import LOG, TEXT_LOG, line
+from tests.unit.diagnosis.evidence.bundles import pack
+from tests.unit.diagnosis.evidence.texts import LOG, TEXT_LOG, line
 
 BINARY = find_binary("etcd", "3.6") or ETCD
 GIB = 1024 * MIB

@@ -8,7 +8,7 @@ import pytest
 from miniet.diagnosis.doctor.diagnosis import diagnose
 from miniet.diagnosis.evidence import collect
 from tests.conformance.commands.test_lost_files import stopped_member
-from tests.unit.evidence.bundles import pack
+from tests.unit.diagnosis.evidence.bundles import pack
 
 pytestmark = pytest.mark.etcd
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from miniet import Server
-from tests.unit.evidence.bundles import pack
+from tests.unit.diagnosis.evidence.bundles import pack
 
 pytestmark = pytest.mark.extended
 

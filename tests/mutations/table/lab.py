@@ -4,7 +4,7 @@ from functools import partial
 
 from tests.mutations.mutation import Mutation
 
-_copy = partial(Mutation, tests=("tests/unit/lab/test_predictions.py",))
+_copy = partial(Mutation, tests=("tests/unit/tools/lab/test_predictions.py",))
 
 MUTATIONS = (
     _copy(

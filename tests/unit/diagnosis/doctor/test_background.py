@@ -1,0 +1,253 @@
+"""Small entries that put no key neither unlock a limit nor lower it."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.diagnosis.doctor.causes import _writes
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence.disk.stored import read_wal
+from miniet.diagnosis.evidence.logfiles.digest import read_log
+from miniet.memory.predict.limit import Term
+from miniet.pb.raft_internal_pb2 import InternalRaftRequest
+from miniet.raft import Entry
+from tests.support.ablation.background import KINDS, NOT_DRAWN
+from tests.unit.diagnosis.doctor.members import (
+    STARTED_S,
+    configured,
+    page,
+    scraped,
+    with_default_flags,
+)
+from tests.unit.diagnosis.doctor.test_claims import limited
+from tests.unit.diagnosis.doctor.test_entry_count import APPLIES, RECEIVED
+from tests.unit.diagnosis.doctor.test_restarts import KUBEADM_LOG
+from tests.unit.wal.logs import write_log
+
+SIZE = 10_000
+FULL_LOG = 105_000 * SIZE
+OTHERS = {
+    "probes": [f'{APPLIES}{{op="Alarm"}}'],
+    "failed txns": [f'{APPLIES}{{op="Txn"}}'],
+    "rejected puts": [f'{APPLIES}{{op="Put",success="false"}}'],
+    "deletes of nothing": [f'{APPLIES}{{op="DeleteRange"}}', "etcd_mvcc_delete_total"],
+}
+"""The series that each kind of entry raises."""
+PUT = {"key": b"k", "value": bytes(SIZE)}
+KEY = {"key": b"k"}
+COMPARE = {"key": b"k", "version": 1}
+
+
+def member(writes, kind, others, *, before=300, keys=1, **more):
+    """Return a scrape after `writes` txns and `others` entries of a kind."""
+    series = dict.fromkeys(OTHERS[kind], others) | {
+        f'{APPLIES}{{op="Txn",success="true"}}': writes,
+        "etcd_mvcc_txn_total": writes * (keys > 1),
+    }
+    evidence = scraped(
+        "3.5.33",
+        puts=writes * keys,
+        put_bytes=writes * SIZE,
+        **dict.fromkeys(("wal", "received"), writes * SIZE + others * 100),
+        revision=before + writes + 1,
+        entries=before + writes + others,
+        uptime_s=7200,
+        series=series | more,
+    )
+    return with_default_flags(evidence)
+
+
+def revoked(lease_count, key_count):
+    """Return the series after leases with several keys each have ended."""
+    return {
+        "etcd_debugging_lease_revoked_total": lease_count,
+        "etcd_mvcc_txn_total": lease_count,
+        "etcd_mvcc_delete_total": key_count,
+    }
+
+
+def guarded(*puts):
+    operations = [{"request_put": put} for put in puts]
+    return {"txn": {"compare": [COMPARE], "success": operations}}
+
+
+def full_log_bytes(evidence):
+    [limit] = miniet.diagnose(evidence).limits
+    return pytest.approx(limit.terms[Term.RAFT_LOG], rel=0.15)
+
+
+def wal_of(folder, requests):
+    data = (InternalRaftRequest(**each).SerializeToString() for each in requests)
+    log = [Entry(term=1, index=n, data=each) for n, each in enumerate(data, 1)]
+    write_log(folder / "wal", [log])
+    return read_wal(folder / "wal", folder, 1)
+
+
+def test_generator_knows_every_kind_of_entry():
+    assert {*KINDS, *NOT_DRAWN} == set(InternalRaftRequest.DESCRIPTOR.fields_by_name)
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+@pytest.mark.parametrize(
+    ("writes", "keys", "others"), [(0, 1, 400_000), (99, 1, 105), (20, 128, 3000)]
+)
+def test_other_entries_unlock_no_limit(writes, keys, kind, others):
+    diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
+    assert not diagnosis.limits
+    assert "try again after 100 writes" in diagnosis.notes[0]
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+@pytest.mark.parametrize(("before", "keys"), [(0, 1), (0, 20), (300, 1)])
+def test_worst_case_is_a_log_full_of_writes(before, keys, kind):
+    assert full_log_bytes(member(100, kind, 3000, before=before, keys=keys)) == FULL_LOG
+
+
+@pytest.mark.parametrize(("share", "expected"), [(0.7, SIZE), (0.1, SIZE // 10)])
+def test_only_a_much_smaller_log_outranks_the_mean_write(share, expected):
+    facts = Facts(member(300_000, "probes", 0, before=0))
+    assert facts.undiluted_bytes(round(share * SIZE * facts.log_count)) == expected
+
+
+def test_rise_in_a_time_series_gives_a_log_full_of_writes():
+    old, new = (Facts(member(n, "probes", 9 * n)) for n in (100, 5000))
+    assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
+
+
+def test_probes_that_fill_the_log_do_not_show_its_flags():
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
+    evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
+    assert "depends on the raft log flags" in page(evidence)
+
+
+def test_limit_for_a_log_full_of_probes_warns_of_more_writes():
+    evidence = limited(member(100, "probes", 200_000, before=0), 48)
+    assert "would enlarge the raft log" in page(evidence, is_brief=True)
+
+
+def test_limit_is_withheld_if_failed_txns_hide_the_number_of_writes():
+    assert full_log_bytes(member(100, "probes", 3000, keys=20)) == FULL_LOG
+    diagnosis = miniet.diagnose(member(100, "failed txns", 3000, keys=20))
+    assert not diagnosis.limits
+    assert diagnosis.notes[0].endswith("on the member's host.")
+
+
+def with_log(evidence, revisions, *, age_s=0):
+    """Add a startup at index 300, and the revision of each restore of the store."""
+    records = [
+        {"msg": "starting an etcd server"},
+        {"msg": "restarting local member", "commit-index": 300},
+        *({"msg": "kvstore restored", "current-rev": each} for each in revisions),
+    ]
+    head = {"ts": STARTED_S + 1 - age_s, "caller": "etcdserver/server.go:1"}
+    [part] = read_log((json.dumps(head | each) for each in records), "etcd.log")
+    return replace(evidence, log=part.log)
+
+
+@pytest.mark.parametrize("revisions", [[301], [301, 9000]])
+def test_revision_at_startup_gives_the_number_of_writes(revisions):
+    evidence = member(100, "failed txns", 3000, keys=20, **{RECEIVED: 0})
+    assert "latest startup" in miniet.diagnose(evidence).notes[0]
+    assert full_log_bytes(with_log(evidence, revisions)) == FULL_LOG
+    assert not miniet.diagnose(with_log(evidence, revisions, age_s=900)).limits
+
+
+def test_revisions_of_deletes_are_not_writes():
+    series = {RECEIVED: 0, "etcd_mvcc_delete_total": 200}
+    evidence = member(20, "failed txns", 3000, keys=20, **series)
+    assert Facts(with_log(evidence, [101])).write_count_min == 20
+
+
+def test_expired_leases_withhold_no_limit():
+    evidence = member(200, "failed txns", 50, **revoked(50, key_count=150))
+    assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_only_the_wal_or_the_log_tells_read_only_txns_from_batches(tmp_path):
+    series = {
+        'grpc_server_started_total{grpc_method="Txn"}': 300,
+        "etcd_mvcc_range_total": 450,
+        "etcd_mvcc_txn_total": 50,
+        RECEIVED: 0,
+    }
+    evidence = member(200, "failed txns", 50, **series)
+    assert not miniet.diagnose(evidence).limits
+    assert full_log_bytes(with_log(evidence, [301])) == FULL_LOG
+    wal = wal_of(tmp_path, [guarded(PUT)] * 250)
+    assert full_log_bytes(replace(evidence, wal=wal)) == FULL_LOG
+
+
+def test_one_batch_does_not_make_every_txn_count_as_one(tmp_path):
+    evidence = member(5000, "failed txns", 50, **revoked(100, key_count=900))
+    wal = wal_of(tmp_path, [guarded({"key": b"k"})] * 5049 + [guarded(*[PUT] * 100)])
+    assert Facts(replace(evidence, wal=wal)).write_count_min == 5000 - 127
+
+
+@pytest.mark.parametrize("delete_count", [0, 60])
+def test_wal_shows_whether_txns_or_leases_deleted_the_keys(tmp_path, delete_count):
+    series = revoked(10, key_count=200) | {RECEIVED: 0}
+    evidence = member(100, "failed txns", delete_count, keys=2, **series)
+    delete = {"txn": {"success": [{"request_delete_range": {"key": b"k"}}]}}
+    requests = [guarded({"key": b"k"})] * 99 + [guarded(*[PUT] * 100)]
+    wal = wal_of(tmp_path, requests + [delete] * delete_count)
+    evidence = with_log(replace(evidence, wal=wal), [301 - 10 - delete_count])
+    assert Facts(evidence).write_count_min == 100
+
+
+@pytest.mark.parametrize(
+    "evidence",
+    [member(0, "deletes of nothing", 400), member(9, "probes", 400, keys=99)],
+)
+def test_other_entries_hide_no_restart(evidence):
+    assert Facts(evidence).is_restarted
+
+
+@pytest.mark.parametrize(
+    ("request_", "counts"),
+    [
+        ({"put": KEY}, (1, 0, 0)),
+        ({"put": PUT}, (1, 0, 1)),
+        (
+            {"txn": {"success": [{"request_range": {}}, {"request_put": KEY}]}},
+            (1, 0, 0),
+        ),
+        ({"txn": {"compare": [COMPARE], "failure": [{"request_put": KEY}]}}, (1, 1, 0)),
+        ({"txn": {"compare": [PUT], "success": [{"request_put": KEY}]}}, (1, 1, 1)),
+        ({"txn": {"success": [{"request_delete_range": KEY}]}}, (0, 0, 0)),
+        ({"txn": {"success": [{"request_delete_range": KEY}] * 50}}, (1, 0, 1)),
+        ({"lease_grant": {"TTL": 5}}, (0, 0, 0)),
+        ({"header": {"username": "u" * 64, "ID": 1 << 63}, "alarm": {}}, (0, 0, 0)),
+    ],
+)
+def test_wal_shows_which_entries_are_part_of_the_load(tmp_path, request_, counts):
+    writes = wal_of(tmp_path, [request_]).writes
+    assert (writes.count, writes.conditional_count, writes.large_count) == counts
+
+
+@pytest.mark.parametrize("kind", ["probes", "failed txns"])
+@pytest.mark.parametrize("writes", [20, 100])
+def test_writes_from_before_a_restart_are_found_in_the_wal(tmp_path, writes, kind):
+    failed = {"compare": [COMPARE], "success": [{"request_put": {"key": b"k"}}]}
+    other = {"alarm": {}} if kind == "probes" else {"txn": failed}
+    wal = wal_of(tmp_path, [{"put": PUT}] * writes + [other] * 600)
+    evidence = replace(member(0, kind, 600), wal=wal)
+    if writes < 100:
+        assert not miniet.diagnose(evidence).limits
+    else:
+        assert full_log_bytes(evidence) == FULL_LOG
+
+
+def test_probes_around_the_writes_are_not_part_of_the_load(tmp_path):
+    probes = [{"alarm": {}}] * 600
+    wal = wal_of(tmp_path, [*probes, *[{"put": PUT}] * 100, *probes])
+    assert min(wal.sustained_entry_bytes) > SIZE
+
+
+@pytest.mark.parametrize(("pauses", "expected"), [(1, SIZE), (5, SIZE * 3 // 500)])
+def test_one_pause_does_not_hide_the_writes_before_it(tmp_path, pauses, expected):
+    """Pauses that recur are the load: such a log fills with small entries."""
+    put, probe = {"put": {"key": b"k", "value": bytes(SIZE)}}, {"alarm": {}}
+    wal = wal_of(tmp_path, [put] * 400 + ([probe] * 300 + [put]) * pauses)
+    assert wal.sustained_entry_bytes[-1] == pytest.approx(expected, rel=0.1)

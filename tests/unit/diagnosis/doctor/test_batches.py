@@ -1,0 +1,122 @@
+"""The limit follows the largest batch that a defragmentation copies."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.causes import _counted
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.evidence import Evidence
+from miniet.diagnosis.evidence.key_sizes import KeyTally
+from miniet.diagnosis.evidence.merge import merge
+from miniet.diagnosis.evidence.model import Kind
+from miniet.memory.files import Damage, Files
+from miniet.memory.predict.planned_member import pair_bytes
+from tests.support.ablation.rules import DEMAND, WITHHELD
+from tests.unit.diagnosis.doctor.members import page, scraped
+
+KEY = b"/app/key"
+SMALL, LARGE = [100] * 200_000, [MIB] * 300
+SPREAD = random.Random(0).sample(SMALL + LARGE, len(SMALL + LARGE))
+
+
+def scanned(live, old=(), heap_mib=40, **options):
+    """Return a member with values of these sizes, in this order, under one prefix."""
+    tally = KeyTally()
+    for size in live:
+        tally.note_value(KEY, size)
+    for size in old:
+        tally.note_history(KEY, size)
+    row = tally.row(KEY)
+    row.key_count, row.value_bytes = len(live), sum(live)
+    row.old_revision_count, row.old_revision_bytes = len(old), sum(old)
+    db = sum(pair_bytes(len(KEY) + size) for size in (*live, *old)) / MIB
+    evidence = scraped(keys=len(live), puts=len(live) + len(old), live=heap_mib, db=db)
+    return replace(evidence, keys=tally.facts(**options))
+
+
+def needed_bytes(evidence):
+    return miniet.diagnose(evidence).observed_limit.largest.live_bytes
+
+
+@pytest.mark.parametrize(("live", "old"), [(SMALL + LARGE, []), (SMALL, LARGE + SMALL)])
+def test_row_of_large_values_is_covered(live, old):
+    assert 2 * sum(LARGE) < needed_bytes(scanned(live, old)) < 2.5 * sum(LARGE)
+
+
+@pytest.mark.parametrize(("live", "old"), [(SPREAD, []), (SMALL, SPREAD)])
+def test_evenly_mixed_values_are_not_taken_for_a_row(live, old):
+    assert needed_bytes(scanned(live, old)) < sum(LARGE) / 2
+
+
+def test_uniform_values_fill_only_one_batch():
+    batch = Facts(scanned([4000] * 30_000, [4000] * 30_000)).batch_bytes_max
+    assert batch == pytest.approx(10_000 * pair_bytes(len(KEY) + 4000), rel=0.01)
+
+
+def test_scan_through_the_api_assumes_a_row():
+    evidence = scanned([100], SPREAD, estimated={"old_revision_bytes": "versions"})
+    assert needed_bytes(evidence) > 2 * sum(LARGE)
+
+
+@pytest.mark.extended
+def test_advised_deletes_may_leave_a_row():
+    report = page(scanned(SPREAD * 5, heap_mib=230))
+    assert "Delete the keys" in report
+    assert int(DEMAND.search(report)[1]) * MIB > 2 * 5 * sum(LARGE)
+
+
+def without_record_sizes(evidence):
+    document = evidence.to_json()
+    for name in ("live_records", "old_records"):
+        document["keys"].pop(name, None)
+    return Evidence.from_json(document)
+
+
+def test_evidence_of_an_earlier_release_gets_no_limit_from_means():
+    assert WITHHELD in page(without_record_sizes(scanned(SMALL + LARGE)))
+
+
+def test_snapshot_replaces_a_partial_or_earlier_scan():
+    full = scanned(SMALL + LARGE)
+    snapshot = replace(Evidence.part(Kind.DATA, "backup.db"), keys=full.keys)
+    partial = replace(full, keys=KeyTally().facts(is_complete=False))
+    for first in (partial, without_record_sizes(full)):
+        assert merge([first, snapshot]).keys is full.keys
+
+
+def test_damaged_file_is_not_requested_again():
+    evidence = scanned(SMALL + LARGE)
+    damage = Damage(path="backup.db", offset=0, message="the file is truncated")
+    files = Files(path="backup.db", store="bbolt", disk_bytes=MIB, damages=(damage,))
+    capture = replace(evidence.capture, files=files)
+    keys = KeyTally().facts(is_complete=False)
+    report = page(replace(evidence, capture=capture, keys=keys))
+    assert "pass an intact snapshot" in report
+    assert "also pass its data directory" not in report
+
+
+@pytest.mark.parametrize(("later", "is_covered"), [([MIB], True), (LARGE, False)])
+def test_snapshot_does_not_cover_large_values_written_after_it(later, is_covered):
+    old = scanned(SMALL)
+    part = Evidence.part(Kind.DATA, "backup.db")
+    snapshot = replace(part, keys=old.keys, capture=old.capture)
+    report = page(merge([replace(scanned(SMALL + later), keys=None), snapshot]))
+    assert ("a new snapshot file" not in report) == is_covered
+
+
+def test_overestimated_history_does_not_rule_out_large_values():
+    """One key has grown to 4 kB, and another has shrunk from 1 MiB."""
+    guess = scanned([4000, 1], [4000] * 200_000, estimated={"old_revision_bytes": "-"})
+    assert WITHHELD in page(replace(scanned([4000, 1], SMALL + LARGE), keys=guess.keys))
+
+
+def test_period_does_not_begin_with_zero_leases_after_a_restart():
+    before = scraped(entries=120_000)
+    after = scraped(entries=220_000, granted=100_000, live=120)
+    cases = [Case(capture=each.capture, collected=each) for each in (before, after)]
+    assert _counted(*cases, MIB).evidence == "Leases rose by 100,000."

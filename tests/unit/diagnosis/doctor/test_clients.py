@@ -1,0 +1,90 @@
+"""Calls that stay open, and responses that nobody reads."""
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.parts import Part
+from tests.unit.diagnosis.doctor.members import (
+    causes,
+    first,
+    page,
+    profiled,
+    read,
+    scraped,
+)
+
+ENCODED = "etcdserverpb.(*RangeResponse).Marshal"
+
+
+def calling(method, started, handled=0, **values):
+    """A member with 10,000 goroutines, whose stacks take 80 MiB."""
+    series = {
+        f'grpc_server_started_total{{grpc_method="{method}"}}': started,
+        f'grpc_server_handled_total{{grpc_method="{method}"}}': handled,
+    }
+    values = {"live": 60, "stacks": 80 * MIB, "goroutines": 10_200} | values
+    return scraped(series=series, **values)
+
+
+@pytest.mark.parametrize("method", ["LeaseKeepAlive", "Observe", "Put"])
+def test_open_calls_own_their_heap_and_stacks(method):
+    evidence = calling(method, 11_000, 1_000)
+    assert causes(evidence) == [("open-calls", "certain")]
+    assert f"10,000 {method} calls open" in page(evidence)
+    assert miniet.diagnose(evidence).ledger.size(Part.OPEN_CALLS) > 120 * MIB
+
+
+def test_profile_does_not_count_open_calls_as_connections_too():
+    frame = "grpc/internal/transport.(*http2Server).operateHeaders"
+    evidence = profiled(calling("LeaseKeepAlive", 10_000), 48, frame)
+    assert miniet.diagnose(evidence).ledger.size(Part.CONNECTIONS) < 4 * MIB
+
+
+def test_watches_of_waiting_lock_calls_are_not_blamed_on_a_watch_leak():
+    evidence = calling("Lock", 3_000, streams=1, watchers=3_000, live=30)
+    assert causes(evidence) == [("open-calls", "certain")]
+    assert "Find the holder" in page(evidence)
+
+
+def test_there_are_no_more_open_calls_than_goroutines():
+    assert not causes(calling("Put", 10**6, live=8, stacks=MIB, goroutines=200))
+
+
+@pytest.mark.parametrize(("watchers", "is_named"), [(4_000, True), (10, False)])
+def test_connection_for_each_watch_is_named(watchers, is_named):
+    evidence = scraped(live=220, files=4_000, streams=watchers, watchers=watchers)
+    assert ("/v3/watch" in page(evidence)) == is_named
+
+
+@pytest.mark.parametrize(
+    ("count", "kind"), [(3_000, "unread-responses"), (3, "large-ranges")]
+)
+def test_many_small_responses_are_not_cured_by_pagination(count, kind):
+    evidence = scraped(live=300, sent=300 * MIB, ranges=count)
+    assert causes(profiled(evidence, 290, ENCODED, count=count)) == [(kind, "certain")]
+
+
+def test_pprof_top_cannot_tell_unread_responses_from_large_ones():
+    table = f"""Showing nodes accounting for 290MB, 99% of 291MB total
+      flat  flat%   sum%        cum   cum%
+     290MB    99%    99%      290MB    99%  {ENCODED}
+    """
+    [step] = first(read(table)).steps
+    assert "paginate" in step.text
+    assert "stopped reading" in step.text
+
+
+@pytest.mark.parametrize(
+    ("pending", "words"), [(0, "from an old revision"), (5_000, "do not read")]
+)
+def test_replay_of_history_is_told_from_a_client_that_does_not_read(pending, words):
+    evidence = profiled(scraped(live=200, pending=pending), 190, "mvcc.kvsToEvents")
+    assert words in first(evidence).steps[-1].text
+
+
+def test_stacks_without_an_owner_are_not_sought_in_a_heap_profile():
+    evidence = scraped(stacks=300 * MIB, goroutines=40_000)
+    assert "/debug/pprof/goroutine" in first(evidence).command
+    assert "the stacks of 40,000 goroutines" in page(evidence)
+    assert "keep fewer keys" not in page(evidence)

@@ -1,0 +1,232 @@
+"""What was not read is unknown, and neither zero nor typical."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.evidence.model import MemberStatus, WalFacts
+from miniet.diagnosis.evidence.series import ALARM, ALARMS
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.text import write
+from miniet.diagnosis.view.form import submit
+from tests.support.ablation.members import Member
+from tests.support.ablation.rules import DEMAND, WITHHELD, violations
+from tests.unit.diagnosis.doctor.members import configured, page, read, scraped
+from tests.unit.diagnosis.doctor.test_claims import limited
+
+STORED = sorted(Path(__file__).with_name("data").glob("*.json.xz"))
+
+
+def unscanned(db):
+    return scraped(keys=90_000, puts=90_000, live=30, db=db)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
+def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(path):
+    assert violations(Member.load(path)) == []
+
+
+def test_limit_covers_a_worst_case_near_the_likely_one():
+    limit = miniet.diagnose(unscanned(60)).observed_limit
+    assert limit.largest.live_bytes > 2 * 60 * MIB
+
+
+@pytest.mark.parametrize("db", [60, 430])
+def test_limit_below_only_the_worst_case_is_not_checked(db):
+    diagnosis = miniet.diagnose(limited(unscanned(db), 160))
+    assert not diagnosis.findings
+    assert "the memory limit" in dict(diagnosis.not_judged)
+
+
+def test_limit_below_the_likely_need_is_a_finding_without_a_figure():
+    report = page(limited(unscanned(900), 160))
+    assert "is too low for this workload" in report
+    assert WITHHELD in report
+    assert not DEMAND.search(report)
+
+
+def test_limit_after_a_kill_is_not_called_sufficient_without_value_sizes():
+    assert "well above" not in page(limited(unscanned(900), 1500, kill_mib=300))
+
+
+def test_what_if_has_no_limit_without_value_sizes():
+    advice = submit(unscanned(430), {"snapshot_count": "1000"})["advice"]
+    assert WITHHELD in advice
+    assert "GOMEMLIMIT" not in advice
+
+
+@pytest.mark.parametrize("is_brief", [True, False])
+def test_member_without_a_limit_does_not_get_that_of_another(is_brief):
+    members = [
+        replace(each, identity=replace(each.identity, name=name))
+        for name, each in {"a": scraped(), "b": unscanned(430)}.items()
+    ]
+    reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
+    report = " ".join(write(cluster_page(reports, is_brief=is_brief)).split())
+    assert WITHHELD in report
+    assert "For a, b" not in report
+    assert "Give b" not in report
+
+
+def test_leases_from_before_startup_are_not_counted_as_zero():
+    assert "lease_count" in scraped(entries=120_000).capture.unseen
+
+
+@pytest.mark.parametrize(("objects", "is_checked"), [(60_000, True), (600_000, False)])
+def test_new_leases_do_not_rule_out_earlier_ones(objects, is_checked):
+    heap = {"go_memstats_heap_objects": objects}
+    diagnosis = miniet.diagnose(scraped(entries=120_000, granted=5, series=heap))
+    assert ("leases" not in dict(diagnosis.not_judged)) == is_checked
+
+
+def test_few_earlier_leases_are_unknown_but_cannot_be_a_leak():
+    evidence = scraped(entries=1050)
+    assert "lease_count" in evidence.capture.unseen
+    assert "leases" not in dict(miniet.diagnose(evidence).not_judged)
+
+
+def test_raft_index_does_not_bound_the_leases_of_a_restored_snapshot():
+    heap = {"go_memstats_heap_objects": 600_000}
+    evidence = scraped(puts=0, revision=5000, entries=4, series=heap)
+    assert "leases" in dict(miniet.diagnose(evidence).not_judged)
+
+
+def test_grants_without_the_metric_of_revocations_are_not_checked():
+    (sample,) = scraped(entries=121_010, granted=120_000).metrics
+    lines = (f"{k} {v}\n" for k, v in sample.series.items() if "revoked" not in k)
+    assert "leases" in dict(miniet.diagnose(read("".join(lines))).not_judged)
+
+
+@pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
+def test_short_raft_log_does_not_show_what_a_restart_reads(catch_up, is_withheld):
+    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
+    written["snapshots"] = 29
+    evidence = scraped(puts=300_000, compacted=300_000, dropped=299_000, **written)
+    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": catch_up})
+    report = page(replace(evidence, capture=capture))
+    assert ("depends on the size of the WAL" in report) == is_withheld
+
+
+def test_steps_warn_of_an_unread_wal_even_if_the_present_limit_is_unknown():
+    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
+    evidence = scraped(puts=300_000, db=800, **written)
+    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": "100"})
+    report = page(replace(evidence, capture=capture))
+    assert "depends on the size of the WAL" in report
+    assert "The fixes need more memory" in report
+
+
+CATCH_UP = "snapshot-catchup-entries"
+LONG_WAL = {"snapshot-count": "10000", CATCH_UP: "500"}
+
+
+def rewritten(version, count, each, *, before=0, **values):
+    """Return a member with a hot key, and `before` entries from before its startup."""
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
+    last = before + count
+    usual = {"puts": count, "dropped": count, "revision": last + 1, "compacted": last}
+    return scraped(version, keys=50, uptime_s=7200, **usual | sizes | values)
+
+
+@pytest.mark.parametrize(
+    ("version", "count", "values", "flags"),
+    [
+        ("3.6.14", 8000, {}, LONG_WAL),
+        ("3.6.14", 1000, {}, LONG_WAL),
+        ("3.6.14", 58_000, {"snapshots": 5}, LONG_WAL),
+        ("3.5.33", 500, {}, {"snapshot-count": "10000"}),
+        ("3.5.33", 900, {"snapshots": 2}, {"snapshot-count": "400", CATCH_UP: "400"}),
+    ],
+)
+def test_limit_for_large_writes_needs_the_flags(version, count, values, flags):
+    evidence = rewritten(version, count, 40_000, live=40, **values)
+    assert not miniet.diagnose(evidence).limits
+    assert "depends on the raft log flags" in page(evidence)
+    if count < 10_000:  # otherwise, the WAL may have the largest of the writes
+        assert miniet.diagnose(configured(evidence, flags)).limits
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.33", "3.6.14"])
+def test_limit_for_small_writes_does_not_need_the_flags(version):
+    assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
+
+
+def test_report_without_a_limit_is_no_longer_than_one_with_it():
+    evidence = rewritten("3.5.33", 2000, 5000, live=16)
+    known = configured(evidence, {"snapshot-count": "100000"})
+    less, full = (page(each, is_brief=True) for each in (evidence, known))
+    assert (WITHHELD in less, WITHHELD in full) == (True, False)
+    assert len(less) <= len(full)
+
+
+@pytest.mark.parametrize(
+    ("values", "is_withheld"),
+    [
+        ({}, False),
+        ({"before": 4000}, True),
+        ({"before": 4000, "puts": 20_000}, True),  # txns of many keys
+        ({"before": 8000, "snapshots": 1}, False),
+    ],
+)
+def test_wal_from_before_startup_is_not_counted_as_empty(values, is_withheld):
+    applies = {"etcd_server_apply_duration_seconds_count": 4000}
+    values = {"live": 45, "released": 300, "series": applies} | values
+    evidence = configured(rewritten("3.6.14", 4000, 75_000, **values), LONG_WAL)
+    assert ("depends on the size of the WAL" in page(evidence)) == is_withheld
+
+
+@pytest.mark.parametrize("snapshot_count", ["1000", "10000"])
+def test_suspected_raft_log_gives_no_limit(snapshot_count):
+    evidence = rewritten("3.4.23", 150, 100, before=20_300, live=90)
+    evidence = configured(evidence, {"snapshot-count": snapshot_count})
+    assert "depends on the size of the WAL" in page(evidence)
+    assert WITHHELD in submit(evidence, {"snapshot_count": "500"})["advice"]
+
+
+@pytest.mark.parametrize(
+    ("status", "is_checked"),
+    [
+        (None, False),
+        (MemberStatus(version="3.3.10", raft_index=9), False),
+        (MemberStatus(version="3.6.14", raft_index=9, applied_index=9), True),
+    ],
+)
+def test_alarms_are_checked_only_if_a_source_lists_them(status, is_checked):
+    diagnosis = miniet.diagnose(replace(scraped(), status=status))
+    assert ("alarms" not in dict(diagnosis.not_judged)) == is_checked
+
+
+@pytest.mark.parametrize(
+    ("value", "recorded", "is_reported"),
+    [(1, {}, True), (-1, {}, False), (1, {ALARM: 0}, False)],
+)
+def test_disarmed_alarm_is_not_reported(value, recorded, is_reported):
+    metric = f'{ALARMS}{{alarm_type="NOSPACE",server_id="ab"}}'
+    assert (
+        "NOSPACE" in page(scraped(series={metric: value} | recorded))
+    ) == is_reported
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "is_default"), [(0, False), (1, False), (14, True)]
+)
+def test_rare_snapshots_contradict_the_default_count(snapshots, is_default):
+    evidence = rewritten("3.6.14", 140_000, 8000, live=50, snapshots=snapshots)
+    wal = WalFacts(
+        first_index=100_001,
+        entry_count=40_000,
+        size_bytes=320_000_000,
+        entry_bytes_max=8000,
+        chunk_entry_count=40_000,
+        chunk_bytes=[320_000_000],
+    )
+    assert bool(miniet.diagnose(replace(evidence, wal=wal)).limits) == is_default
+
+
+def test_replayed_wal_that_go_still_counts_gives_no_limit():
+    evidence = rewritten("3.6.14", 700, 200, before=8000, live=550)
+    assert "depends on the size of the WAL" in page(configured(evidence, LONG_WAL))

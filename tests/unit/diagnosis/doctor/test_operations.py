@@ -1,0 +1,281 @@
+"""Memory of a passing operation is attributed to it, and not to the raft log."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.finding import Severity
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.evidence.model import HeapProfile, HeapStack, RequestGroup
+from miniet.memory.health import Health, Member
+from tests.unit.diagnosis.doctor.members import (
+    STARTED_S,
+    causes,
+    configured,
+    first,
+    logged,
+    profiled,
+    read,
+    scraped,
+)
+
+RESTARTED = {"puts": 0, "put_bytes": 0, "wal": 0, "revision": 2001, "uptime_s": 9000}
+SHORT_LOG = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
+MVCC = "go.etcd.io/etcd/server/v3/storage/mvcc."
+ENTRY = "etcdserverpb.(*InternalRaftRequest).Marshal"
+
+
+def request(method, at_s):
+    return RequestGroup(
+        message="took too long",
+        method=method,
+        prefix="/data/",
+        count=1,
+        response_bytes=100 * MIB,
+        response_bytes_max=100 * MIB,
+        last_s=STARTED_S + at_s,
+    )
+
+
+@pytest.mark.parametrize(
+    ("method", "kind"),
+    [
+        ("DeleteRange", "large-deletes"),
+        ("Range", "large-ranges"),
+        ("Txn", "large-ranges"),
+    ],
+)
+def test_request_that_outlasted_the_last_collection_owns_its_heap(method, kind):
+    evidence = scraped(
+        **RESTARTED, live=200, db=110, keys=2000, sent=100 * MIB, deletes=1
+    )
+    evidence = logged(evidence, requests=[request(method, 9000)])
+    assert causes(evidence) == [(kind, "certain")]
+    assert miniet.diagnose(evidence).ledger.size(Part.RAFT_LOG) < 32 * MIB
+    assert ("cannot be paginated" in first(evidence).steps[0].text) == (
+        method == "DeleteRange"
+    )
+
+
+def test_earlier_request_does_not_rule_the_raft_log_out():
+    evidence = scraped(
+        **RESTARTED, live=200, db=110, keys=2000, sent=100 * MIB, deletes=1
+    )
+    evidence = logged(evidence, requests=[request("DeleteRange", 50)])
+    assert dict(causes(evidence))["raft-log"] == "possible"
+
+
+@pytest.mark.parametrize(
+    ("calls", "kind"), [("txns", "large-ranges"), ("deletes", "large-deletes")]
+)
+def test_scrape_names_the_only_method_that_can_have_returned_much(calls, kind):
+    assert (
+        first(scraped(released=800, sent=900 * MIB, ranges=0, **{calls: 9})).kind
+        == kind
+    )
+
+
+def test_profile_separates_deletes_from_ranges():
+    frames = [
+        f"{MVCC}(*storeTxnCommon).rangeKeys",
+        "server/v3/etcdserver/txn.deleteRange",
+    ]
+    assert causes(profiled(scraped(live=300), 295, *frames)) == [
+        ("large-deletes", "certain")
+    ]
+
+
+def test_pprof_top_finds_the_callers_in_its_cumulative_column():
+    table = """Showing nodes accounting for 9GB, 99% of 9.10GB total
+      flat  flat%   sum%        cum   cum%
+       5GB    55%    55%        5GB    55%  etcdserverpb.(*InternalRaftRequest).Marshal
+    3.90GB    43%    98%     3.90GB    43%  etcd/mvcc/mvccpb.(*KeyValue).Unmarshal
+    0.10GB     1%    99%        4GB    44%  etcd/mvcc.(*storeTxnRead).rangeKeys
+    """
+    ledger = miniet.diagnose(read(table)).ledger
+    assert ledger.size(Part.RAFT_LOG) == 5 << 30
+    assert ledger.size(Part.RANGES) == 4 << 30
+
+
+def test_defragmentation_at_the_last_collection_owns_its_heap():
+    evidence = scraped(**RESTARTED, live=250, db=200, keys=2000, defrags=1)
+    assert causes(logged(evidence, defragment=9001)) == [("defragmentation", "likely")]
+    assert "defragmentation" not in dict(causes(logged(evidence, defragment=100)))
+
+
+def test_small_past_defragmentation_is_no_finding():
+    assert not causes(scraped(db=100, keys=8000, puts=8000, released=150, defrags=1))
+
+
+def leader(**values):
+    """A leader that has applied 1,000 writes of 150 KiB, and keeps 200 of them."""
+    member = scraped(live=160, put_bytes=150 * MIB, peers=2, uptime_s=900, **values)
+    return configured(member, SHORT_LOG)
+
+
+@pytest.mark.parametrize("has_profile", [False, True])
+def test_log_kept_for_a_snapshot_send_is_not_blamed_on_large_entries(has_profile):
+    evidence = logged(leader(sends=1), log_compaction_skipped=899)
+    evidence = profiled(evidence, 150, ENTRY) if has_profile else evidence
+    ledger = miniet.diagnose(evidence).ledger
+    assert causes(evidence) == [("snapshot-send", "likely")]
+    assert (
+        ledger.size(Part.RAFT_LOG)
+        < 35 * MIB
+        < 100 * MIB
+        < ledger.size(Part.SNAPSHOT_SEND)
+    )
+
+
+def test_entries_queued_for_a_follower_that_lags_are_named():
+    evidence = leader(series={"etcd_server_is_leader": 1})
+    members = [
+        Member(member_id=n, name=f"m{n}", applied_index=index)
+        for n, index in enumerate((1000, 1000, 20), 1)
+    ]
+    health = Health(member_id=1, has_leader=True, alarms=(), members=members)
+    evidence = replace(evidence, capture=replace(evidence.capture, health=health))
+    assert causes(evidence) == [("slow-peer", "likely")]
+
+
+FANNED = {"watchers": 200, "streams": 200, "puts": 3, "keys": 1, "put_bytes": 3 * MIB}
+
+
+@pytest.mark.parametrize("source", ["scrape", "profile"])
+def test_fan_out_to_watchers_that_keep_up_is_no_backlog(source):
+    evidence = scraped(
+        **FANNED, live=300, events=400, responses=400, sent=800 * MIB, ranges=0
+    )
+    stack = HeapStack(
+        frames=["x/grpc.encode", "x/v3rpc.(*serverWatchStream).sendLoop"],
+        in_use_bytes=290 * MIB,
+        allocated_bytes=1200 * MIB,
+        allocated_count=800,
+    )
+    if source == "profile":
+        evidence = replace(evidence, heap=HeapProfile(stacks=[stack]))
+    assert [kind for kind, _ in causes(evidence)] == ["watch-fan-out"]
+
+
+SORTING = {"live": 280, "db": 60, "keys": 15_000, "puts": 15_000, "uptime_s": 900}
+
+
+def test_sorted_pages_hold_their_whole_range():
+    group = replace(
+        request("Range", 900),
+        count=40,
+        response_bytes=MIB,
+        response_bytes_max=40_000,
+        duration_s_max=0.8,
+        is_sorted=True,
+    )
+    evidence = logged(scraped(**SORTING), requests=[group])
+    assert causes(evidence) == [("large-ranges", "likely")]
+    assert "omit sort_order" in first(evidence).steps[0].text
+
+
+@pytest.mark.parametrize(("ended", "kind"), [(90, "large-ranges"), (99, "unexplained")])
+def test_ranges_in_progress_may_hold_more_than_they_return(ended, kind):
+    assert first(scraped(**SORTING, handled=ended)).kind == kind
+
+
+def slow_log(request, response, prefix="read-only range ", count=20):
+    line = {
+        "level": "warn",
+        "ts": "2025-03-01T04:00:00Z",
+        "caller": "etcdserver/util.go:183",
+        "msg": "apply request took too long",
+        "took": "220ms",
+        "expected-duration": "100ms",
+        "prefix": prefix,
+        "request": request,
+        "response": response,
+    }
+    return read(f"{json.dumps(line, separators=(',', ':'))}\n" * count).log
+
+
+@pytest.mark.parametrize(
+    ("version", "options", "kind"),
+    [
+        ("3.5.33", "keys_only:true", "large-ranges"),
+        ("3.7.1", "keys_only:true", "freed-heap"),
+        ("3.7.1", "limit:10 sort_order:DESCEND sort_target:MOD", "large-ranges"),
+        ("3.5.33", "", "freed-heap"),
+    ],
+)
+def test_read_that_loads_more_than_it_returns(version, options, kind):
+    log = slow_log(
+        f'key:"/jobs/" range_end:"/jobs0" {options} ',
+        "range_response_count:2000 size:90000",
+    )
+    evidence = scraped(version, **RESTARTED, db=120, keys=2000, released=900)
+    assert first(replace(evidence, log=log)).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("failure", "kind"),
+    [("", "large-deletes"), ('request_range:<key:"/jobs/a" >', "large-ranges")],
+)
+def test_transaction_that_only_deletes_is_a_delete(failure, kind):
+    delete = 'request_delete_range:<key:"/jobs/" range_end:"/jobs0" prev_kv:true >'
+    request = f"header:<ID:1 > txn:<success:<{delete}> failure:<{failure}>>"
+    log = slow_log(request, f"size:{180 * MIB}", prefix="", count=1)
+    evidence = scraped(**RESTARTED, db=200, released=600, sent=181 * MIB)
+    assert first(replace(evidence, log=log)).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("caller", "values", "kind"),
+    [
+        ("txn.Range", {}, "large-ranges"),
+        ("txn.Range", {"put_bytes": 500 * MIB}, "freed-heap"),
+        ("txn.deleteRange", {"sent": 900 * MIB}, "large-deletes"),
+    ],
+)
+def test_allocations_name_an_operation_that_has_ended(caller, values, kind):
+    stack = HeapStack(
+        frames=[f"{MVCC}(*storeTxnCommon).rangeKeys", f"etcdserver/{caller}"],
+        allocated_bytes=900 * MIB,
+        allocated_count=100_000,
+    )
+    evidence = scraped(db=2, released=900, entries=1_000_000, **values)
+    assert first(replace(evidence, heap=HeapProfile(stacks=[stack]))).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("sent_mib", "disconnects", "kind"),
+    [(20, 0, "slow-peer"), (20, 1, "snapshot-send"), (0, 0, "snapshot-send")],
+    ids=["slow", "restarted", "new"],
+)
+def test_why_a_follower_is_being_sent_a_snapshot(sent_mib, disconnects, kind):
+    series = {
+        'etcd_network_peer_sent_bytes_total{To="0"}': 150 * MIB,
+        'etcd_network_peer_sent_bytes_total{To="1"}': sent_mib * MIB,
+        'etcd_network_snapshot_send_inflights_total{To="1"}': 1,
+        'etcd_network_disconnected_peers_total{Remote="1"}': disconnects,
+    }
+    assert causes(leader(series=series)) == [(kind, "likely")]
+
+
+def test_past_defragmentation_that_doubled_the_process_is_no_minor_finding():
+    evidence = scraped(**RESTARTED, db=230, keys=2000, released=600, defrags=1)
+    assert (first(evidence).kind, first(evidence).severity) == (
+        "defragmentation",
+        Severity.COSTS,
+    )
+
+
+@pytest.mark.parametrize(
+    ("sent_mib", "kind"), [(145, "slow-watchers"), (2000, "large-ranges")]
+)
+def test_replayed_events_above_the_mean_size_are_not_taken_for_ranges(sent_mib, kind):
+    writes = {"puts": 5700, "put_bytes": 21 * MIB, "wal": 21 * MIB}
+    events = {"events": 8500, "responses": 1800}
+    evidence = scraped(
+        **writes, **events, live=148, db=24, sent=sent_mib * MIB, ranges=390
+    )
+    assert kind in dict(causes(evidence))
+    assert (causes(evidence) == [("slow-watchers", "likely")]) == (sent_mib == 145)

@@ -1,0 +1,13 @@
+"""Whole reports stay as they were saved, until someone has read their diff."""
+
+import pytest
+
+from tests.unit.diagnosis.doctor.reports import FOLDER, LOADS, reports_of
+
+
+@pytest.mark.parametrize("name", LOADS)
+def test_report_equals_the_saved_one(name):
+    saved = (FOLDER / f"{name}.txt").read_text("utf-8")
+    assert reports_of(name) == saved, (
+        "run python -m tests.unit.diagnosis.doctor.reports"
+    )

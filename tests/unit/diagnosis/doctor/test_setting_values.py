@@ -1,0 +1,135 @@
+"""Settings mean what they mean to etcd 3.4 to 3.7: 0, and flags beside a file."""
+
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.facts import Facts
+from miniet.diagnosis.doctor.remedies import regular_compaction
+from miniet.diagnosis.evidence import collect
+from miniet.diagnosis.evidence.model import ProcessFacts
+from tests.unit.diagnosis.doctor.members import configured, first, read, scraped
+from tests.unit.diagnosis.evidence.texts import line
+
+SCRAPE = """\
+etcd_server_version{server_version="3.6.14"} 1
+etcd_server_has_leader 1
+etcd_mvcc_db_total_size_in_bytes 2e+07
+"""
+
+
+def collected(directory, *contents):
+    paths = [directory / f"{number}.txt" for number in range(len(contents))]
+    for path, content in zip(paths, contents, strict=True):
+        path.write_text(content)
+    return collect(*paths)
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "meant"),
+    [
+        ("quota-backend-bytes", "0", str(2 << 30)),
+        ("quota-backend-bytes", "-1", "-1"),
+        ("snapshot-count", "0", "10000"),
+        ("snapshot-catchup-entries", "0", "5000"),
+        *(("auto-compaction-retention", z, "0") for z in ("0", "00", "0h", "0m0s")),
+        ("auto-compaction-retention", "0h30m", "0h30m"),
+    ],
+)
+def test_flag_in_force(tmp_path, name, given, meant):
+    evidence = collected(tmp_path, SCRAPE, f"etcd --{name}={given}")
+    assert Facts(evidence).setting(name) == meant
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "fact", "meant"),
+    [
+        ("GOGC", "0", "gogc", 0),
+        ("GOGC", "0", "heap_factor", 1),
+        ("GOGC", "-1", "gogc", None),
+        ("GOGC", "off", "gogc", None),
+        ("GOGC", "OFF", "gogc", 100),
+        ("GOMEMLIMIT", "0", "go_limit_bytes", 0),
+        ("GOMEMLIMIT", "off", "go_limit_bytes", None),
+        ("memory-mlock", "0", "lockable_bytes", 0),
+        ("max-request-bytes", "0", "request_bytes_max", 1536 << 10),
+    ],
+)
+def test_fact(name, given, fact, meant):
+    assert getattr(Facts(configured(scraped(), {name: given})), fact) == meant
+
+
+@pytest.mark.parametrize(
+    ("metric", "name"),
+    [("go_gc_gogc_percent", "GOGC"), ("go_gc_gomemlimit_bytes", "GOMEMLIMIT")],
+)
+def test_zero_makes_go_collect_continuously(metric, name):
+    assert first(scraped(series={metric: 0})).title.startswith(f"{name}=0 makes Go")
+
+
+def test_zero_retention_gets_automatic_compaction(tmp_path):
+    evidence = collected(tmp_path, SCRAPE, "etcd --auto-compaction-retention=0h")
+    change = regular_compaction(Case(capture=evidence.capture, collected=evidence))
+    assert change.settings["auto-compaction-retention"] == "1h"
+
+
+def test_disabled_quota_in_endpoint_status():
+    row = (
+        "http://127.0.0.1:2379, 6c4c5050494ab60f, 3.6.14, 3.5.0, 20 kB, 16 kB, 20%, "
+        "18 EB, true, false, 2, 4, 4, , , false\n"
+    )
+    assert read(row).capture.flags["quota-backend-bytes"] == "-1"
+
+
+@pytest.mark.parametrize(
+    ("max_wals", "tmpfs_mib", "has_limit"),
+    [("5", 130, True), ("0", 130, False), ("0", 2, True), ("0", 0, True)],
+)
+def test_unlimited_wal_in_memory_has_no_limit(max_wals, tmpfs_mib, has_limit):
+    process = ProcessFacts(pid=1, tmpfs_bytes=tmpfs_mib * MIB)
+    evidence = replace(configured(scraped(), {"max-wals": max_wals}), process=process)
+    diagnosis = miniet.diagnose(evidence)
+    assert bool(diagnosis.limits) == has_limit
+    assert ("max-wals is 0" in " ".join(diagnosis.notes)) != has_limit
+
+
+LOADED = line("loaded server configuration, other ... ignored", 1, path="/c.yml")
+RUNNING = line("Running: ", 1, args=["etcd", "--snapshot-count=7"])
+STARTING = line("starting an etcd server", 2, **{"etcd-version": "3.6.14"})
+
+
+@pytest.mark.parametrize(
+    ("sources", "ignored"),
+    [
+        (["etcd --snapshot-count=7 --config-file /c.yml"], "--snapshot-count"),
+        (
+            ["ETCD_CONFIG_FILE=/c.yml etcd --config-file= --snapshot-count=7"],
+            "--snapshot-count",
+        ),
+        (["- --config-file=/c.yml\n- --snapshot-count=7\n"], "--snapshot-count"),
+        (
+            [
+                "[Service]\nExecStart=/usr/bin/etcd --config-file=/c.yml\n",
+                "ETCD_SNAPSHOT_COUNT=7\nGOGC=50\n",
+            ],
+            "ETCD_SNAPSHOT_COUNT",
+        ),
+        ([f"{LOADED}\n{RUNNING}\n{STARTING}\n"], "--snapshot-count"),
+    ],
+)
+def test_settings_beside_a_config_file_are_no_facts(tmp_path, sources, ignored):
+    evidence = collected(tmp_path, SCRAPE, *sources)
+    assert Facts(evidence).setting("snapshot-count") == ""
+    assert Facts(evidence).gogc == (50 if "GOGC" in sources[-1] else 100)
+    assert evidence.configuration.config_file == "/c.yml"
+    assert any(note.endswith(f"no effect: {ignored}.") for note in evidence.notes)
+
+
+def test_passed_config_file_does_not_prove_that_flags_are_ignored(tmp_path):
+    sources = "etcd --snapshot-count=7", "quota-backend-bytes: 9000000\n"
+    evidence = collected(tmp_path, SCRAPE, *sources)
+    assert Facts(evidence).snapshot_count == 7
+    assert "no effect" not in " ".join(evidence.notes)

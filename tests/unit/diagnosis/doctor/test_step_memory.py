@@ -1,0 +1,232 @@
+"""The advised limit covers the advised steps, or is withheld."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.finding import by_hand
+from miniet.diagnosis.doctor.step_memory import with_precondition
+from miniet.diagnosis.doctor.what_if import present_scenario, what_if
+from miniet.diagnosis.evidence.model import KeyFacts, RecordSizes
+from miniet.diagnosis.report.cluster_page import MemberReport, cluster_page
+from miniet.diagnosis.report.doctor_page import one_limit
+from miniet.diagnosis.report.text import write
+from miniet.memory.predict.limit import Situation
+from miniet.memory.prefix_table import PrefixRow, PrefixTable
+from miniet.memory.prefixes import PrefixCounts
+from tests.unit.diagnosis.doctor.members import (
+    configured,
+    page,
+    profiled,
+    read,
+    scraped,
+    with_default_flags,
+)
+from tests.unit.diagnosis.doctor.test_claims import limited
+
+RAISE = r"first raise the memory limit to at least (\d+) MiB"
+RESTART_MIB = 603
+"""Measured on etcd 3.6.14 for `long_wal`, which runs in 340 MiB."""
+DEFRAGMENTATION_MIB = 417
+"""Measured on etcd 3.6.14 for 2,000 retained values of 100 KiB."""
+
+
+def writes(count, each, **values):
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
+    return scraped(keys=20, puts=count, **sizes, **values)
+
+
+def long_wal():
+    return writes(9500, 32_000, live=170, compacted=9501, dropped=9480)
+
+
+def advised_mib(evidence):
+    return one_limit(evidence.capture, miniet.diagnose(evidence))[0] // MIB
+
+
+@pytest.mark.parametrize("limit", [300, 352, 448, 600])
+def test_limit_is_raised_before_a_restart_that_exceeds_it(limit):
+    evidence = limited(long_wal(), limit)
+    before, _ = page(evidence, is_brief=True).split("--snapshot-count=")
+    assert RESTART_MIB < int(re.search(RAISE, before)[1]) <= advised_mib(evidence)
+
+
+def test_cluster_report_first_raises_the_limit_of_a_member_that_it_does_not_show():
+    members = [limited(long_wal(), limit) for limit in (2048, 600)]
+    reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
+    before, _ = write(cluster_page(reports, is_brief=True)).split("--snapshot-count=")
+    assert int(re.search(RAISE, " ".join(before.split()))[1]) > RESTART_MIB
+
+
+def test_sufficient_limit_is_not_raised():
+    assert "need more memory" not in page(limited(long_wal(), 1024))
+
+
+def test_gomemlimit_bounds_the_garbage_of_a_restart():
+    evidence = configured(limited(long_wal(), 600), {"GOMEMLIMIT": "500MiB"})
+    assert "need more memory" not in page(evidence)
+
+
+def test_unknown_limit_is_checked_before_the_restart():
+    assert "first check that any memory limit is at least" in page(long_wal())
+
+
+def test_limit_is_raised_before_a_defragmentation():
+    in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 200 * MIB}
+    evidence = limited(scraped(db=900, series=in_use), 256)
+    before, _ = page(evidence, is_brief=True).split(" defrag ")
+    assert int(re.search(RAISE, before)[1]) > DEFRAGMENTATION_MIB
+
+
+@pytest.mark.parametrize("small_count", [1000, 300_000])
+def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
+    """etcd 3.6.14 was killed under 336 MiB, which the mean revision gave."""
+    large = PrefixCounts(key_count=1200, value_bytes=1200 * 200_000)
+    old = {"old_revision_count": 300_000 - small_count}
+    small = PrefixCounts(key_count=small_count, value_bytes=500 * small_count, **old)
+    keys = KeyFacts(
+        live_bytes=large.value_bytes + small.value_bytes,
+        history_bytes=500 * small.old_revision_count,
+        is_exact=True,
+        is_complete=True,
+        prefixes=PrefixTable(
+            rows=[PrefixRow(prefix="/a/", counts=each) for each in (small, large)],
+            total=PrefixCounts(),
+        ),
+        live_records=RecordSizes(
+            sizes=(680, 200_700), counts=(small_count, 1200), batch_bytes=236 * MIB
+        ),
+    )
+    evidence = scraped(keys=1200 + small_count, puts=301_200, live=40, db=430)
+    limit = miniet.diagnose(replace(evidence, keys=keys)).observed_limit
+    assert limit.limit_bytes > 2 * large.value_bytes
+    needs = {need.situation: need.live_bytes for need in limit.needs}
+    assert needs[Situation.DEFRAGMENTATION] > 2 * large.value_bytes
+
+
+def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
+    evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
+    before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
+    assert re.search(RAISE, before)
+
+
+def test_limit_covers_a_raft_snapshot_of_the_v2_store():
+    frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
+    evidence = profiled(scraped("3.5.33", live=200, v2_writes=5000), 190, frame)
+    before, _ = page(limited(evidence, 416)).split("delete the v2 keys")
+    assert int(re.search(RAISE, before)[1]) > 4 * 190
+
+
+@pytest.mark.parametrize("is_brief", [True, False])
+def test_report_has_no_limit_below_the_present_usage(is_brief):
+    evidence = long_wal()
+    text = page(evidence, is_brief=is_brief)
+    limits = map(int, re.findall(r"(\d+) MiB, with GOMEMLIMIT", text))
+    assert min(limits) * MIB >= evidence.capture.process.resident_bytes
+    assert "again under the usual load before you lower the limit" in text
+
+
+def test_predictions_cover_the_history_of_the_advised_retention():
+    evidence = with_default_flags(
+        writes(2000, 100 << 10, live=215, db=200, uptime_s=7200)
+    )
+    predicted = miniet.diagnose(evidence).limit_after_remedies.limit_bytes // MIB
+    assert DEFRAGMENTATION_MIB < predicted <= advised_mib(evidence)
+    case = Case(capture=evidence.capture, collected=evidence)
+    fixes = {"retention_s": 3600, "snapshot_count": 100, "catch_up_count": 100}
+    outcome = what_if(case, replace(present_scenario(case), **fixes))
+    assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
+
+
+def test_early_second_diagnosis_warns_of_the_history_still_to_come():
+    flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
+    evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720)
+    evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
+    assert advised_mib(evidence) < DEFRAGMENTATION_MIB
+    assert re.search(
+        r"history grows to about [12]\d0 MiB", page(evidence, is_brief=True)
+    )
+
+
+@pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
+def test_burst_is_not_extended_to_the_retention(uptime_s):
+    evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
+    assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
+    assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
+
+
+def test_period_beyond_the_advised_retention_is_explained():
+    evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
+    text = " ".join(page(evidence, is_brief=True).split())
+    assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
+
+
+@pytest.mark.parametrize("effect", ["restarts", "defragments"])
+def test_steps_are_recognized_by_their_effects_and_not_their_words(effect):
+    finding = miniet.diagnose(long_wal()).findings[0]
+    steps = by_hand("Restart the server; defragment."), by_hand("Go.", **{effect: True})
+    found = with_precondition([replace(finding, steps=[s]) for s in steps], "First.")
+    assert [each.steps[0].precondition for each in found] == ["", "First."]
+
+
+COMMAND = ["etcd", "--data-dir=/var/etcd/data", "--wal-dir=/wal"]
+CONTAINER = {"name": "etcd", "image": "etcd:v3.6.14", "command": COMMAND}
+SPEC = {
+    "containers": [CONTAINER | {"volumeMounts": [{"name": "v", "mountPath": "PATH"}]}],
+    "volumes": [{"name": "v", "emptyDir": {"medium": "Memory"}}],
+}
+DESCRIBED = f"""\
+Name: etcd-0
+Containers:
+  etcd:
+    Image: etcd:v3.6.14
+    Command:
+      {" ".join(COMMAND)}
+    Mounts:
+      PATH from v (rw)
+Volumes:
+  v:
+    Type:       EmptyDir
+    Medium:     Memory
+"""
+MOUNT = {"type": "tmpfs", "target": "PATH"}
+DEPLOYMENTS = {
+    "pod": {"kind": "Pod", "spec": SPEC},
+    "stateful-set": {"kind": "StatefulSet", "spec": {"template": {"spec": SPEC}}},
+    "host-path": {
+        "kind": "Pod",
+        "spec": SPEC | {"volumes": [{"name": "v", "hostPath": {"path": "/dev/shm/e"}}]},
+    },
+    "compose-named": {
+        "services": {"db": CONTAINER | {"volumes": ["ram:PATH"]}},
+        "volumes": {"ram": {"driver_opts": {"type": "tmpfs"}}},
+    },
+    "run-bind": f"docker run -v /dev/shm:PATH etcd {' '.join(COMMAND)}",
+    "described": DESCRIBED,
+    "compose": f"services:\n db:\n  image: etcd\n  command: {COMMAND}\n  tmpfs: PATH",
+    "compose-volume": {"services": {"db": CONTAINER | {"volumes": [MOUNT]}}},
+    "inspect": [
+        {"Path": "etcd", "Args": COMMAND[1:], "HostConfig": {"Tmpfs": {"PATH": ""}}}
+    ],
+    "run": f"docker run --tmpfs PATH:size=1g etcd {' '.join(COMMAND)}",
+    "run-mount": f"docker run --mount type=tmpfs,dst=PATH etcd {' '.join(COMMAND)}",
+}
+
+
+@pytest.mark.parametrize("form", DEPLOYMENTS)
+@pytest.mark.parametrize(
+    ("path", "is_withheld"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
+)
+def test_no_limit_for_data_on_a_volume_in_memory(form, path, is_withheld):
+    file = DEPLOYMENTS[form]
+    text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
+    report = page(replace(long_wal(), configuration=read(text).configuration))
+    assert ("on a volume in memory" in report) == is_withheld
+    before_restart = report.partition("--snapshot-count=")[0]
+    assert ("a new container or pod loses" in before_restart) == is_withheld
+    assert ("GOMEMLIMIT=" in report) != is_withheld

@@ -1,0 +1,36 @@
+"""The scan through the API stays within its byte budget."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from miniet.common.units import MIB
+from miniet.diagnosis.evidence.endpoint.small_scan import scan_keys
+from miniet.diagnosis.evidence.etcd_flags import Settings
+from miniet.diagnosis.evidence.metrics import Metrics
+from miniet.pb import rpc_pb2
+from tests.unit.diagnosis.doctor.members import scraped
+
+
+@pytest.mark.parametrize("small_count", [0, 3, 60])
+def test_scan_reads_at_most_8_mib_of_adjacent_large_values(small_count):
+    sizes = [10] * small_count + [1_500_000] * 40
+    store = [(b"/%03d" % n, size) for n, size in enumerate(sizes)]
+    sent = []
+
+    def read(start, _end, *, limit, serializable):
+        rest = [(key, size) for key, size in store if key >= start]
+        page = rpc_pb2.RangeResponse(more=0 < limit < len(rest))
+        for key, size in rest[: limit or None]:
+            page.kvs.add(key=key, value=bytes(size), version=1)
+        sent.append(page.ByteSize())
+        return page
+
+    server = SimpleNamespace(
+        client=SimpleNamespace(range=read),
+        settings=Settings({}, False),
+        metrics=Metrics(""),
+    )
+    keys = scan_keys(server, scraped(keys=len(store), db=60).capture)
+    assert MIB < sum(sent) <= 8 * MIB
+    assert not keys.is_complete

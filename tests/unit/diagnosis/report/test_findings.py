@@ -1,0 +1,192 @@
+"""What the doctor says of members that have one thing to change, and of others."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from miniet.diagnosis.doctor.diagnosis import diagnose
+from miniet.diagnosis.doctor.finding import Finding
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.memory.health import Alarm
+from miniet.memory.predict.prediction import Prediction
+from tests.unit.diagnosis.report.ill_members import (
+    AT_QUOTA,
+    AUTOMATIC,
+    COMPACT,
+    CTL,
+    FLAGS,
+    FREE_PAGES,
+    FULL,
+    GIB,
+    HISTORY,
+    IDLE,
+    LOG_OF_LARGE_VALUES,
+    MIB,
+    ROWS,
+    Row,
+    capture,
+    health,
+)
+from tests.unit.diagnosis.report.records import START_S, prediction, traced
+
+WITHOUT_HOST = {
+    "the memory limit": "--memory-limit",
+    "the page cache": "the member's own cgroup",
+}
+
+
+def found(reading: Capture, prediction: Prediction | None = None) -> list[Finding]:
+    """What there is to change."""
+    access = "--endpoints=db:2379"
+    return list(
+        diagnose(reading, prediction, endpoint="db:2379", access=access).findings
+    )
+
+
+def only(counts: Counts, *rest: Prediction, **fields: object) -> Finding:
+    """The one finding of such a server."""
+    [finding] = found(capture(counts, **fields), *rest)
+    return finding
+
+
+def steps_of(finding: Finding) -> str:
+    """The steps, a line each, without timestamps and timeouts."""
+    text = "\n".join(step.text for step in finding.steps)
+    return re.sub(r"\d+T\d+Z", "STAMP", re.sub(r" --command-timeout=\w+", "", text))
+
+
+@pytest.mark.parametrize("row", ROWS, ids=str)
+def test_finding_has_its_stake_and_its_steps(row: Row) -> None:
+    [finding] = found(row.capture)
+    assert (finding.kind, finding.at_stake_bytes, steps_of(finding)) == (
+        row.kind,
+        row.stake_bytes,
+        row.steps,
+    )
+
+
+def test_idle_fresh_server_has_no_finding():
+    assert found(capture(IDLE)) == []
+
+
+def test_keys_put_once_are_no_history() -> None:
+    once = Counts(
+        key_count=1000,
+        index_revision_count=1000,
+        current_revision=1001,
+        backend_in_use_bytes=GIB,
+    )
+    assert found(capture(once)) == []
+
+
+def test_findings_are_ranked_by_bytes_at_stake() -> None:
+    both = replace(LOG_OF_LARGE_VALUES, backend_size_bytes=1500 * MIB)
+    kinds = [finding.kind for finding in found(capture(both))]
+    assert kinds == ["free-pages", "raft-log"]
+
+
+def test_what_stops_the_server_comes_first() -> None:
+    ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
+    kinds = [
+        finding.kind for finding in found(capture(LOG_OF_LARGE_VALUES, health=ill))
+    ]
+    assert kinds == ["no-space", "raft-log"]
+
+
+def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
+    ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
+    finding = only(HISTORY, health=ill, flags=AT_QUOTA)
+    assert (
+        steps_of(finding) == f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}"
+    )
+
+
+def test_store_that_is_compacted_is_not_compacted_again() -> None:
+    ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
+    assert "compact" not in steps_of(only(FULL, health=ill))
+
+
+def test_command_without_a_known_endpoint_requires_one() -> None:
+    [finding] = diagnose(capture(FREE_PAGES)).findings
+    assert (
+        steps_of(finding)
+        == 'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" --discovery-srv= defrag'
+    )
+
+
+@pytest.mark.parametrize(
+    ("count", "most"), [("100000", "about 100 GiB"), ("500", "about 5.4 GiB")]
+)
+def test_raft_log_says_how_far_it_may_grow(count: str, most: str) -> None:
+    flags = FLAGS | {"snapshot-count": count}
+    assert most in " ".join(only(LOG_OF_LARGE_VALUES, flags=flags).evidence)
+
+
+def test_raft_log_of_unknown_flags_says_no_figure() -> None:
+    text = " ".join(only(LOG_OF_LARGE_VALUES, flags={}).evidence)
+    assert "would take" not in text
+
+
+def test_traced_bytes_go_before_counted_ones() -> None:
+    log = found(capture(LOG_OF_LARGE_VALUES, traced=traced()))[0]
+    assert "tracemalloc" in log.basis
+    assert log.resident_bytes == 1002 * MIB
+
+
+def test_tracing_that_began_later_hides_no_finding():
+    finding, _ = found(capture(LOG_OF_LARGE_VALUES, traced=traced(log_mib=1)))
+    assert (finding.kind, finding.resident_bytes) == ("raft-log", 1000 * (MIB + 137))
+
+
+def test_tracing_from_the_start_replaces_estimates():
+    leases, flags = Counts(lease_count=400_000), {**FLAGS, "memory-trace": "true"}
+    assert only(leases).kind == "leases-without-keys"
+    assert only(leases, traced=traced(log_mib=1), flags=flags).kind == "tracing"
+
+
+def test_tracing_left_on_is_told_however_little_it_holds() -> None:
+    finding = only(IDLE, traced=traced(log_mib=1), time_s=START_S + 600)
+    assert steps_of(finding) == "miniet memory db:2379 --trace off"
+    assert "for 10 min" in finding.evidence[0]
+
+
+def test_no_quota_is_no_finding() -> None:
+    assert found(capture(FULL, flags=FLAGS | {"quota-backend-bytes": "-1"})) == []
+
+
+def test_quota_that_nobody_told_is_not_judged() -> None:
+    diagnosis = diagnose(capture(FULL, flags={}))
+    assert not diagnosis.findings
+    assert dict(diagnosis.not_judged) == WITHOUT_HOST | {
+        "the quota": "--quota-backend-bytes"
+    }
+
+
+def test_count_that_is_not_known_ends_a_rule() -> None:
+    reading = capture(IDLE, unseen=("range_response_bytes_max", "wal_pending_bytes"))
+    assert diagnose(reading, prediction(0.0, 0.0)).not_judged == [
+        *WITHOUT_HOST.items(),
+        ("large ranges", "range_response_bytes_max"),
+    ]
+
+
+def test_estimated_figure_says_what_it_rests_on() -> None:
+    estimated = {"raft_entry_count": "the applied index", "lease_count": "a guess"}
+    finding = only(LOG_OF_LARGE_VALUES, estimated=estimated)
+    assert finding.estimated == ["the applied index"]
+
+
+@pytest.mark.parametrize(
+    ("counts", "access", "is_noted"),
+    [
+        (FREE_PAGES, "--user=reader", True),
+        (FREE_PAGES, "--user=root", False),
+        (FREE_PAGES, "", False),
+        (IDLE, "--user=reader", False),
+    ],
+)
+def test_advice_for_another_user_names_the_root_role(counts, access, is_noted):
+    notes = diagnose(capture(counts), endpoint="db:2379", access=access).notes
+    assert any("root role" in note for note in notes) == is_noted

@@ -1,0 +1,149 @@
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from matplotlib.text import Text
+
+from miniet.diagnosis.doctor.parts import Part
+from miniet.diagnosis.report import plot, series
+from miniet.diagnosis.report.run import Chart, Series, Variant
+from miniet.diagnosis.report.series import Moment, component_growth, moments
+from miniet.memory.counts import Counts
+from miniet.memory.process import ProcessMemory
+from tests.unit.diagnosis.report.records import (
+    MIB,
+    START_S,
+    capture,
+    real_run,
+    run,
+    traced,
+)
+
+PNG = b"\x89PNG\r\n\x1a\n"
+
+
+@pytest.mark.extended
+def test_plots_are_files_as_wide_as_a_page_shows(tmp_path: Path) -> None:
+    paths = plot.save(run(), tmp_path)
+    assert [path.name for path in paths] == [
+        "resident.png",
+        "prediction.png",
+        "growth.png",
+    ]
+    for path in paths:
+        head = path.read_bytes()[:24]
+        assert head[:8] == PNG
+        assert int.from_bytes(head[16:20], "big") == 1200
+
+
+def test_plot_names_its_stages_and_its_units() -> None:
+    resident, prediction, growth = _texts(real_run())
+    assert {"started", "loaded"} <= resident
+    assert "time, s" in resident
+    assert "etcd, measured" in prediction
+    assert "growth, MiB" in growth
+
+
+def test_axis_reaches_the_peak_of_a_later_variant() -> None:
+    first = run().variants[0]
+    *stages, last = first.stages
+    process = ProcessMemory(resident_bytes=60_000 * MIB)
+    last = replace(last, capture=replace(last.capture, process=process))
+    later = replace(first, name="later", stages=(*stages, last))
+    idle_mib = stages[0].capture.process.resident_bytes / MIB
+    resident = dict(plot.drawings(replace(run(), variants=(first, later))))["resident"]
+    assert resident.axes[1].get_ylim()[1] >= 60_000 - idle_mib
+
+
+def test_charts_of_the_answer_are_drawn_with_their_values() -> None:
+    bars = Chart(
+        title="a", categories=["x", "y"], series=[Series("s", [3 * MIB, None])]
+    )
+    lines = Chart(title="b", unit="entries", series=[Series("t", [0, 900], [0, 5])])
+    canvas = dict(plot.drawings(replace(run(), charts=[bars, lines])))["lesson"]
+    assert [text.get_text() for text in canvas.axes[0].texts] == ["3.0 MiB"]
+    assert canvas.axes[1].dataLim.y1 == 900
+
+
+def _texts(run):
+    return [
+        {text.get_text() for text in canvas.findobj(Text)}
+        for _, canvas in plot.drawings(run)
+    ]
+
+
+@pytest.mark.extended
+def test_deprecated_figures_and_split_still_work():
+    loaded = real_run().variants[0].stages[1].capture
+    with pytest.deprecated_call():
+        assert ">loaded<" in plot.figures(real_run())[0].svg
+    with pytest.deprecated_call():
+        assert series.split(loaded)[series.PartOf.FREED] == 1012 * MIB
+
+
+def test_run_without_figures_has_no_plots() -> None:
+    assert _texts(replace(run(), variants=())) == []
+
+
+def test_missing_matplotlib_is_told_in_one_line(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setitem(sys.modules, "matplotlib", None)
+    with pytest.raises(plot.PlotsMissingError, match="pip install matplotlib"):
+        plot.save(run(), tmp_path)
+
+
+@pytest.mark.parametrize("resident_mib", [10, 100, 1120, 5000])
+def test_parts_of_a_process_add_up_to_what_is_resident(resident_mib: int) -> None:
+    stage = run().variants[0].stages[1]
+    process = replace(stage.capture.process, resident_bytes=resident_mib * MIB)  # type: ignore[type-var]
+    ledger = Moment(0, replace(stage.capture, process=process)).ledger()
+    assert ledger.total_bytes == resident_mib * MIB
+    assert min(entry.size_bytes for entry in ledger.entries) >= 0
+
+
+def test_freed_heap_of_go_is_a_part_of_its_own() -> None:
+    loaded = real_run().variants[0].stages[1].capture
+    freed = Moment(0, loaded).ledger().size(Part.FREED_HEAP)
+    assert freed == pytest.approx(1012 * MIB, rel=0.1)
+
+
+def test_moments_are_stages_and_points_in_order_of_time() -> None:
+    found = [moment for moment in moments(run().variants[0]) if not moment.is_peak]
+    assert [moment.time_s for moment in found[:3]] == [0.0, 1.0, 2.0]
+    assert [moment.stage for moment in found if moment.stage] == [
+        "started",
+        "loaded",
+        "compacted",
+        "defragmented",
+    ]
+
+
+def test_moment_without_its_process_is_left_out() -> None:
+    blind = replace(
+        capture("", Counts(), ProcessMemory(resident_bytes=1)), process=None
+    )
+    stage = replace(run().variants[0].stages[0], capture=blind)
+    assert moments(Variant(name="", stages=[stage])) == []
+
+
+def test_growth_is_what_python_pays_where_both_ends_were_traced() -> None:
+    first, *_, last = run().variants[0].stages
+    stages = [
+        replace(first, capture=replace(first.capture, traced=traced(log_mib=2))),
+        replace(last, capture=replace(last.capture, traced=traced(log_mib=302))),
+    ]
+    grown = component_growth(Variant(name="", stages=stages))
+    assert list(grown.values()) == [300 * MIB]
+
+
+@pytest.mark.extended
+def test_stages_at_one_moment_are_drawn_all_the_same(tmp_path: Path) -> None:
+    variant = run().variants[0]
+    stages = [
+        replace(stage, capture=replace(stage.capture, time_s=START_S))
+        for stage in variant.stages
+    ]
+    made = replace(run(), variants=[Variant(name="at once", stages=stages)])
+    assert len(plot.save(made, tmp_path)) == 3

@@ -1,0 +1,58 @@
+"""Peaks between captures, and growth above the idle server."""
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from miniet.diagnosis.doctor.ledger import Ledger
+from miniet.diagnosis.doctor.parts import Entry, Method, Part
+from miniet.diagnosis.report.series import growth_above, moments
+from tests.unit.tools.lab.records import MIB, capture, process, variant
+
+
+def drawn_mib(*readings):
+    """Return the RSS of each moment, given RSS and peak RSS of each capture."""
+    stages = {
+        f"{number}": capture(time_s=float(number), process=process(*reading))
+        for number, reading in enumerate(readings)
+    }
+    return [each.ledger().total_bytes / MIB for each in moments(variant("v", stages))]
+
+
+def test_peak_between_two_captures_is_a_moment():
+    assert drawn_mib((50, 50), (85, 319)) == [50, 319, 85]
+
+
+def test_peak_is_drawn_once_although_later_captures_repeat_it():
+    assert drawn_mib((50, 50), (60, 300), (70, 300)) == [50, 300, 60, 70]
+
+
+def test_lower_peak_after_a_reset_is_drawn_too():
+    assert drawn_mib((50, 50), (60, 300), (70, 200)) == [50, 300, 60, 200, 70]
+
+
+def test_peak_from_before_the_experiment_is_not_drawn():
+    assert drawn_mib((50, 900), (60, 900)) == [50, 60]
+
+
+def test_steady_growth_has_no_extra_moments():
+    assert drawn_mib((50, 50), (60, 60), (70, 70)) == [50, 60, 70]
+
+
+def ledger(sizes):
+    return Ledger(entries=[Entry(p, n, Method.MEASURED, "") for p, n in sizes.items()])
+
+
+def test_reused_memory_is_deducted_from_unexplained_before_live_data():
+    idle = ledger({Part.RUNTIME: 50, Part.FREED_HEAP: 10})
+    loaded = ledger({Part.RUNTIME: 50, Part.RAFT_LOG: 30, Part.UNEXPLAINED: 12})
+    assert growth_above(idle, loaded) == {Part.RAFT_LOG: 30, Part.UNEXPLAINED: 2}
+
+
+LEDGERS = st.dictionaries(st.sampled_from(Part), st.integers(0, 1000)).map(ledger)
+
+
+@given(LEDGERS, LEDGERS)
+def test_parts_of_the_growth_add_up_to_it(idle, later):
+    grown = growth_above(idle, later)
+    assert sum(grown.values()) == max(later.total_bytes - idle.total_bytes, 0)
+    assert all(size > 0 for size in grown.values())

@@ -1,0 +1,176 @@
+"""What `miniet view` shows when members fail, leave and join."""
+
+import threading
+from dataclasses import replace
+
+import pytest
+
+from miniet.common.units import MIB
+from miniet.diagnosis.evidence.model import Identity
+from miniet.diagnosis.report.html.writer import page_update
+from miniet.diagnosis.view.monitor import GRACE_S
+from tests.unit.diagnosis.doctor.members import scraped
+from tests.unit.diagnosis.view.watched import Watched, member
+
+LARGE_LOG = {"live": 520, "wal": 480 * MIB, "put_bytes": 480 * MIB}
+
+
+def cluster(names, running=None, **options):
+    return {name: member(name, names, **options) for name in running or names}
+
+
+def followed():
+    return Watched(named="a", cluster=True, **cluster("abc"))
+
+
+def test_frozen_member_becomes_stale_while_its_reading_is_under_way():
+    watched = Watched(a=scraped())
+    assert watched.page.status.tone == "good"
+    watched.read(10 + GRACE_S - 1, frozen="a")
+    assert (watched.shown, watched.page.problem) == ("a", "")
+    (age,) = watched.read(1, frozen="a").ages
+    assert (age.age_s, age.is_stale) == (10 + GRACE_S, True)
+    page = watched.page
+    assert page.problem == "No response from a; showing the last reading."
+    assert (page.headline, page.status.tone) == ("No current reading of a.", "warning")
+    watched.read(a=scraped())
+    assert (watched.shown, watched.page.problem) == ("a", "")
+
+
+def test_blocked_reading_holds_up_neither_the_page_nor_another_member():
+    entered, thawed = threading.Event(), threading.Event()
+
+    class Frozen(Watched):
+        def evidence(self, url, keys):
+            if threading.current_thread() is not threading.main_thread():
+                entered.set()
+                thawed.wait()
+            return super().evidence(url, keys)
+
+    watched = Frozen(a=scraped(), b=scraped())
+    first = watched.monitor.targets()[:1]
+    thread = threading.Thread(target=watched.monitor.refresh, args=first)
+    thread.start()
+    try:
+        assert entered.wait(60)
+        watched.read(60, frozen="a", b=scraped())
+        assert watched.shown == "a? b"
+    finally:
+        thawed.set()
+        thread.join()
+
+
+@pytest.mark.parametrize(
+    ("running", "shown"), [("bc", "a? b c"), ("ac", "a b? c"), ("c", "a? b? c")]
+)
+def test_survivors_are_still_read(running, shown):
+    watched = followed()
+    for _ in range(3):
+        watched.read(**cluster("abc", running))
+    assert watched.shown == shown
+    assert watched.page.status.tone != "good"
+
+
+def test_cluster_is_found_again_without_the_named_member():
+    watched = followed()
+    watched.read()
+    assert watched.shown == "a? b? c?"
+    watched.read(**cluster("abc", "bc", unverified="a"))
+    assert watched.shown == "a? b c"
+
+
+@pytest.mark.parametrize(
+    ("after", "shown"), [("bcd", "b c d"), ("acd", "a c d")], ids=["named", "other"]
+)
+def test_removed_member_leaves_and_added_one_appears(after, shown):
+    watched = followed()
+    watched.read(**cluster(after, after[:2], unverified="d"))
+    assert watched.shown == f"{shown}?"
+    assert watched.page.problem == "Not read yet: d."
+    assert "d" not in watched.asked
+    for _ in range(2):
+        watched.read(**cluster(after))
+    assert (watched.shown, watched.page.problem) == (shown, "")
+
+
+def test_without_cluster_only_named_members_are_read():
+    watched = Watched(named="a", **cluster("abc", "a"))
+    watched.read(**cluster("abc"))
+    assert (watched.shown, watched.asked) == ("a", {"a"})
+
+
+def test_member_that_a_lagging_peer_does_not_list_yet_stays():
+    watched = followed()
+    watched.read(a=member("a", "ab"), b=member("b", "abc"))
+    assert watched.shown == "a b c?"
+
+
+@pytest.mark.parametrize("name", "ax", ids=["same member ID", "other member ID"])
+def test_new_cluster_at_the_named_url_replaces_the_silent_old_one(name):
+    watched = followed()
+    for _ in range(2):
+        (new,) = watched.read(a=member(name, name, cluster_id=8)).members[-1:]
+    assert watched.shown == name
+    assert len(new.diagnosis.timeline.points) == 2
+    assert [target.urls for target in watched.monitor.targets()] == [("a",)]
+
+
+def test_other_server_at_an_advertised_url_is_not_shown():
+    watched = followed()
+    stranger = member("x", "xy", cluster_id=8)
+    for _ in range(2):
+        reading = watched.read(**cluster("abc", "ab", unverified="c"), c=stranger)
+    assert watched.shown == "a b c?"
+    assert reading.ages[2].reason == "another server responds at c"
+    assert "y" not in watched.asked
+
+
+def test_member_behind_a_broken_tunnel_is_read_at_its_own_url():
+    watched = Watched(named="t", cluster=True, t=member("a", "ab"), b=member("b", "ab"))
+    watched.read(t=member("a", "ab"), **cluster("ab"))
+    assert "a" not in watched.asked
+    for _ in range(2):
+        watched.read(**cluster("ab"))
+    assert watched.shown == "a b"
+
+
+@pytest.mark.parametrize("follows", [False, True])
+def test_named_endpoint_that_was_down_at_startup_appears_once(follows):
+    watched = Watched(named="ab", cluster=follows, **cluster("ab", "a", unverified="b"))
+    assert (watched.shown, watched.page.problem) == ("a b?", "Not read yet: b.")
+    watched.read(**cluster("ab"))
+    assert watched.shown == "a b"
+
+
+def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
+    watched = Watched(**cluster("a"))
+    whole = member("a", "a")
+    partial = replace(
+        whole,
+        identity=Identity(member_id=ord("a")),
+        capture=replace(whole.capture, health=None),
+    )
+    reading = watched.read(a=partial)
+    assert reading.members[0].name == "a (stale)"
+    assert reading.ages[0].reason == "only its metrics respond"
+
+
+def test_old_finding_is_marked_and_never_the_verdict():
+    watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
+    title = watched.page.findings[0].title
+    assert title in watched.page.headline
+    watched.read(b=scraped())
+    page = watched.page
+    assert page.headline == "No current reading of a. No findings on b."
+    assert (page.findings[0].title, page.findings[0].badges[0].text) == (title, "Stale")
+    assert [track.name for track in page.tracks] == ["a (stale)", "b"]
+
+
+@pytest.mark.parametrize("frozen", ["", "a"], ids=["dead", "read before the change"])
+def test_former_leader_does_not_split_the_cluster_and_its_limit(frozen):
+    watched = Watched(a=member("a", "ab", leads=True), b=member("b", "ab"))
+    reading = watched.read(frozen=frozen, b=member("b", "ab", leads=True))
+    assert [each.role == "leader" for each in reading.members] == [False, True]
+    text = str(page_update(watched.page)["regions"])
+    assert text.count("needs a container memory limit") == 1
+    assert "different clusters" not in text

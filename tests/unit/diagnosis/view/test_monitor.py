@@ -1,0 +1,118 @@
+"""The history that `miniet view` keeps between readings."""
+
+from dataclasses import replace
+
+from miniet.common.units import MIB
+from miniet.diagnosis.doctor.case import Case
+from miniet.diagnosis.doctor.timeline import EventKind
+from miniet.diagnosis.doctor.what_if import present_scenario
+from miniet.diagnosis.evidence.model import WalFacts
+from miniet.diagnosis.view import history
+from miniet.memory.health import Alarm, Health
+from tests.unit.diagnosis.doctor.members import scraped, with_default_flags
+from tests.unit.diagnosis.view.watched import KEYS, Watched
+
+
+def test_history_is_bounded(monkeypatch):
+    monkeypatch.setattr(history, "POINTS_MAX", 3)
+    watched = Watched(a=scraped())
+    for rss in range(50, 55):
+        (member,) = watched.read(a=scraped(rss=rss)).members
+    points = member.diagnosis.timeline.points
+    assert [point.ledger.resident_bytes / MIB for point in points] == [52, 53, 54]
+    assert len(member.evidence.metrics) == 3
+
+
+def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
+    watched = Watched(a=scraped(), b=scraped())
+    for _ in range(3):
+        watched.read(a=scraped(), b=scraped())
+    watched.read(b=scraped())
+    assert "No response from a;" in watched.page.problem
+    assert [age.reason for age in watched.read().ages] == ["connection refused"] * 2
+    reading = watched.read(b=scraped(), a=scraped(puts=10))
+    assert (watched.page.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
+    events = reading.members[0].diagnosis.timeline.events
+    assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
+
+
+def test_member_that_misses_a_key_scan_keeps_its_last_one():
+    watched = Watched(600, a=scraped(), b=scraped())
+    watched.read(after_s=600, b=scraped())
+    assert watched.scans == [1000, 1000, 1600]
+    a, _ = watched.read(a=scraped(), b=scraped()).members
+    assert a.evidence.keys == KEYS
+
+
+def test_lasting_alarm_is_one_event():
+    member = scraped()
+    health = Health(
+        member_id=1, has_leader=True, alarms=(Alarm(kind="NOSPACE", member_id=1),)
+    )
+    full = replace(member, capture=replace(member.capture, health=health))
+    watched = Watched(a=member)
+    for _ in range(3):
+        events = watched.read(a=full).members[0].diagnosis.timeline.events
+    assert [(e.kind, e.time_s) for e in events] == [(EventKind.ALARM, 1010)]
+
+
+def test_key_scans_are_rare_and_outdated_ones_are_dropped():
+    watched = Watched(60, a=scraped(db=2))
+    assert watched.read(a=scraped(db=2)).members[0].evidence.keys is KEYS
+    (member,) = watched.read(a=scraped(db=9)).members
+    assert member.evidence.keys is None
+    assert any("prefixes are hidden" in note for note in member.diagnosis.notes)
+    for _ in range(11):
+        watched.read(60, a=scraped(db=9))
+    assert watched.scans == [1000, 1080, 1680]
+
+
+def test_key_scan_of_a_store_that_was_set_up_again_is_repeated():
+    watched = Watched(a=scraped(puts=1000))
+    assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is None
+    assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is KEYS
+    assert watched.scans == [1000, 1020]
+
+
+def test_reading_after_the_clock_was_set_back_is_shown():
+    watched = Watched(a=scraped(rss=50))
+    watched.wall_offset_s = -3600
+    (member,) = watched.read(a=scraped(rss=60)).members
+    assert member.diagnosis.ledger.resident_bytes == 60 * MIB
+
+
+def test_text_and_chart_show_the_same_rss_of_a_local_process():
+    def local(scraped_mib, read_mib):
+        member = scraped(rss=scraped_mib)
+        process = replace(member.capture.process, resident_bytes=read_mib * MIB)
+        return replace(member, capture=replace(member.capture, process=process))
+
+    watched = Watched(a=local(40, 50))
+    watched.read(a=local(386, 355))
+    timeline = watched.read(a=local(60, 60)).members[0].diagnosis.timeline
+    assert [p.ledger.resident_bytes / MIB for p in timeline.points] == [50, 355, 60]
+    assert "between 50.0 MiB and 355.0 MiB" in timeline.summary
+
+
+def test_limit_of_an_idle_member_survives_a_refresh():
+    wal = WalFacts(
+        first_index=1,
+        entry_count=1000,
+        size_bytes=50 * MIB,
+        entry_bytes_max=MIB // 10,
+        chunk_entry_count=100,
+        chunk_bytes=[10 * MIB] * 5 + [0] * 5,
+    )
+    member = with_default_flags(scraped(live=60, put_bytes=50 * MIB))
+    watched = Watched(a=replace(member, wal=wal))
+    [before] = watched.monitor.latest.members[0].diagnosis.limits
+    [after] = watched.read(a=member).members[0].diagnosis.limits
+    assert after.limit_bytes == before.limit_bytes > 500 * MIB
+
+
+def test_what_if_starts_from_the_write_rate_that_the_view_has_seen():
+    watched = Watched(a=scraped(uptime_s=5))
+    for puts in (1000, 1020, 1040):
+        evidence = watched.read(a=scraped(uptime_s=5, puts=puts)).members[0].evidence
+    case = Case(capture=evidence.capture, collected=evidence)
+    assert present_scenario(case).writes_per_s == 40 / 30
