@@ -82,12 +82,12 @@ COMPILED_SUITES := \
 		server wal watch wire common/test_compiled.py common/test_steps.py \
 		test_containers.py test_decoders.py) \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
-	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
+	$(addprefix tests/integration/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
 	tests/compatibility/test_deprecated.py::test_every_moved_module_imports_with_a_warning \
-	tests/node tests/property tests/simulation
+	tests/integration/node tests/property tests/simulation
 
-LAB_TESTS := $(wildcard tests/embedded/test_lab*.py)
+LAB_TESTS := $(wildcard tests/integration/embedded/test_lab*.py)
 
 ARGS ?=
 
@@ -149,7 +149,7 @@ wheel: $(WHEELS)/built
 
 large: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py \
-		tests/memory/test_log_limit.py tests/memory/test_log_memory.py $(ARGS)
+		tests/integration/memory/test_log_limit.py tests/integration/memory/test_log_memory.py $(ARGS)
 
 docs: $(INSTALLED)
 	$(BIN)/python -m tests.docs.generate
@@ -173,7 +173,7 @@ compaction-mutants: $(INSTALLED)
 	@$(BIN)/python -m tests.mutations --compaction $(ARGS)
 
 soak: $(INSTALLED)
-	@$(BIN)/python -m tests.soak --out soak $(ARGS)
+	@$(BIN)/python -m tests.integration.soak --out soak $(ARGS)
 
 simulate: $(INSTALLED)
 	@$(BIN)/python -m tests.simulation --seconds 600 $(ARGS)
@@ -188,9 +188,9 @@ hostile: $(INSTALLED)
 
 advice: $(INSTALLED)
 	@tests/conformance/api/install_etcd
-	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice \
+	@$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/advice \
 		tests/conformance/commands/test_no_harm.py tests/conformance/client/test_reading_cost.py \
-		tests/embedded/test_lab_command.py $(ARGS)
+		tests/integration/embedded/test_lab_command.py $(ARGS)
 
 incidents: $(INSTALLED)
 	@tests/conformance/api/install_etcd
@@ -204,7 +204,7 @@ incidents-over-time: $(INSTALLED)
 failures: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@tests/support/install_tools
-	@$(BIN)/python -m pytest -m slow tests/monitoring/test_failing_member.py \
+	@$(BIN)/python -m pytest -m slow tests/integration/monitoring/test_failing_member.py \
 		tests/conformance/commands/test_view_failures.py $(ARGS)
 
 cluster: $(INSTALLED)
@@ -219,24 +219,24 @@ lessons: $(INSTALLED)
 
 article: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(LAB_TESTS) \
-		tests/conformance/commands/test_lab.py tests/demo/test_toy_experiments.py $(ARGS)
+		tests/conformance/commands/test_lab.py tests/integration/node/test_toy_experiments.py $(ARGS)
 
 installs: $(INSTALLED)
-	@$(BIN)/python -m tests.clients.install $(ARGS)
+	@$(BIN)/python -m tests.integration.clients.install $(ARGS)
 
 embedded: $(INSTALLED)
 	@$(BIN)/python -m pytest -m 'slow or not slow' \
-		$(filter-out $(LAB_TESTS),$(wildcard tests/embedded/test_*.py)) \
-		$(addprefix tests/memory/,test_estimates.py test_figures.py test_trace_accuracy.py) \
+		$(filter-out $(LAB_TESTS),$(wildcard tests/integration/embedded/test_*.py)) \
+		$(addprefix tests/integration/memory/,test_estimates.py test_figures.py test_trace_accuracy.py) \
 		$(addprefix tests/conformance/,client/test_unlike_miniet.py commands/test_trace_data.py) \
 		tests/unit/testing/test_check_cache.py \
 		tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
-	@$(BIN)/python -m pytest -o etcd_process=true tests/embedded $(ARGS)
+	@$(BIN)/python -m pytest -o etcd_process=true tests/integration/embedded $(ARGS)
 
 clients: $(INSTALLED)
-	@$(BIN)/python -m tests.clients.install
+	@$(BIN)/python -m tests.integration.clients.install
 	@tests/conformance/api/install_etcd
-	@$(BIN)/python -m tests.clients $(ARGS)
+	@$(BIN)/python -m tests.integration.clients $(ARGS)
 
 # A current pip installs twice as fast as the one that comes with Python 3.11. That one
 # is the fallback, for a Python whose own pip is missing or too old for --python.

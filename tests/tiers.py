@@ -11,13 +11,13 @@ LAST_RELEASE = "b529ae5e"
 LAWS = "tests/property/compaction/test_memory_laws.py"
 """Its markers are set here, so that a copy of the file runs in any project."""
 BOUNDARIES = (
-    "tests/memory/test_boundaries.py"
+    "tests/integration/memory/test_boundaries.py"
     "::test_growth_is_booked_to_the_component_that_keeps_it"
 )
 EXTENDED_SUITES = (
     LAWS,
-    "tests/advice/",
-    "tests/browser/",
+    "tests/integration/advice/",
+    "tests/integration/browser/",
     "tests/compatibility/test_data.py::test_data_directory_opens_",
     "tests/conformance/client/test_collector.py",
     "tests/conformance/cluster/",
@@ -26,13 +26,13 @@ EXTENDED_SUITES = (
     "tests/conformance/crash/",
     "tests/conformance/etcd/",
     "tests/conformance/hostile/",
-    "tests/embedded/test_cluster.py",
-    "tests/embedded/test_fork.py",
-    "tests/embedded/test_lab.py::TestRunningServer",
-    "tests/embedded/test_lab_",
-    "tests/embedded/test_selected_calls.py",
-    "tests/embedded/test_status_pages.py",
-    "tests/monitoring/",
+    "tests/integration/embedded/test_cluster.py",
+    "tests/integration/embedded/test_fork.py",
+    "tests/integration/embedded/test_lab.py::TestRunningServer",
+    "tests/integration/embedded/test_lab_",
+    "tests/integration/embedded/test_selected_calls.py",
+    "tests/integration/embedded/test_status_pages.py",
+    "tests/integration/monitoring/",
     "tests/mutations/test_mutations.py::test_generic_",
     "tests/property/compaction/test_abandoned.py",
     "tests/property/compaction/test_histories.py",
@@ -44,7 +44,7 @@ EXTENDED_SUITES = (
     "tests/simulation/liveness/",
     "tests/simulation/test_names.py",
     "tests/simulation/test_simulation.py",
-    "tests/soak/",
+    "tests/integration/soak/",
     "tests/unit/backend/test_model.py",
     "tests/unit/diagnosis/doctor/test_batches.py",
     "tests/unit/diagnosis/evidence/test_key_walk.py::test_small_pages_",
@@ -63,8 +63,8 @@ NEWEST_PYTHON_SUITES = (
     f"{BOUNDARIES}[leases]",
     f"{BOUNDARIES}[new_keys]",
     "tests/conformance/client/test_evidence.py",
-    "tests/embedded/test_closing.py",
-    "tests/memory/test_outputs.py",
+    "tests/integration/embedded/test_closing.py",
+    "tests/integration/memory/test_outputs.py",
     "tests/unit/server/gateway/test_json.py::test_conversion_in_steps_gives_",
     "tests/unit/trace/test_key_shapes.py::test_memory_is_bounded",
 )
@@ -75,7 +75,7 @@ QUICK_TESTS = (
     "tests/compatibility/test_data.py"
     f"::test_data_directory_opens_and_accepts_changes[{LAST_RELEASE}-",
     "tests/property/compaction/test_histories.py::test_engine_keeps_every_property",
-    "tests/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
+    "tests/integration/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
     "tests/unit/testing/test_check_cache.py::test_history_without_writes",
 )
 """The exceptions to both lists."""

@@ -12,7 +12,7 @@ from miniet.common import system
 from miniet.errors import MinietError, RequestError
 
 # Listed here, because `hasattr(node, name)` must not import grpcio and the server.
-# tests/node/test_calls.py compares the lists with the real classes.
+# tests/integration/node/test_calls.py compares the lists with the real classes.
 _SERVER_ATTRIBUTES = """
     black_hole cancel_watches capture certificates client client_urls config
     drop_connections dump endpoint failing hold holding_calls host inspect is_running

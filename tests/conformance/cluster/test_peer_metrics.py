@@ -8,7 +8,7 @@ from miniet.peer import Identity, encode_message
 from miniet.raft import Message, MessageType
 from tests.conformance.cluster.cluster import Cluster
 from tests.conformance.cluster.node import ETCD, MINIET, Kind
-from tests.embedded.test_cluster import metrics
+from tests.integration.embedded.test_cluster import metrics
 from tests.support.api_client import ApiClient
 
 RECEIVED = "etcd_network_peer_received_bytes_total"

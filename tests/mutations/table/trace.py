@@ -4,9 +4,9 @@ from functools import partial
 
 from tests.mutations.mutation import Mutation
 
-_summary = partial(Mutation, tests=("tests/memory/test_hidden_causes.py",))
+_summary = partial(Mutation, tests=("tests/integration/memory/test_hidden_causes.py",))
 _table = partial(Mutation, tests=("tests/unit/trace/test_key_table.py",))
-_output = partial(Mutation, tests=("tests/memory/test_outputs.py",))
+_output = partial(Mutation, tests=("tests/integration/memory/test_outputs.py",))
 _count = partial(Mutation, tests=("tests/unit/trace/test_key_shapes.py",))
 _rows = partial(
     Mutation,

@@ -12,7 +12,7 @@ from miniet.mvcc.key_index import KeyIndex
 from miniet.trace import layout
 from miniet.trace.key_count import KeyCount
 from miniet.trace.new_keys import NewKeys
-from tests.memory.key_loads import IDS, LAYOUTS, WORDS
+from tests.integration.memory.key_loads import IDS, LAYOUTS, WORDS
 from tests.unit.trace.test_key_table import Recorder, series
 
 ROUNDS = 200

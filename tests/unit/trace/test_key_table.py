@@ -14,7 +14,7 @@ from miniet.trace.key_table import key_table, labels
 from miniet.trace.key_tally import range_name
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
-from tests.memory.key_loads import IDS, LAYOUTS, KeyLoad, is_close
+from tests.integration.memory.key_loads import IDS, LAYOUTS, KeyLoad, is_close
 
 
 class Recorder:

@@ -1,7 +1,0 @@
-"""The table that people read is what the rules say today."""
-
-from tests.advice.table import README, table
-
-
-def test_table_is_up_to_date() -> None:
-    assert README.read_text("utf-8") == table(), "run python -m tests.advice"

@@ -1,0 +1,1 @@
+"""Tests that run miniet as a user does: its servers, node, traces and pages."""

@@ -1,0 +1,9 @@
+"""The table that people read is what the rules say today."""
+
+from tests.integration.advice.table import README, table
+
+
+def test_table_is_up_to_date() -> None:
+    assert README.read_text("utf-8") == table(), (
+        "run python -m tests.integration.advice"
+    )

@@ -1,0 +1,15 @@
+"""A change of a trace's output must show in the diff of `outputs/`."""
+
+import pytest
+
+from tests.integration.memory.outputs import LOADS, output_of, path_of
+
+pytestmark = pytest.mark.traced
+
+
+@pytest.mark.parametrize("name", LOADS)
+def test_output_equals_the_saved_file(name):
+    hint = (
+        f"to accept the change, run: python -m tests.integration.memory.outputs {name}"
+    )
+    assert output_of(name) == path_of(name).read_text("utf-8"), hint

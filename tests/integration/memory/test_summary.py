@@ -1,0 +1,494 @@
+"""The keys and the summary of a trace name what the clients did."""
+
+import asyncio
+import re
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import miniet
+from miniet.client import ClientError, SlowClient
+from miniet.client.watch import watcher_of
+from miniet.common.units import KIB, MIB
+from miniet.memory.components import Component
+from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
+from miniet.trace.block import Block
+from miniet.trace.causes import Causes
+from miniet.trace.memory_trace import result_of
+from miniet.trace.page import page_of
+from tests.integration.memory.key_loads import is_close, page_notes_of, table_of
+from tests.integration.memory.trace_clock import trace_clock
+from tests.support.served import wait_until
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+
+def summary_of(load, **settings):
+    """Run a load amid ordinary traffic, and return the keys and summary as one line."""
+    with (
+        miniet.Server(**settings) as etcd,
+        etcd.trace_memory() as trace,
+        etcd.client().watch("/config/", prefix=True),
+    ):
+        for n in range(30):
+            etcd.client().put(f"/users/{n % 7}/{n}", bytes(20 * n))
+        load(etcd, etcd.client())
+    lines = str(trace).partition("\n\n")[2].splitlines()
+    assert all(len(line) <= 80 and line.isprintable() for line in lines)
+    return " ".join(" ".join(lines).split())
+
+
+def fill(client, prefix, count=40):
+    for n in range(count):
+        client.put(f"{prefix}{n}", bytes(100 * KIB))
+
+
+def hot_key(etcd, client):
+    for _ in range(30):
+        client.put("/users/3/state", b"secret".ljust(100 * KIB))
+
+
+def leaked_watchers(etcd, client):
+    with client.watch([watcher_of(b"/jobs/%d" % n, b"") for n in range(400)]) as stream:
+        stream.wait_created()
+
+
+def old_revision(etcd, client):
+    fill(client, "/feed/")
+    client.put("/flag")
+    with client.watch("/flag", start_revision=1) as events:
+        next(events)
+
+
+def sequential_lists(etcd, client):
+    fill(client, "/pods/")
+    for _ in range(5):
+        client.range("/pods/", prefix=True, keys_only=True)
+
+
+def test_values_are_never_printed():
+    assert "secret" not in summary_of(hot_key)
+
+
+def test_sequential_lists_count_as_one():
+    assert "A keys-only range of /pods/* returned" in summary_of(sequential_lists)
+
+
+def test_healthy_program_gets_no_blame():
+    def load(etcd, client):
+        for n in range(220):
+            with client.watch(f"/jobs/{n}"):
+                pass
+
+    summary = summary_of(load)
+    assert "watcher" not in summary
+    assert "/jobs/" not in summary
+
+
+def test_concurrent_ranges_add_up():
+    def load(etcd, client):
+        fill(client, "/pods/")
+        with etcd.hold("apply") as held:  # the reads wait for this write
+            held.put("tick", "")
+            calls = [client.begin_range(b"/pods/", b"/pods0") for _ in range(8)]
+            client.status()
+        for call in calls:
+            call.result()
+
+    summary = summary_of(load)
+    assert "8 concurrent ranges of /pods/*" in summary
+    assert int(re.search(r"about (\d+) MiB, mostly for ranges", summary)[1]) > 64
+
+
+def test_summary_gives_the_rule_of_the_emulated_release():
+    expected = "every 100,001 entries, and keeps the last 5,000."
+    assert expected in summary_of(hot_key, emulate="3.4")
+
+
+def test_alarm_is_marked_and_leads_the_summary():
+    with (
+        miniet.Server(quota_backend_bytes=2 * MIB) as etcd,
+        etcd.trace_memory() as trace,
+        suppress(ClientError),
+    ):
+        while True:
+            etcd.client().put("/blob", bytes(200 * KIB))
+    assert "1: NOSPACE alarm (" in str(trace)
+    assert re.search(r"\n\nAfter NOSPACE, puts fail", str(trace))
+
+
+def test_alarm_is_not_blamed_on_the_last_few_writes():
+    with miniet.Server(quota_backend_bytes=4 * MIB) as etcd:
+        hot_key(etcd, etcd.client())
+        with etcd.trace_memory() as trace, suppress(ClientError):
+            fill(etcd.client(), "/new/")
+    text = " ".join(str(trace).split())
+    assert "disarmed. Most of the backend is older than the trace." in text
+    assert "29 old revisions remained" in text
+
+
+def test_many_causes_with_hostile_keys_still_fit():
+    def load(etcd, client):
+        with ExitStack() as stack:
+            slow = stack.enter_context(SlowClient(etcd.endpoint))
+            for start in (b"\x1b[2J\n", b"<script>", b"\xff"):
+                stack.enter_context(slow.watch(key := start * 300))
+                for _ in range(15):
+                    client.put(key, bytes(100 * KIB))
+            leaked_watchers(etcd, client)
+            sequential_lists(etcd, client)
+
+    assert "(estimated peak)" in summary_of(load, emulate="3.5")
+
+
+def test_report_has_the_summary_as_text_without_scripts(tmp_path):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for _ in range(3):
+            etcd.client().put("<img src=x>", bytes(MIB))
+    trace.save_report(tmp_path / "trace.html")
+    page = (tmp_path / "trace.html").read_text()
+    header = re.search(r"(?s)<header.*?</noscript>", page)[0]
+    assert "&lt;img src=x&gt;&quot;</td><td>3</td><td>3.0 MiB" in header
+    assert "miniet as etcd 3.6" in header
+    assert "<img src=x>" not in page
+
+
+def test_estimate_does_not_add_an_early_range_to_later_writes():
+    def estimate_mib(is_read_first):
+        with miniet.Server() as etcd:
+            fill(client := etcd.client(), "/pods/", 100)
+            with etcd.trace_memory() as trace:
+                if not is_read_first:
+                    fill(client, "/logs/", 100)
+                client.range("/pods/", prefix=True)
+                if is_read_first:
+                    fill(client, "/logs/", 100)
+        return int(re.search(r"grow by about (\d+) MiB", str(trace))[1])
+
+    assert estimate_mib(True) < estimate_mib(False) - 10
+
+
+def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
+    def load(etcd, client):
+        old_revision(etcd, client)
+        revision = client.put("/recent") - 1
+        create = WatchCreateRequest(key=b"/recent", start_revision=revision)
+        with client.watch([create] * 20) as events:
+            for _ in range(20):
+                next(events)
+
+    assert "1 watcher of /flag started at an old revision" in summary_of(load)
+
+
+def test_reset_leaves_no_history_of_earlier_puts():
+    def load(etcd, client):
+        hot_key(etcd, client)
+        etcd.reset()
+        etcd.client().put("/new", bytes(MIB))
+
+    summary = summary_of(load)
+    assert "/users/3/state 2.9 MiB /new 1.0 MiB 1.0 MiB +1" in summary
+
+
+def grown_values(client):
+    fill(client, "/old/", 10)
+    client.compact(client.put("tick"))
+
+
+def both_branches(client):
+    for n in range(10):
+        puts = ({"key": b"/old/%d" % n, "value": bytes(m)} for m in (1, 100 * KIB))
+        small, large = ([{"request_put": put}] for put in puts)
+        compare = [{"key": b"-", "version": 7}]
+        client.txn(TxnRequest(compare=compare, success=small, failure=large))
+
+
+def kept_values(client):
+    fill(client, "/old/", 10)
+    for n in range(10):
+        put = {"key": b"/old/%d" % n, "ignore_value": True}
+        client.txn(TxnRequest(success=[{"request_put": put}]))
+
+
+@pytest.mark.parametrize("load", [grown_values, both_branches, kept_values])
+def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(10)})
+        with etcd.trace_memory() as trace:
+            load(etcd.client())
+    assert is_close(table_of(trace)["/old/*"]["Live"], 1000 * KIB)
+    assert table_of(trace)["/old/*"]["Live keys"] == "10"
+    assert "The store began with 10 keys" in page_notes_of(trace)
+    assert table_of(trace)["/old/*"]["New keys"] == "0"
+
+
+def test_sentence_names_the_common_prefix_of_many_rows():
+    def load(etcd, client):
+        keys = [b"/cfg/%c/%d" % (c, n) for c in b"ghijklmn" for n in range(30)]
+        with client.watch([watcher_of(key, b"") for key in keys * 4]) as stream:
+            stream.wait_created()
+
+    assert "watchers were open at once, mostly on /cfg/*" in summary_of(load)
+
+
+@pytest.mark.parametrize("prefix", ["/new/", "/old/"])
+def test_shape_ignores_rewritten_old_keys(prefix):
+    n = 0
+    with trace_clock(lambda: n), miniet.Server() as etcd:
+        etcd.load({f"/old/{m}": "" for m in range(1000)})
+        with etcd.trace_memory() as trace:
+            for n in range(30):
+                old = {f"/old/{m}": "value" for m in range(30 * n, 30 * n + 30)}
+                etcd.client().txn(success=old | {f"{prefix}{1000 + 37 * n}": ""})
+            n += 90
+    assert re.search(rf"\n{prefix}\* .* \+30 [▂-▇]{{1,2}}█{{8,9}}\n", str(trace))
+    assert "live keys" not in trace.timeline
+
+
+def test_rewriting_older_keys_grows_history_and_not_live_data():
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": bytes(90 * KIB) for n in range(30)})
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/old/", 30)
+    text = " ".join(str(trace).split())
+    assert "30 old revisions remained" in text
+    assert "new key" not in text
+    assert re.search(r"(?m)^~ Estimated: .*older values\.$", str(trace))
+
+
+def text_of(trace):
+    return " ".join(str(trace).split())
+
+
+@pytest.mark.parametrize(
+    ("counts", "names"),
+    [
+        ({f"/net/{c}/": 55 for c in "ghij"}, "/net/*;"),
+        ({f"/net/{c}/": 40 + n for n, c in enumerate("ghijk")}, "/net/*;"),
+        (
+            {"/net/x/": 140} | {f"/net/{c}/": 20 for c in "ghij"},
+            "/net/x/ and /net/* (rest);",
+        ),
+        ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and other keys;"),
+    ],
+)
+def test_mostly_names_all_or_none_of_similar_rows(counts, names):
+    keys = [key.encode() for key, count in counts.items() for _ in range(count)]
+    with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
+        watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
+        stack.enter_context(watch).wait_created()
+    assert f"mostly on {names}" in text_of(trace)
+
+
+def test_old_revisions_are_those_that_remained_and_not_their_growth():
+    with miniet.Server() as etcd:
+        revisions = [etcd.client().put("/beat") for _ in range(31)]
+        with etcd.trace_memory() as trace:
+            etcd.compact(revisions[20])
+            for _ in range(6):
+                etcd.client().put("/doc", bytes(50_000))
+    assert "15 old revisions remained after 1 compaction" in text_of(trace)
+    assert "began with 1 key and 30 old revisions." in page_notes_of(trace)
+
+
+def test_kept_tombstones_are_freed_as_the_summary_says():
+    with miniet.Server() as etcd:
+        etcd.load({f"/{kind}/{n}": "" for kind in "ab" for n in range(1200)})
+        with etcd.trace_memory() as kept:
+            etcd.delete("/a/", prefix=True)
+            etcd.delete("/b/", prefix=True)
+            etcd.compact()
+        with etcd.trace_memory() as freed:
+            etcd.client().put("any")
+            etcd.compact()
+    assert "kept 1,200 tombstones" in text_of(kept)
+    assert "not yet compacted" not in text_of(kept)
+    assert "tombstone" not in text_of(freed)
+    assert [t.after.counts.index_key_count for t in (kept, freed)] == [1200, 1]
+
+
+def test_new_keys_follow_resets_failed_txns_and_leases():
+    with miniet.Server(clock="frozen") as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(50)})
+        with etcd.trace_memory() as trace:
+            etcd.load({f"/jobs/{n}": "" for n in range(20)})
+            etcd.reset()
+            client = etcd.client()
+            for n in range(10):
+                client.put(f"/jobs/{n}", lease=client.lease(100 * n + 50))
+            client.txn(failure={"/jobs/never": ""})
+            etcd.advance(300)
+    assert table_of(trace)["/jobs/*"]["New keys"] == "+7"
+
+
+@pytest.mark.parametrize(("deleted_count", "is_live"), [(30, False), (3, True)])
+def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
+    deleted_count, is_live
+):
+    with miniet.Server() as etcd:
+        fill(etcd.client(), "/v1/", 30)
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/v2/", 30)
+            for n in range(deleted_count):
+                etcd.delete(f"/v1/{n}")
+    assert ("30 new keys remained" in text_of(trace)) == is_live
+    assert table_of(trace)["/v1/*"]["New keys"] == f"0 (net -{deleted_count})"
+    assert is_close(table_of(trace)["/v1/*"]["History"], deleted_count * 100 * KIB)
+    assert table_of(trace)["/v2/*"]["Live"] == "2.9 MiB"
+
+
+@pytest.mark.parametrize(
+    ("steps", "copies"),
+    [
+        ("delete", 1),
+        ("expire", 1),
+        ("put delete", 2),
+        ("delete put", 1),
+        ("delete put delete", 2),
+        ("put compact delete", 1),
+        ("delete compact put", 0),
+    ],
+)
+def test_history_has_each_deleted_older_value_once(steps, copies):
+    pairs = [(b"/old/%02d" % n, bytes(10_000)) for n in range(20)]
+    with miniet.Server(clock="frozen") as etcd:
+        actions = {
+            "put": lambda: etcd.client().put_together(pairs),
+            "delete": lambda: etcd.delete("/old/", prefix=True),
+            "expire": lambda: etcd.advance(61),
+            "compact": etcd.compact,
+        }
+        etcd.client().put_together(pairs, lease=etcd.client().lease(60))
+        with etcd.trace_memory() as trace:
+            for step in steps.split():
+                actions[step]()
+    size_bytes = sum(len(key + value) for key, value in pairs)
+    assert is_close(table_of(trace)["/old/*"]["History"], copies * size_bytes)
+
+
+def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
+    with miniet.Server() as etcd:
+        etcd.load({f"/app/rows/{n}": bytes(100 + n % 2 * 600) for n in range(6000)})
+        etcd.load({f"/app/videos/{n}": bytes(20_000) for n in range(150)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/app/", prefix=True)
+    assert is_close(table_of(trace)["/app/rows/*"]["History"], 6000 * 414)
+    assert is_close(table_of(trace)["/app/videos/*"]["History"], 150 * 20_000)
+
+
+def test_deleted_older_keys_get_a_row_although_they_are_compacted():
+    with miniet.Server() as etcd:
+        etcd.load({f"/jobs/{n}": "" for n in range(40)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/jobs/", prefix=True)
+            etcd.load({f"/new/{n}": "" for n in range(100)})
+            etcd.compact()
+    assert table_of(trace)["/jobs/*"]["New keys"] == "0 (net -40)"
+
+
+def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatch):
+    async def read_end_and_delete(block, read_end=Block._read_end):
+        end = await read_end(block)
+        await asyncio.to_thread(client.delete, "/jobs/0")
+        return end
+
+    monkeypatch.setattr(Block, "_read_end", read_end_and_delete)
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        etcd.load({f"/jobs/{n}": "" for n in range(10)})
+        with etcd.trace_memory() as trace:
+            etcd.delete("/jobs/", prefix=True)
+            etcd.load({f"/jobs/{n}": "" for n in range(12)})
+    assert "+12 (net +3)" in text_of(trace)
+    assert result_of(trace).usage.key_count.final == 3
+
+
+def test_small_remains_are_only_on_the_page():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/jobs/{n}": "" for n in range(2000)})
+        etcd.delete("/jobs/0")
+        etcd.compact()  # its scan gives the backend's Python objects a maximum
+        etcd.client().put("/jobs/1")
+    assert not re.search("tombstone|defrag|At most|tracemalloc|live keys", str(trace))
+    assert not re.search(r"(?m)^backend  ", str(trace))
+    assert re.search(r"(?m)^~ Estimated: .*sampled keys\.$", str(trace))
+    assert re.search("2 old revisions.*kept 1 tombstone", page_notes_of(trace))
+    rows = {r[0]: r[1:] for r in page_of(result_of(trace)).folds[0].blocks[0].rows}
+    assert rows["live keys"] == ("+1,999", "+2,000")
+    assert "backend" in rows
+
+
+def test_log_of_lease_grants_is_not_blamed_on_keys():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().grant_all(600, range(1, 51))
+        etcd.client().put("key")
+    text = Causes(result_of(trace)).remedy(Component.RAFT)
+    assert text.startswith("50 raft entries had no key")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("key_count", "is_defragmented", "lead"),
+    [
+        (120, False, "120 new keys remained, all in /tokens/*."),
+        (10, False, "110 old revisions remained"),
+        (70, False, "70 new keys remained"),
+        (10, True, "Compaction does not free the raft log"),
+    ],
+)
+def test_text_and_page_begin_with_the_row_that_grew_most(
+    key_count, is_defragmented, lead
+):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for n in range(120):
+            etcd.client().put(f"/tokens/{n % key_count}", bytes(21_000))
+        if is_defragmented:
+            etcd.compact()
+            etcd.client().defragment()
+    assert (trace["raft log"] > trace["backend size"]) == is_defragmented
+    assert str(trace).rpartition("\n\n")[2].startswith(lead)
+    assert page_of(result_of(trace)).summary[0].text.startswith(lead)
+
+
+def test_one_new_key_is_not_blamed_for_older_keys_that_grew():
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": "" for n in range(30)})
+        with etcd.trace_memory() as trace:
+            fill(etcd.client(), "/old/", 30)
+            etcd.client().put("/done")
+    assert "new key" not in text_of(trace)
+
+
+@pytest.mark.parametrize(
+    ("count", "are_closed", "line"),
+    [
+        (60, True, "At most: 60 watchers at once."),
+        (60, False, "+60 watchers"),
+        (250, True, "Up to 250 watchers"),
+    ],
+)
+def test_highest_count_of_watchers_is_printed_once(count, are_closed, line):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        watch = etcd.client().watch(
+            [watcher_of(b"/tasks/%d" % n, b"") for n in range(count)]
+        )
+        watch.wait_created()
+        if are_closed:
+            watch.cancel()
+            wait_until(lambda: not etcd.statistics().watch.open_count, "the closes")
+    assert line in str(trace)
+    assert str(trace).count(f"{count} watchers") == 1
+
+
+def test_leak_is_named_before_rows_that_only_replace_their_keys():
+    with miniet.Server() as etcd:
+        etcd.load(
+            {f"/{kind}/{n}": "" for kind in ("metrics", "events") for n in range(40)}
+        )
+        with etcd.trace_memory() as trace:
+            for kind, count in ("metrics", 40), ("events", 40), ("leak", 20):
+                etcd.delete(f"/{kind}/", prefix=True)
+                etcd.client().txn(success={f"/{kind}/{n}": "" for n in range(count)})
+    assert "100 new keys remained, including 20 in /leak/* and 40 (net 0)" in text_of(
+        trace
+    )
