@@ -84,7 +84,7 @@ COMPILED_SUITES := \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/integration/embedded/,test_faults.py test_process.py test_restart.py \
 		test_selected_calls.py test_server.py) \
-	tests/compatibility/test_deprecated.py::test_every_moved_module_imports_with_a_warning \
+	tests/repository/compatibility/test_deprecated.py::test_every_moved_module_imports_with_a_warning \
 	tests/integration/node tests/property tests/simulation
 
 LAB_TESTS := $(wildcard tests/integration/embedded/test_lab*.py)
@@ -130,7 +130,7 @@ test-compiled: $(COMPILED)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
 		../bin/$(PYTEST) --compiled -m 'not (slow or etcd or traced or patching)' \
 			$(COMPILED_SUITES) $(PYTEST_ARGS)
-	@cd $(COMPILED_TREE) && ../bin/python -m tests.docs.readme
+	@cd $(COMPILED_TREE) && ../bin/python -m tests.repository.docs.readme
 
 lint: $(INSTALLED)
 	@$(LINT)
@@ -152,7 +152,7 @@ large: $(INSTALLED)
 		tests/integration/memory/test_log_limit.py tests/integration/memory/test_log_memory.py $(ARGS)
 
 docs: $(INSTALLED)
-	$(BIN)/python -m tests.docs.generate
+	$(BIN)/python -m tests.repository.docs.generate
 
 protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
@@ -167,10 +167,10 @@ oracle: $(INSTALLED)
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)
-	@$(BIN)/python -m tests.mutations $(ARGS)
+	@$(BIN)/python -m tests.repository.mutations $(ARGS)
 
 compaction-mutants: $(INSTALLED)
-	@$(BIN)/python -m tests.mutations --compaction $(ARGS)
+	@$(BIN)/python -m tests.repository.mutations --compaction $(ARGS)
 
 soak: $(INSTALLED)
 	@$(BIN)/python -m tests.integration.soak --out soak $(ARGS)
@@ -218,7 +218,7 @@ lessons: $(INSTALLED)
 	@$(BIN)/python -m pytest -s -m 'slow or extended' tests/conformance/lessons $(ARGS)
 
 article: $(INSTALLED)
-	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(LAB_TESTS) \
+	@$(BIN)/python -m pytest -m slow tests/repository/docs/test_tables.py $(LAB_TESTS) \
 		tests/conformance/commands/test_lab.py tests/integration/node/test_toy_experiments.py $(ARGS)
 
 installs: $(INSTALLED)
@@ -230,7 +230,7 @@ embedded: $(INSTALLED)
 		$(addprefix tests/integration/memory/,test_estimates.py test_figures.py test_trace_accuracy.py) \
 		$(addprefix tests/conformance/,client/test_unlike_miniet.py commands/test_trace_data.py) \
 		tests/unit/testing/test_check_cache.py \
-		tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
+		tests/repository/docs/test_testing.py tests/repository/docs/test_compaction.py $(ARGS)
 	@$(BIN)/python -m pytest -o etcd_process=true tests/integration/embedded $(ARGS)
 
 clients: $(INSTALLED)

@@ -18,7 +18,7 @@ EXTENDED_SUITES = (
     LAWS,
     "tests/integration/advice/",
     "tests/integration/browser/",
-    "tests/compatibility/test_data.py::test_data_directory_opens_",
+    "tests/repository/compatibility/test_data.py::test_data_directory_opens_",
     "tests/conformance/client/test_collector.py",
     "tests/conformance/cluster/",
     "tests/conformance/commands/test_check.py",
@@ -33,7 +33,7 @@ EXTENDED_SUITES = (
     "tests/integration/embedded/test_selected_calls.py",
     "tests/integration/embedded/test_status_pages.py",
     "tests/integration/monitoring/",
-    "tests/mutations/test_mutations.py::test_generic_",
+    "tests/repository/mutations/test_mutations.py::test_generic_",
     "tests/property/compaction/test_abandoned.py",
     "tests/property/compaction/test_histories.py",
     "tests/property/compaction/test_node.py::test_key_index_and_backend_",
@@ -72,7 +72,7 @@ NEWEST_PYTHON_SUITES = (
 QUICK_TESTS = (
     f"{LAWS}::test_compaction_",
     f"{LAWS}::test_raft_log_stays_within_its_settings",
-    "tests/compatibility/test_data.py"
+    "tests/repository/compatibility/test_data.py"
     f"::test_data_directory_opens_and_accepts_changes[{LAST_RELEASE}-",
     "tests/property/compaction/test_histories.py::test_engine_keeps_every_property",
     "tests/integration/memory/test_outputs.py::test_output_equals_the_saved_file[article]",

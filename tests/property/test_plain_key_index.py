@@ -5,8 +5,8 @@ from hypothesis import strategies as st
 
 from miniet.mvcc import KeyIndex
 from miniet.mvcc.revision import revision_key
-from tests.docs.examples import class_of_tour
 from tests.property.machines import effort
+from tests.repository.docs.examples import class_of_tour
 
 STEPS = st.lists(
     st.tuples(

@@ -3,8 +3,8 @@
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tests.docs.examples import class_of_tour
 from tests.property.machines import effort
+from tests.repository.docs.examples import class_of_tour
 from tests.support.settling import settle
 from tests.support.stores import ETCD_3_6
 from tests.support.watch_rig import Rig

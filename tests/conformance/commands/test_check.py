@@ -418,7 +418,10 @@ def test_saved_histories_are_read_back(tmp_path):
 )
 def test_result_of_a_release_replays(embedded, release):
     embedded(emulate="3.4")
-    saved = Path(__file__).parents[2] / f"compatibility/releases/{release}/check.json"
+    saved = (
+        Path(__file__).parents[2]
+        / f"repository/compatibility/releases/{release}/check.json"
+    )
     [before] = json.loads(saved.read_text())["counterexamples"]
     [found] = json.loads(check("--replay", saved, "--json").stdout)["counterexamples"]
     assert found == before | {

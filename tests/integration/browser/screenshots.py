@@ -19,9 +19,9 @@ from PIL import Image
 from playwright.sync_api import sync_playwright
 
 from miniet.tools.explore.lessons import LESSONS
-from tests.docs.examples import ROOT, traced_experiment
 from tests.integration.browser.conftest import OFFLINE_FLAGS
 from tests.integration.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
+from tests.repository.docs.examples import ROOT, traced_experiment
 from tests.support.view import viewing
 
 DOCS = ROOT / "docs"

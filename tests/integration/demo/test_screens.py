@@ -10,8 +10,8 @@ from miniet.cli import demo, lab
 from miniet.common.units import parse_size
 from miniet.tools.demo.screens import SCREENS
 from miniet.tools.lab import LabError
-from tests.docs.examples import ROOT
-from tests.docs.test_examples import DEMO
+from tests.repository.docs.examples import ROOT
+from tests.repository.docs.test_examples import DEMO
 
 # For each step: whether the size rises, stays or falls, and a pattern of the contents.
 STEPS = {

@@ -20,7 +20,7 @@ from prediction import (
     width,
 )
 
-from tests.docs.examples import ROOT
+from tests.repository.docs.examples import ROOT
 
 
 @cache

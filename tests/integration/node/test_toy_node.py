@@ -16,8 +16,8 @@ from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.common.units import KIB, MIB
 from miniet.node import grpc_server as toy_node
 from miniet.pb.rpc_pb2 import RangeRequest
-from tests.docs.examples import ROOT
-from tests.docs.test_examples import TOY_NODE, assert_shows
+from tests.repository.docs.examples import ROOT
+from tests.repository.docs.test_examples import TOY_NODE, assert_shows
 from tests.support.api_client import ApiClient, CallRefused, path_of
 from tests.support.binaries import find_binary
 from tests.support.toy_node import COMMAND, ToyNode

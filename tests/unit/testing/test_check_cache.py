@@ -27,7 +27,7 @@ from miniet.testing import (
 )
 from miniet.testing.api import Compact, Compare, DeleteRange, Grant, Put, Revoke, Txn
 from miniet.testing.generator import Generator, operations_of
-from tests.docs.examples import ROOT
+from tests.repository.docs.examples import ROOT
 from tests.unit.testing.example_caches import (
     CORRECT,
     FAULTY,

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from miniet.common.steps import finish
-from tests.docs.examples import ROOT
+from tests.repository.docs.examples import ROOT
 from tests.support.watch_rig import Rig
 
 SOURCE = (ROOT / "miniet/watch/watchable_store.py").read_text("utf-8")

@@ -1,0 +1,1 @@
+"""Checks of the repository: its manual, imports, releases and planted bugs."""

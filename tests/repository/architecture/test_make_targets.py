@@ -1,0 +1,98 @@
+"""Every `slow` test is run by a make target.
+
+Collecting all tests takes half a minute, so this module searches their source instead.
+A target must therefore run all the slow tests of a file, whatever their other markers.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+from itertools import pairwise, product
+
+import pytest
+
+from tests.repository.architecture.sources import ROOT
+
+SLOW_MARK = re.compile(r"\bmark\.slow\b|add_marker\(\s*.slow\b")
+FILTERS = ("-k", "--deselect", "--ignore")
+
+pytestmark = pytest.mark.skipif(not shutil.which("make"), reason="needs make")
+
+
+def slow_files(root):
+    """Return the test files that have the mark, or get it from a helper or conftest."""
+    sources = {path: path.read_text("utf-8") for path in root.glob("tests/**/*.py")}
+    marked = {
+        p for p, text in sources.items() if "slow" in text and SLOW_MARK.search(text)
+    }
+    for helper in [path for path in marked if not path.match("test_*")]:
+        if helper.name == "conftest.py":
+            marked.update(helper.parent.rglob("*.py"))
+        else:
+            marked.update(path for path, text in sources.items() if helper.stem in text)
+    return {path for path in marked if path.match("test_*")}
+
+
+def pytest_commands(root):
+    """Return the arguments of each pytest command in a dry run of all targets."""
+    targets = re.findall(r"(?m)^([a-z-]+):", (root / "Makefile").read_text("utf-8"))
+    # An outer make would pass its variables, such as ARGS, in the environment.
+    script = subprocess.check_output(
+        ["make", "--dry-run", "--no-builtin-rules", "PYTHON=python", *targets],
+        cwd=root,
+        env={"PATH": os.environ["PATH"]},
+        text=True,
+    )
+    return re.findall(r"python -m pytest ([^;|&\n]*)", script.replace("\\\n", " "))
+
+
+def selects_all_slow_tests(expression):
+    others = set(re.findall(r"\w+", expression)) - {"and", "or", "not", "slow"}
+    return all(
+        eval(expression, dict(zip(others, values, strict=True), slow=True))
+        for values in product((False, True), repeat=len(others))
+    )
+
+
+def files_without_a_target(root):
+    files = slow_files(root)
+    for command in pytest_commands(root):
+        words = shlex.split(command)
+        # The last -m applies. The default comes from pyproject.toml.
+        expression = dict(pairwise(words)).get("-m", "not slow")
+        is_filtered = any(word.startswith(FILTERS) for word in words)
+        if selects_all_slow_tests(expression) and not is_filtered:
+            for path in (root / word for word in words if word.startswith("tests")):
+                files -= {path, *path.rglob("*.py")}
+    return sorted(path.relative_to(root).as_posix() for path in files)
+
+
+def test_every_slow_test_has_a_target():
+    assert files_without_a_target(ROOT) == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "is_run"),
+    [
+        ("-m slow tests/a", True),
+        ("-m 'slow or etcd' \\\n\t$(wildcard tests/a/test_*.py)", True),
+        ("tests/a", False),
+        ("-m slow tests/b", False),
+        ("-m 'slow and not etcd' tests/a", False),
+        ("-m slow -k one tests/a", False),
+        ("-m slow tests/a/test_it.py::test_one", False),
+    ],
+)
+@pytest.mark.parametrize("marked", ["test_it.py", "conftest.py", "helper.py"])
+def test_only_a_complete_run_counts(tmp_path, marked, arguments, is_run):
+    (tmp_path / "Makefile").write_text(f"check:\n\t@python -m pytest {arguments}\n")
+    directory = tmp_path / "tests/a"
+    directory.mkdir(parents=True)
+    (directory / "test_it.py").write_text("from tests.a.helper import CASE")
+    mark = "slow"  # written apart, or this file would need a target
+    (directory / marked).write_text(f"CASE = pytest.param(1, marks=pytest.mark.{mark})")
+    assert files_without_a_target(tmp_path) == (
+        [] if is_run else ["tests/a/test_it.py"]
+    )

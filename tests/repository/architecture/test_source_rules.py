@@ -1,0 +1,49 @@
+"""The source code keeps the rules of `rules.py`; a failure names file and line."""
+
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.repository.architecture import rules
+from tests.repository.architecture.sources import ROOT, read_tree
+
+RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
+    rules.foreign_imports,
+    rules.imports_from_later_layers,
+    rules.imports_inside_server,
+    rules.forbidden_libraries,
+    rules.opened_files,
+    rules.import_cycles,
+    rules.prints,
+    rules.patchable_calls,
+    rules.unslotted_records,
+    rules.long_functions,
+    rules.waits_in_handlers,
+]
+
+
+@pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
+def test_source_keeps_the_rule(
+    rule: Callable[[rules.Modules], Iterator[str]],
+) -> None:
+    breaches = list(rule(read_tree()))
+    if breaches:
+        pytest.fail("\n".join(breaches), pytrace=False)
+
+
+def test_every_package_has_its_row_in_the_table() -> None:
+    packages = {module.package for module in read_tree().values()}
+    assert packages - rules.COMMANDS - set(rules.MAY_IMPORT) == set()
+
+
+def test_every_package_has_a_documented_layer() -> None:
+    packages = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
+    assert set(rules.documented_layers()) == packages
+
+
+def test_what_is_to_be_compiled_is_there() -> None:
+    """A package that is named wrongly would be left interpreted without a word."""
+    for package in rules.COMPILED_PACKAGES:
+        assert (ROOT / "miniet" / package / "__init__.py").is_file(), package
+    for module in rules.COMPILED_MODULES:
+        assert (ROOT / module).is_file(), module

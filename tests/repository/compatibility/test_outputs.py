@@ -1,0 +1,20 @@
+"""Released HTTP routes, metrics and JSON keys are still there."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.repository.compatibility import outputs
+
+
+@pytest.mark.extended
+def test_routes_metrics_and_json_keys_remain():
+    current, lost = outputs.describe(), set()
+    for release in Path(__file__).with_name("releases").iterdir():
+        released = json.loads((release / "surface.json").read_text())["outputs"]
+        assert released.keys() <= current.keys()
+        for name, keys in released.items():
+            missing = set(keys.split()) - set(current[name].split())
+            lost |= {f"{name}: {key}" for key in missing}
+    assert not lost, "\n".join(sorted(lost))

@@ -1,0 +1,38 @@
+"""The session in docs/experiments.md prints what it shows, and its property holds."""
+
+import tracemalloc
+
+import pytest
+
+from tests.repository.docs.examples import ROOT, blocks
+from tests.repository.docs.test_examples import assert_same_sizes, run, words
+
+*SESSION, PROPERTY = (
+    block
+    for block in blocks(ROOT / "docs/experiments.md")
+    if block.language == "python"
+)
+
+
+@pytest.mark.traced
+def test_session(tmp_path):
+    script = "print('---')\n".join(block.text for block in SESSION)
+    outputs = run(["python", "-W", "error", "-c", script], tmp_path).split("---\n")
+    for block, printed in zip(SESSION, outputs, strict=True):
+        if "print(node.memory())" in block.text:
+            assert words(block.output).startswith(
+                words(printed)
+            )  # macOS has a row less
+            assert_same_sizes(printed, block.output)
+        else:
+            assert printed == block.output
+    assert tracemalloc.Snapshot.load(tmp_path / "after.snapshot").traces
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", ["manual", "state machine"])
+def test_property_passes_in_another_project(name, tmp_path):
+    machine = ROOT / "tests/property/compaction/test_state_machine.py"
+    text = PROPERTY.text if name == "manual" else machine.read_text("utf-8")
+    (tmp_path / "test_compaction.py").write_text(text)
+    assert "1 passed" in run(["python", "-m", "pytest", "test_compaction.py"], tmp_path)
