@@ -138,6 +138,20 @@ def _warn_if_deprecated(old: str) -> None:
         warn(old, f"use {' or '.join(MOVED_MODULES[old])}")
 
 
+def forward_names(package: str, module: ModuleType) -> None:
+    """Make a package read and patch the names of a module whose path it has taken."""
+
+    def forwarded(name: str) -> property:
+        return property(
+            lambda _: getattr(module, name),
+            lambda _, value: setattr(module, name, value),
+            lambda _: delattr(module, name),
+        )
+
+    names = {name: forwarded(name) for name in vars(module) if name[:2] != "__"}
+    sys.modules[package].__class__ = type("module", (ModuleType,), names)
+
+
 def listed_names(loaded: Iterable[str], lazy: Iterable[str]) -> list[str]:
     """Return the result of `__dir__` for a module that imports names on first use.
 

@@ -11,14 +11,10 @@
 Storage logic does not belong here; the node shares it with the full server.
 """
 
-from typing import Any
-
+from miniet.compat.importing import forward_names
 from miniet.node import toy_node
-from miniet.node.toy_node import STRUCTURES, ToyNode
+from miniet.node.toy_node import ELECTION_TIMEOUT_S, STRUCTURES, ToyNode
 
-__all__ = ["STRUCTURES", "ToyNode"]
+__all__ = ["ELECTION_TIMEOUT_S", "STRUCTURES", "ToyNode"]
 
-
-def __getattr__(name: str) -> Any:
-    """Forward other names to `toy_node`, which was released as `miniet.node`."""
-    return getattr(toy_node, name)
+forward_names(__name__, toy_node)  # it was released as `miniet.node`
