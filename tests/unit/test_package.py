@@ -10,7 +10,7 @@ def test_subpackage_is_imported_on_first_use(name):
     package = name.partition(".")[0]
     code = f"""
 import sys, miniet
-assert "miniet.{package}" not in sys.modules
+assert not [name for name in sys.modules if name.endswith(".{package}")]
 assert "{package}" in dir(miniet)
 assert callable(miniet.{name})
 """

@@ -200,8 +200,9 @@ def test_pytest_rewrites_the_users_assertions_but_not_the_server(project, pytest
             with pytest.raises(AssertionError, match="assert 1 == 2"):
                 assert len(etcd.dump()) == 2
             ours = [name for name in sys.modules if name.startswith("miniet.")]
-            assert {name.split(".")[1] for name in ours if is_rewritten(name)} == {
-                "compiled", "deprecated", "importing", "pytest_plugin", "version"
+            assert {name.split(".")[-1] for name in ours if is_rewritten(name)} == {
+                "common", "compiled", "version", "compat", "deprecated", "importing",
+                "pytest_plugin",
             }
             with pytest.deprecated_call():
                 __import__(min(MOVED_MODULES))

@@ -13,101 +13,64 @@ from tests.repository.architecture.sources import ROOT, Import, Module
 
 Modules = Mapping[str, Module]
 
-LEAVES = {
-    "keys", "quantities", "system", "yaml_loader",
-    "steps", "dict_like",
-    "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
-    "checksum", "deprecated", "commands", "terminal", "units", "importing",
-}  # fmt: skip
+SHARED = {"common", "compat", "clock", "errors", "releases"}
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
-COMMANDS = {"__init__", "__main__", "cli", "demo", "pytest_plugin"}
+COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
+PROGRAMS = COMMANDS | {"tools.demo", "node.grpc_server"}
+MODEL = {"memory", "memory.predict"}
+CLUSTER = {"client", "embedded", "embedded.cluster", "pb"}
 
-# The other miniet packages that each package may import. A dotted name allows one
-# module. A package that is not listed may import none.
+# What each folder may import, besides itself and `SHARED`. A subfolder with its own
+# row is not part of its parent here. A name without a row allows only that module.
 MAY_IMPORT: dict[str, set[str]] = {
-    **{leaf: set() for leaf in LEAVES},
-    "importing": {"compiled", "deprecated"},
-    "directories": {"system"},
-    "retired": LEAVES | {"memory", "predict", "raft", "report"},
-    "pb": set(),
-    "raft": LEAVES,
-    "mvcc": LEAVES,
-    "lease": LEAVES,
-    "auth": LEAVES,
-    "watch": LEAVES | {"mvcc"},
-    "peer": LEAVES | {"raft"},
-    "wal": LEAVES | {"directories", "raft.messages", "raft.codec"},
-    "backend": LEAVES | {"directories", "mvcc.kv", "mvcc.revision"},
-    "engine": LEAVES | CORE - {"peer"},
-    "memory": LEAVES,
-    "predict": LEAVES
-    | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
-    "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
-    "report": LEAVES | {"doctor", "evidence", "inspection.model", "memory", "predict"},
-    "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
-    "explore": LEAVES
-    | {"client", "cluster", "embedded", "inspection", "memory", "pb", "predict"}
-    | {"engine.compactor", "report", "server.errors", "server.rpc.statistics"}
-    | {"directories", "view.local"},
-    "testing": LEAVES
-    | {"client", "cluster", "directories", "embedded", "pb"}
-    | {"node", "node_limits"},
-    "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
-    "client": LEAVES | {"inspection.model", "pb"},
-    "evidence": LEAVES
-    | {"backend", "client", "datadir", "directories", "memory", "pb", "predict", "wal"},
-    "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
+    **{name: set() for name in ("common", "clock", "errors", "releases", "pb")},
+    **{name: set() for name in ("raft", "mvcc", "lease", "auth", "wire")},
+    "compat": {"common.compiled"},
+    "watch": {"mvcc"},
+    "peer": {"raft"},
+    "wal": {"raft.messages", "raft.codec"},
+    "backend": {"mvcc.kv", "mvcc.revision"},
+    "engine": CORE - {"peer"},
+    "server": COMPONENTS | {"memory", "memory.inspection", "pb", "wire"},
+    "client": {"memory.inspection.model", "pb"},
+    "node": {"backend", "engine", "lease", "mvcc", "raft", "watch", "pb", *MODEL}
+    | {"client.calls", "client.errors"}
+    | {"server.rpc.rpc_errors", "server.settings.config"},
+    "memory": set(),
+    "memory.predict": {"memory.capture", "memory.components", "memory.counts"}
+    | {"memory.go_numbers"},
+    "memory.datadir": {"backend", "engine", "memory", "mvcc", "raft", "wal"},
+    "memory.inspection": COMPONENTS | MODEL | {"memory.datadir"},
+    "diagnosis": set(),
+    "diagnosis.evidence": MODEL | {"backend", "client", "memory.datadir", "pb", "wal"},
+    "diagnosis.doctor": MODEL | {"client.credentials", "diagnosis.evidence"},
+    "diagnosis.report": MODEL
+    | {"diagnosis.doctor", "diagnosis.evidence", "memory.inspection.model"},
+    "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.report"},
+    "trace": COMPONENTS | MODEL | {"diagnosis.doctor", "diagnosis.report", "server"},
+    "embedded": COMPONENTS
+    | {"client", "memory", "memory.datadir", "memory.inspection"}
+    | {"pb", "server", "trace"},
     # Users catch the same startup errors, whichever process runs the member.
-    "cluster": LEAVES
-    | {
-        "client",
-        "directories",
-        "embedded",
-        "evidence",
-        "inspection",
-        "memory.capture",
-        "pb",
-        "server.errors",
-        "server.settings",
-    },
-    "lab": LEAVES
-    | {"client", "cluster", "evidence", "inspection", "memory", "predict", "report"}
-    | {"directories", "server.errors"},
+    "embedded.cluster": CLUSTER
+    | {"diagnosis.evidence", "memory.capture", "server.errors", "server.settings"},
+    "testing": CLUSTER | {"node"},
+    "tools": set(),
+    "tools.explore": CLUSTER
+    | MODEL
+    | {"diagnosis.report", "diagnosis.view.local", "engine.compactor"}
+    | {"memory.inspection", "server.errors", "server.rpc.statistics"},
+    "tools.lab": MODEL
+    | {"client", "diagnosis.evidence", "diagnosis.report", "embedded.cluster"}
+    | {"memory.inspection", "server.errors"},
     # The observer acts as a client to join the cluster, and then runs a server.
-    "observer": LEAVES
-    | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"}
-    | {"directories"},
-    "embedded": LEAVES
-    | COMPONENTS
-    | {
-        "trace",
-        "client",
-        "datadir",
-        "directories",
-        "inspection",
-        "memory",
-        "pb",
-        "predict",
-        "server",
-    },
-    "trace": LEAVES
-    | COMPONENTS
-    | {"doctor", "inspection", "memory", "predict", "report", "server"},
-    "node": LEAVES
-    | {"backend", "lease", "mvcc", "raft", "watch", "pb", "memory.structures"}
-    | {"client.calls", "client.errors", "node_events", "node_requests"}
-    | {"engine", "memory.counts", "node_estimate", "node_limits", "node_settings"},
-    "node_estimate": LEAVES | {"memory", "mvcc", "node_requests", "predict"},
-    "node_settings": LEAVES,
-    "node_events": {"client.calls", "client.errors", "node_limits", "pb", "watch"},
-    "node_limits": {"backend.errors", "server.settings.config"},
-    "node_requests": LEAVES
-    | {"engine.results", "lease", "mvcc", "node_limits", "pb", "server.rpc.rpc_errors"},
-    "wire": LEAVES,
-    "server": LEAVES
-    | COMPONENTS
-    | {"directories", "inspection", "memory", "pb", "wire"},
+    "tools.observer": {"client", "diagnosis.evidence", "embedded", "memory", "pb"}
+    | {"embedded.cluster.ports", "server"},
+    # Users copy the demo, so it imports the public names from `miniet` itself.
+    "tools.demo": {"__init__", "client", "diagnosis.report", "embedded", "memory"}
+    | {"memory.inspection", "pb", "trace"},
+    "retired": MODEL | {"diagnosis.report", "raft"},
 }
 # The allowed imports among the server's subpackages. Each may import `errors`. Modules
 # directly in `server` may import every subpackage.
@@ -127,25 +90,24 @@ ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 # This module reads ToyNode's watch streams. The model imports nothing from the core.
 ALSO_MAY_IMPORT["testing.node_target"] = {"watch"}
 
-# The packages that may use each library. A dotted name is one module.
+# The folders or modules that may use each library.
 ONLY_IN: dict[str, set[str]] = {
-    "asyncio": {"server", "embedded", "testing.caches", "trace.block"} | COMMANDS,
-    "grpc": {"client", "testing"} | COMMANDS,
+    "asyncio": {"server", "embedded", "testing.caches", "trace.block"} | PROGRAMS,
+    "grpc": {"client", "testing"} | PROGRAMS,
     "uvloop": {"server"} | COMMANDS,
-    **{name: {"system"} for name in ("ctypes", "fcntl", "resource")},
+    **{name: {"common.system"} for name in ("ctypes", "fcntl", "resource")},
     "hpack": {"wire"},
     "httptools": {"server"},
-    "prometheus_client": {"server", "evidence"},
+    "prometheus_client": {"server", "diagnosis.evidence"},
     "trustme": {"embedded.security"},
-    "google": {"pb", "embedded", "server", "client", "evidence"}
-    | {"node", "node_requests", "demo.toy_node"},
+    "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"},
     "lmdb": {"backend"},
-    "crc32c": {"checksum"},
+    "crc32c": {"common.checksum"},
     "sortedcontainers": COMPONENTS,
     "click": COMMANDS,
-    "rich": {"report", "lab", "trace.layout"} | COMMANDS,
-    "plotly": {"report.html.writer"},
-    "matplotlib": {"report.plot", "trace.chart"},
+    "rich": {"diagnosis.report", "tools.lab", "trace.layout"} | PROGRAMS,
+    "plotly": {"diagnosis.report.html.writer"},
+    "matplotlib": {"diagnosis.report.plot", "trace.chart"},
     "pytest": {"pytest_plugin"},
     "hypothesis": {"testing"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
@@ -156,7 +118,7 @@ ONLY_IN: dict[str, set[str]] = {
         "server.transport.client_certificates",
         "server.transport.own_certificate",
     },
-    "yaml": {"evidence", "yaml_loader"},
+    "yaml": {"diagnosis.evidence", "common.yaml_loader"},
 }
 
 # Standard modules that the core and the engine may not import, because they must not
@@ -168,6 +130,8 @@ NEVER_IN_CORE = {
 }  # fmt: skip
 # Allowed as the type of an injected generator; `random`'s functions stay forbidden.
 ALLOWED_IN_CORE = {"random.Random"}
+# This shared module only wraps `os`, so the same rule applies to it.
+DIRECTORIES = "miniet.common.directories"
 ENGINE_MAY = {"logging"}
 
 # The code that setup.py compiles. Like all sources here, setup.py is parsed, not run.
@@ -183,44 +147,48 @@ FUNCTION_LINES_MAX = 60
 
 
 def foreign_imports(modules: Modules) -> Iterator[str]:
-    """Packages import only what `MAY_IMPORT` lists."""
-    for module, found in _all_imports(modules):
-        if found.target.split(".")[0] != "miniet" or module.package in COMMANDS:
+    """Folders import only what `MAY_IMPORT` lists."""
+    for module, found in _own_imports(modules):
+        row, target = row_of(module.name), row_of(found.target)
+        if row in COMMANDS or target == row:
             continue
-        target = found.target.removeprefix("miniet").removeprefix(".")
-        if target.split(".")[0] == module.package:
-            continue
-        own = module.name.removeprefix("miniet.")
-        allowed = MAY_IMPORT.get(module.package, set())
-        if not _covers(allowed | ALSO_MAY_IMPORT.get(own, set()), target):
+        also = ALSO_MAY_IMPORT.get(module.name.removeprefix("miniet."), set())
+        allowed = MAY_IMPORT.get(row, set()) | also
+        if not _covers(allowed if row in SHARED else allowed | SHARED, found.target):
             names = ", ".join(sorted(allowed)) or "itself"
             yield (
-                f"{module.at(found.line)}: {module.package} imports {found.target} "
+                f"{module.at(found.line)}: {row} imports {found.target} "
                 f"(it may import only {names})"
             )
 
 
-def documented_layers() -> dict[str, int]:
-    """Return the layer of each package in the table of `docs/architecture.md`."""
-    layers, layer = {}, 0
-    for row in (ROOT / "docs/architecture.md").read_text().splitlines():
-        layer += row.startswith("| **")
-        if row.startswith(("| **", "| |")):
-            packages = re.findall(r"`miniet/(\w+)`", row.split("|")[2])
-            layers |= dict.fromkeys(packages, layer)
-    return layers
+def row_of(name: str) -> str:
+    """Return the row of `MAY_IMPORT` that applies to a module."""
+    parts = name.split(".")[1:] or ["__init__"]
+    subfolder = ".".join(parts[:2])
+    return subfolder if subfolder in MAY_IMPORT else parts[0]
 
 
-def imports_from_later_layers(modules: Modules) -> Iterator[str]:
-    """A package imports only from its own layer and from earlier ones."""
-    layers = documented_layers()
-    for module, found in _all_imports(modules):
-        library, package, *_ = *found.target.split("."), ""
-        own = layers.get(module.package)
-        if library == "miniet" and own and layers.get(package, 0) > own:
+def documented_order() -> list[str]:
+    """Return the entries of `miniet/` in the import order of `docs/architecture.md`."""
+    page = (ROOT / "docs/architecture.md").read_text("utf-8")
+    section = page.partition("## Imports")[2].partition("\n## ")[0]
+    layers = "".join(re.findall(r"(?m)^\d\. .*", section))
+    return re.findall(r"`(\w+)`", layers)
+
+
+def upward_imports(modules: Modules) -> Iterator[str]:
+    """A folder imports only from earlier ones, so there is no cycle between folders."""
+    order = documented_order()
+    for module, found in _own_imports(modules):
+        target = row_of(found.target).partition(".")[0]
+        if (
+            module.package in order
+            and target in order[order.index(module.package) + 1 :]
+        ):
             yield (
                 f"{module.at(found.line)}: {module.package} imports {found.target} "
-                "(from a later layer of docs/architecture.md)"
+                "(which comes later in docs/architecture.md)"
             )
 
 
@@ -245,10 +213,9 @@ def forbidden_libraries(modules: Modules) -> Iterator[str]:
     """Libraries and OS modules are imported only by the packages that may use them."""
     for module, found in _all_imports(modules):
         library = found.target.split(".")[0]
-        own = module.name.removeprefix("miniet.")
         if library in ONLY_IN:
             users = ONLY_IN[library]
-            if module.package not in users and own not in users:
+            if not _covers(users, module.name):
                 yield (
                     f"{module.at(found.line)}: {module.package} imports {library} "
                     f"(allowed only in {', '.join(sorted(users))})"
@@ -306,7 +273,7 @@ def _cycles(
 def prints(modules: Modules) -> Iterator[str]:
     """Only the command line prints."""
     for module in modules.values():
-        if module.package in COMMANDS:
+        if _covers(PROGRAMS, module.name):
             continue
         for call in _calls(module, "print"):
             yield (
@@ -317,7 +284,7 @@ def prints(modules: Modules) -> Iterator[str]:
 
 def patchable_calls(modules: Modules) -> Iterator[str]:
     """An embedded server uses no clock or sleep that a user's tests might patch."""
-    packages = {"server", "embedded", "cluster", "wal", "backend"}
+    packages = {"server", "embedded", "wal", "backend"}
     for module in modules.values():
         if module.package not in packages and module.name != "miniet.trace.block":
             continue
@@ -399,13 +366,22 @@ def _all_imports(modules: Modules) -> Iterator[tuple[Module, Import]]:
     return ((module, found) for module in modules.values() for found in module.imports)
 
 
-def _covers(allowed: set[str], target: str) -> bool:
-    """Whether `target`, or a package above it, is allowed."""
-    parts = target.split(".")
-    return any(".".join(parts[:n]) in allowed for n in range(1, len(parts) + 1))
+def _own_imports(modules: Modules) -> Iterator[tuple[Module, Import]]:
+    for module, found in _all_imports(modules):
+        if found.target.partition(".")[0] == "miniet":
+            yield module, found
+
+
+def _covers(allowed: set[str], name: str) -> bool:
+    """Whether a module is listed, by its row or by a longer part of its name."""
+    row, parts = row_of(name), name.split(".")[1:]
+    longer = range(row.count(".") + 2, len(parts) + 1)
+    return row in allowed or any(".".join(parts[:n]) in allowed for n in longer)
 
 
 def _reaches_out(package: str, target: str) -> bool:
+    if target == DIRECTORIES:
+        return package in CORE | {"engine"}
     if target in ALLOWED_IN_CORE:
         return False
     library = target.split(".")[0]

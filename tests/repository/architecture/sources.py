@@ -95,8 +95,8 @@ def _targets(
         above = base.split(".")[: len(base.split(".")) - node.level + 1]
         source = ".".join([*above, *([source] if source else [])])
     for alias in node.names:
-        # `from miniet import protowire` means the module; `from miniet.common.protowire
-        # import varint` means it, too, for our own, and is kept in full for others.
+        # `from miniet import clock` and `from miniet.clock import Clock` both target
+        # the module. A name from another library is kept in full.
         full = f"{source}.{alias.name}"
         is_ours = source.split(".")[0] == "miniet"
         yield full if full in known or not is_ours else source

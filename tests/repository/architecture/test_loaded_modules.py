@@ -11,7 +11,7 @@ from tests.repository.docs.examples import ROOT, blocks
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
-DIAGNOSIS = {"doctor", "evidence", "lab", "report", "view"}
+DIAGNOSIS = {"diagnosis", "tools.lab"}
 # As `sitecustomize`, this also runs in a server's process. That one may be killed, so
 # each import is recorded as it happens.
 RECORDER = """
@@ -42,6 +42,7 @@ def loaded_packages(directory, arguments):
     )
     names = " ".join(path.read_text() for path in directory.glob("*.modules"))
     packages = set(re.findall(r"\bminiet\.(\w+)", names))
+    packages |= set(re.findall(r"\bminiet\.(tools\.\w+)", names))
     assert "wire" in packages  # the server's process was recorded
     return packages
 
@@ -52,7 +53,8 @@ def test_three_uses_import_no_diagnosis(tmp_path):
     script = "\n".join([*uses, "tracemalloc.stop()", TRACED_BLOCK])
     script = script.replace("deadline=None", "deadline=None, max_examples=2")
     (tmp_path / "test_uses.py").write_text(script)
-    assert loaded_packages(tmp_path, "-m pytest test_uses.py") & DIAGNOSIS == set()
+    loaded = loaded_packages(tmp_path, "-m pytest test_uses.py")
+    assert loaded & {"diagnosis", "tools"} == set()
 
 
 @pytest.mark.parametrize("command", ["-m miniet demo leases", f"{TRACE} -- true"])

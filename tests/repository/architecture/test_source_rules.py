@@ -1,5 +1,6 @@
 """The source code keeps the rules of `rules.py`; a failure names file and line."""
 
+import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -9,7 +10,7 @@ from tests.repository.architecture.sources import ROOT, read_tree
 
 RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.foreign_imports,
-    rules.imports_from_later_layers,
+    rules.upward_imports,
     rules.imports_inside_server,
     rules.forbidden_libraries,
     rules.opened_files,
@@ -32,13 +33,20 @@ def test_source_keeps_the_rule(
 
 
 def test_every_package_has_its_row_in_the_table() -> None:
-    packages = {module.package for module in read_tree().values()}
+    packages = {rules.row_of(name) for name in read_tree()}
     assert packages - rules.COMMANDS - set(rules.MAY_IMPORT) == set()
 
 
 def test_every_package_has_a_documented_layer() -> None:
     packages = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
-    assert set(rules.documented_layers()) == packages
+    assert set(rules.documented_order()) == packages | rules.SHARED
+
+
+def test_tree_in_the_manual_has_every_folder() -> None:
+    tree = (ROOT / "docs/architecture.md").read_text("utf-8").split("```")[1]
+    folders = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
+    folders |= {row.partition(".")[2] for row in rules.MAY_IMPORT if "." in row}
+    assert set(re.findall(r"(?m)^ +(\w+)/", tree)) == folders
 
 
 def test_what_is_to_be_compiled_is_there() -> None:
