@@ -1,4 +1,8 @@
-"""Released names that miniet no longer uses; only `miniet.compat.deprecated` imports this."""
+"""Released names that miniet no longer uses.
+
+`miniet.compat.deprecated` imports them on first use. They need higher layers, so they
+are not in that folder.
+"""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -9,12 +9,12 @@
 
 Start with `mapped_file`: the map, a put, a get, a commit, and what is resident.
 
-Terms. *Bucket*: a named, ordered tree of key-value pairs; `miniet.common.schema` lists the
-buckets. *Uncommitted*: written into the open transaction, but not yet to the file. A
-crash loses uncommitted writes; the next startup replays them from the WAL, from
-the consistent index on. `before_commit` writes that index into the same transaction
-as the changes. *Allocated*: all pages that the file ever had. *In use*: the pages that
-can be reached from the newest meta page.
+Terms. *Bucket*: a named, ordered tree of key-value pairs; `miniet.common.schema` lists
+the buckets. *Uncommitted*: written into the open transaction, but not yet to the file.
+A crash loses uncommitted writes; the next startup replays them from the WAL, from the
+consistent index on. `before_commit` writes that index into the same transaction as the
+changes. *Allocated*: all pages that the file ever had. *In use*: the pages that can be
+reached from the newest meta page.
 
 Invariants.
 - The file always holds the state of one complete commit, even if the process is

@@ -230,7 +230,9 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.backend.schema:KEY": "miniet.common.schema:KEY_BUCKET",
     "miniet.backend.schema:LEASE": "miniet.common.schema:LEASE_BUCKET",
     "miniet.backend.schema:MEMBERS": "miniet.common.schema:MEMBERS_BUCKET",
-    "miniet.backend.schema:MEMBERS_REMOVED": "miniet.common.schema:MEMBERS_REMOVED_BUCKET",
+    "miniet.backend.schema:MEMBERS_REMOVED": (
+        "miniet.common.schema:MEMBERS_REMOVED_BUCKET"
+    ),
     "miniet.backend.schema:META": "miniet.common.schema:META_BUCKET",
     "miniet.cli:main": "miniet.cli.group:main",
     "miniet.engine.config:VERSION": "miniet.retired:VERSION",

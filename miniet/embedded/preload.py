@@ -60,9 +60,8 @@ def preload_controls() -> None:
 
 def preload_factories() -> None:
     """Import what servers and clusters need, wherever they will run."""
-    _preload(
-        "miniet.embedded.cluster.real_etcd", *_SERVER_LIBRARIES
-    )  # with Server and Cluster
+    # This module also imports `Server` and `Cluster`.
+    _preload("miniet.embedded.cluster.real_etcd", *_SERVER_LIBRARIES)
     preload_controls()
     if _PROTOBUF_CHOICE in sys.modules:
         preload_thread()

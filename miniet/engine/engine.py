@@ -12,10 +12,10 @@ The driver does this in a loop:
 Requests that arrive in the meantime share the next write.
 
 `apply` and `install` run to completion. A server calls `begin_apply` and
-`begin_install` instead, which run a single step (see `miniet.common.steps`). While the engine
-`is_applying`, the loop continues for heartbeats and replication, and calls `step_apply`
-between turns. Reads and lease renewals are possible meanwhile. Anything that commits
-the backend is not: compaction, snapshots, defragmentation and `reset`.
+`begin_install` instead, which run a single step (see `miniet.common.steps`). While the
+engine `is_applying`, the loop continues for heartbeats and replication, and calls
+`step_apply` between turns. Reads and lease renewals are possible meanwhile. Anything
+that commits the backend is not: compaction, snapshots, defragmentation and `reset`.
 """
 
 from collections.abc import Collection

@@ -11,7 +11,8 @@ component that first imports it.
 A block thus belongs to the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
 made, and let no other component append to your containers.
-`tests/integration/memory/test_boundaries.py` checks every component. The only exceptions follow.
+`tests/integration/memory/test_boundaries.py` checks every component. The only
+exceptions follow.
 
 The keyIndex holds no values, so values that pass through `mvcc` are attributed to their
 holder: the request, or the watchers that read the history. The modules that only encode

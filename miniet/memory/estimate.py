@@ -3,8 +3,8 @@
 tracemalloc ignores the release of a block that is older than the trace. Without an
 estimate, a compaction would seem to make the index grow.
 
-The sizes are those of 64-bit CPython. `tests/integration/memory/test_estimates.py` compares
-them with tracemalloc.
+The sizes are those of 64-bit CPython. `tests/integration/memory/test_estimates.py`
+compares them with tracemalloc.
 """
 
 from collections.abc import Mapping

@@ -22,10 +22,11 @@ Invariants
       decoding or encoding.
 
 Long operations
-    Methods named `*_steps` can be interrupted (see `miniet.common.steps`). A read keeps its
-    revision with a `PinnedTxn`, which postpones later compactions. A write transaction
-    may stay open across steps; its changes are invisible until `end` publishes their
-    revision. Compaction advances on each call of `Store.step_compaction`.
+    Methods named `*_steps` can be interrupted (see `miniet.common.steps`). A read keeps
+    its revision with a `PinnedTxn`, which postpones later compactions. A write
+    transaction may stay open across steps; its changes are invisible until `end`
+    publishes their revision. Compaction advances on each call of
+    `Store.step_compaction`.
 
 Memory
     A 16-byte key takes about 264 bytes: the key, a `KeyIndex`, its packed revisions,

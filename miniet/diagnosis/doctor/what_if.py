@@ -1,8 +1,9 @@
 """Predict a diagnosed member's peak memory under another workload or configuration.
 
 The prediction starts from the ledger. The raft log and list responses are calculated
-from the scenario; every other part changes by as much as the model of `miniet.memory.predict`
-does. So memory that the model cannot see, such as a leak, stays in the prediction.
+from the scenario; every other part changes by as much as the model of
+`miniet.memory.predict` does. So memory that the model cannot see, such as a leak, stays
+in the prediction.
 """
 
 from collections import Counter

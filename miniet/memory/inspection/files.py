@@ -44,8 +44,8 @@ def inspect_files(
 
     If etcd is running on them, the raft log is the one that it holds now.
 
-    The arguments and errors are those of `miniet.memory.datadir.read`. Memory: as there, and
-    a small record per lease.
+    The arguments and errors are those of `miniet.memory.datadir.read`. Memory: as
+    there, and a small record per lease.
     """
     scan = _FileScan(selection)
     capture = read(path, wal_dir=wal_dir, on_progress=on_progress, visitor=scan)

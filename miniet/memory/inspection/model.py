@@ -4,8 +4,8 @@ Each structure lists a few items, counts all of them, and has `omitted_count` fo
 items that match but are not listed. Values never appear, only their sizes.
 
 A change has the same `revision` and `key` in every structure that holds a copy of it.
-Keys are printable text, see `miniet.common.keys.key_text`. Lease IDs are hexadecimal, as
-etcdctl prints them.
+Keys are printable text, see `miniet.common.keys.key_text`. Lease IDs are hexadecimal,
+as etcdctl prints them.
 """
 
 from dataclasses import dataclass

@@ -5,10 +5,10 @@ so their proposals share one WAL write and one fsync. The fsync runs on a thread
 the event loop applies entries that were committed earlier. For a single request on a
 fast disk, the event loop does the fsync itself.
 
-Long work runs in steps (see `miniet.common.steps`). Steps that change the state alternate with
-turns; long reads share the remaining time through a `Pacer`. Compaction, lease expiry
-and watch delivery still run under any write load, and the raft loop waits only for its
-own disk; `tests/simulation/liveness` checks this.
+Long work runs in steps (see `miniet.common.steps`). Steps that change the state
+alternate with turns; long reads share the remaining time through a `Pacer`. Compaction,
+lease expiry and watch delivery still run under any write load, and the raft loop waits
+only for its own disk; `tests/simulation/liveness` checks this.
 """
 
 import asyncio

@@ -40,7 +40,7 @@ class Findings:
 
 
 class Scenario(Protocol):
-    """A module of `scenarios/`; the docstring of `miniet.tools.lab` says how to write it."""
+    """A module of `scenarios/`; the lab's `__init__.py` says how to write it."""
 
     NAME: str
     QUESTION: str

@@ -1,4 +1,4 @@
-"""`miniet doctor` on servers that are well; `tests/integration/advice` has those that are not."""
+"""`miniet doctor` on healthy servers; `tests/integration/advice` has the others."""
 
 from collections.abc import Iterator
 from pathlib import Path

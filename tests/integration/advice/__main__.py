@@ -1,4 +1,4 @@
-"""`python -m tests.integration.advice`: write the table of findings into `README.md` anew."""
+"""`python -m tests.integration.advice`: regenerate the table in `README.md`."""
 
 from tests.integration.advice.table import README, table
 

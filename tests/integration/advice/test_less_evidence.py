@@ -1,4 +1,4 @@
-"""Evidence ablation on real etcds. `unit/doctor` has the same on stored evidence."""
+"""Evidence ablation on real etcds. The doctor's unit tests use stored evidence."""
 
 import subprocess
 

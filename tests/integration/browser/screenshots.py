@@ -1,8 +1,9 @@
 """Take pictures of `miniet explore` and of a trace.
 
-python -m tests.integration.browser.screenshots           # the pictures in docs/
-python -m tests.integration.browser.screenshots timeline  # only that of the manual's `miniet trace`
-python -m tests.integration.browser.screenshots DIR       # every lesson step: light, dark and phone
+    python -m tests.integration.browser.screenshots [timeline | DIR]
+
+By default, it writes the pictures in docs/. With `timeline`, it writes only that of the
+manual's `miniet trace`. Into DIR, it writes every lesson step: light, dark and phone.
 
 The page uses the font Inter if it is installed (Debian: fonts-inter).
 """

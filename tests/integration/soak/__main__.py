@@ -91,8 +91,8 @@ def _report(console: Console, result: Result) -> None:
     )
     if not result.holds:
         console.print(
-            f"again: python -m tests.integration.soak --minutes {settings.seconds / 60:g}"
-            f" --seed {settings.seed}"
+            "again: python -m tests.integration.soak"
+            f" --minutes {settings.seconds / 60:g} --seed {settings.seed}"
         )
 
 

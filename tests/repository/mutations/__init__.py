@@ -1,10 +1,12 @@
 """Mutations: the core broken on purpose, to see the tests fall.
 
-    python -m tests.repository.mutations                      every deliberate mutation
-    python -m tests.repository.mutations --only mvcc/version  those whose name begins so
-    python -m tests.repository.mutations --list               what there is, nothing run
-    python -m tests.repository.mutations --random 50 --seed 7 generic ones, drawn by a seed
-    python -m tests.repository.mutations --compaction         see `compaction.py`
+    python -m tests.repository.mutations [OPTIONS]
+
+    (no option)            every deliberate mutation
+    --only mvcc/version    those whose name begins with this
+    --list                 list them, and run nothing
+    --random 50 --seed 7   generic ones, drawn by a seed
+    --compaction           see `compaction.py`
 
 A *mutation* is a piece of text in one file and the text put in its place. It is
 made in a copy of the tree, in a temporary directory; the working tree is only

@@ -17,7 +17,7 @@ Decoded = dict[str, Any]
 
 
 def by_wire(descriptor: Any, encoded: bytes | memoryview) -> Decoded:
-    """Decode with `miniet.common.protowire` alone; what the numbers mean, the schema says."""
+    """Decode with `protowire` alone; the schema gives the meaning of each field."""
     out: Decoded = {}
     for number, raw in fields(encoded):
         field = descriptor.fields_by_number[number]

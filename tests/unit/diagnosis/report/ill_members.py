@@ -250,4 +250,4 @@ ROWS = [
         },
     ),
 ]
-"""Findings about health and storage; `tests/unit/diagnosis/doctor` has those about the heap."""
+"""Findings about health and storage; the doctor's tests cover the heap."""
