@@ -134,7 +134,7 @@ def main():
             if "localhost:2379" in script:
                 with serving(scratch) as endpoint:
                     run(script.replace("localhost:2379", endpoint))
-            elif "toy_node" in script:
+            elif "miniet.node" in script:
                 with ToyNode(scratch, script.split()) as node:
                     run(f"etcdctl --endpoints={node.endpoint} put key value")
                     node.row(entries=2)
