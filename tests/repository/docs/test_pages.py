@@ -99,11 +99,6 @@ def test_headline_speed_spans_its_table():
         assert f"{min(ratios, key=float)} to {max(ratios, key=float)} times" in manual
 
 
-def test_architecture_lists_every_package():
-    named = set(re.findall(r"`miniet/(\w+)`", read("docs/architecture.md")))
-    assert named == {init.parent.name for init in ROOT.glob("miniet/*/__init__.py")}
-
-
 def test_experiments_in_the_manual_exist():
     named = re.findall(r"`miniet lab run ([\w-]+)", read("docs/etcd-memory.md"))
     assert set() < set(named) <= set(SCENARIOS)

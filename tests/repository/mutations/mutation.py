@@ -24,8 +24,8 @@ class Mutation:
 
     @property
     def package(self) -> str:
-        """The part of miniet that it breaks."""
-        return self.file.split("/")[1]
+        """The package that it breaks; each tool counts as its own."""
+        return self.file.replace("miniet/tools/", "miniet/").split("/")[1]
 
     def apply(self, root: Path) -> str:
         """Break the file of the tree at `root`; return its text from before.
