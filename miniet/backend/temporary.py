@@ -8,6 +8,8 @@ from weakref import finalize
 from miniet.backend.backend import Backend
 from miniet.backend.errors import BackendBusyError
 from miniet.backend.files import check_can_open
+from miniet.backend.read_tx import ReadTx
+from miniet.backend.statistics import BackendStatistics
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import can_map, has_fake_files
 
@@ -17,6 +19,54 @@ _MAP_BYTES_MIN: Final = 16 << 20
 
 _unclosed: Final[dict[Backend, tuple[int, TemporaryDirectory]]] = {}
 """Backends that are no longer used, each with the thread that must close it."""
+
+
+class _CommitsOnRead(Backend):
+    """Commits before it shows its size or its file, so that these include every write.
+
+    Only the thread that created it may commit. Others see the last commit.
+    """
+
+    def __init__(self, path: Path) -> None:
+        quota_bytes = _map_bytes() // 2  # not enforced; the map is twice as large
+        super().__init__(
+            path, quota_bytes=quota_bytes, map_spare_bytes=0, durable=False
+        )
+        self._thread_id = get_native_id()
+
+    def _commit_pending(self) -> None:
+        if self._batch_tx.operation_count and get_native_id() == self._thread_id:
+            self.commit()
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the file."""
+        self._commit_pending()
+        return self._size_bytes
+
+    @property
+    def size_in_use_bytes(self) -> int:
+        """The part of `size_bytes` that holds data."""
+        self._commit_pending()
+        return self._size_in_use_bytes
+
+    @property
+    def path(self) -> Path:
+        """The file."""
+        self._commit_pending()
+        return self._path
+
+    def read_tx(self) -> ReadTx:
+        self._commit_pending()
+        return super().read_tx()
+
+    def statistics(self) -> BackendStatistics:
+        self._commit_pending()
+        return super().statistics()
+
+    def __repr__(self) -> str:
+        self._commit_pending()
+        return super().__repr__()
 
 
 class TemporaryBackend:
@@ -30,12 +80,7 @@ class TemporaryBackend:
     def __init__(self, owner: object) -> None:
         check_can_open()
         directory = TemporaryDirectory()
-        self.backend = Backend(
-            Path(directory.name, "db"),
-            quota_bytes=_map_bytes() // 2,  # not enforced; the map is twice as large
-            map_spare_bytes=0,
-            durable=False,
-        )
+        self.backend: Backend = _CommitsOnRead(Path(directory.name, "db"))
         try:
             self.backend.open()
         except BaseException:

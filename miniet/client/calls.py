@@ -19,7 +19,7 @@ LONG_TIMEOUT_S = 600.0
 Response = TypeVar("Response", bound=Message)
 Values = Mapping[Any, str | bytes | None]
 
-_REQUEST_NAMES = {
+REQUEST_NAMES = {
     f"{service.name}/{method.name}": method.input_type.name
     for service in rpc_pb2.DESCRIPTOR.services_by_name.values()
     for method in service.methods
@@ -212,7 +212,7 @@ def check_request(method: str, request: object) -> None:
 
     Types are compared by name, because other etcd clients have their own classes.
     """
-    expected = _REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
+    expected = REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
     if isinstance(request, Message):
         fits = request.DESCRIPTOR.name == expected
     else:  # an object that encodes itself may stand in for any message

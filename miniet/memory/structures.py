@@ -24,6 +24,8 @@ _PLACES = {
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
+# `dataclasses.asdict` copies a dict by calling its class with only the items.
+_Items = dict[str, int] | Iterable[tuple[str, int]]
 
 
 class Sizes(dict[str, int]):
@@ -42,7 +44,7 @@ class Sizes(dict[str, int]):
 class EtcdSizes(Sizes):
     """Estimated bytes of etcd's heap."""
 
-    def __init__(self, sizes: dict[str, int], version: str) -> None:
+    def __init__(self, sizes: _Items = (), version: str = "") -> None:
         super().__init__(sizes)
         self._version = version
 
@@ -60,9 +62,11 @@ class NodeSizes(Sizes):
     etcd: the estimated bytes of the four structures on the heap, under the same names.
     """
 
-    def __init__(self, measured: Sizes, etcd: EtcdSizes, other_node_count: int) -> None:
+    def __init__(
+        self, measured: _Items, etcd: EtcdSizes | None = None, other_node_count: int = 0
+    ) -> None:
         super().__init__(measured)
-        self.etcd = etcd
+        self.etcd = etcd or EtcdSizes()
         self._other_node_count = other_node_count
 
     def __repr__(self) -> str:

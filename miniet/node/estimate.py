@@ -1,22 +1,48 @@
 """`EtcdEstimate`: the heap that etcd would need for the contents of a toy node."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
+from miniet.memory.predict.calibration import SEND_QUOTA_BYTES
 from miniet.memory.predict.history import KeyArray
 from miniet.memory.predict.live_heap import REVISION_BYTES
 from miniet.memory.structures import EtcdSizes
-from miniet.mvcc import TreeIndex
+from miniet.mvcc import TreeIndex, packed
 from miniet.mvcc.key_index import KeyIndex
 from miniet.node.requests import ENTRY_HEADER_BYTES
 from miniet.releases import Release
+from miniet.watch import WatchStream
+from miniet.watch.event_batch import WatchEvent
 
-# Tracking a shorter array would take more memory than its compaction frees in Python.
-_FOLLOWED_REVISIONS_MIN = 8
+_REVISIONS_PER_SAMPLE = 128
+"""Dropping this many frees 2,176 bytes in Python; a `_Sample` takes at most 180."""
+_WINDOW_BYTES = 64 << 10
+"""HTTP/2's initial window: what etcd can send on a stream that nobody reads."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Sample:
+    """Slots that a compaction left allocated in etcd's arrays of one or more keys.
+
+    They count as long as the last of these keys, `entry`, keeps its array: until its
+    generation is compacted away, or grows beyond `full_version`.
+    """
+
+    slot_count: int
+    entry: KeyIndex
+    created_main: int
+    full_version: int
+
+    @property
+    def is_allocated(self) -> bool:
+        return any(
+            each.created_main == self.created_main and each.version <= self.full_version
+            for each in (*(self.entry.closed or ()), self.entry)
+        )
 
 
 class EtcdEstimate:
@@ -24,43 +50,65 @@ class EtcdEstimate:
 
     etcd's compaction only re-slices a key's array of revisions. The array keeps its
     size until it is full, even through later compactions. The model's counts describe
-    only the last compaction, so this class follows the long arrays through all of them.
+    only the last compaction, so this class samples the keys of all of them. A record
+    for every key would take more memory than the compaction frees.
     """
 
     def __init__(self, release: Release) -> None:
         self._profile = profile_of(release.name)
-        self._arrays: dict[KeyIndex, KeyArray] = {}
+        self._samples: tuple[_Sample, ...] = ()  # a list would overallocate
 
     @contextmanager
-    def compacting(self, index: TreeIndex) -> Iterator[None]:
+    def compacting(self, index: TreeIndex, revision: int) -> Iterator[None]:
         """Surround a compaction, to see how many revisions it drops from each key."""
-        arrays = self._arrays
-        for entry in index.values():
-            if len(entry) >= _FOLLOWED_REVISIONS_MIN and entry not in arrays:
-                arrays[entry] = KeyArray(self._profile)  # only for memory().etcd
-        self._grow_arrays()
+        samples = [*self._samples, *self._sample(index, revision)]
         yield
-        for entry, array in arrays.items():
-            array.cut(array.length - len(entry))
-        self._arrays = {each: arrays[each] for each in arrays if not each.is_empty}
+        self._samples = tuple(each for each in samples if each.is_allocated)
 
-    def sizes(self, counts: Counts) -> EtcdSizes:
+    def _sample(self, index: TreeIndex, revision: int) -> Iterator[_Sample]:
+        dropped_total = slot_count = 0
+        for entry in index.values():
+            dropped = packed.count_up_to(entry.revisions, revision) - 1
+            if dropped <= 0:
+                continue
+            length = packed.count(entry.revisions)
+            capacity = self._capacity(length)
+            # The model still counts an array for the revisions that remain.
+            slot_count += capacity - self._capacity(length - dropped)
+            dropped_total += dropped
+            if dropped_total >= _REVISIONS_PER_SAMPLE:
+                full_version = entry.version + capacity - length
+                yield _Sample(slot_count, entry, entry.created_main, full_version)
+                dropped_total = slot_count = 0
+
+    def _capacity(self, length: int) -> int:
+        array = KeyArray(self._profile)  # the cache of `grown_capacity` would be traced
+        array.grow(length)
+        return array.slots
+
+    def sizes(self, counts: Counts, streams: Iterable[WatchStream]) -> EtcdSizes:
         """Return the bytes of the four structures on the heap."""
+        encoded_bytes, passed_on = _encode_ahead(streams)
         headers = ENTRY_HEADER_BYTES * counts.raft_entry_count
-        counts = replace(counts, raft_payload_bytes=counts.raft_payload_bytes + headers)
+        counts = replace(
+            counts,
+            raft_payload_bytes=counts.raft_payload_bytes + headers,
+            held_event_count=counts.held_event_count - len(passed_on),
+            held_event_bytes=counts.held_event_bytes
+            - sum(len(event.encoded) for event in passed_on),
+        )
         heap = self._heap(counts)
-        # `heap` misses the earlier compactions, and `followed` the short arrays.
+        # `heap` misses the earlier compactions, and `sampled` the smallest ones.
         uncut = self._heap(replace(counts, index_cut_revision_count=0))
-        followed = uncut[GoComponent.MVCC] + self._unused_array_bytes()
+        slots = sum(each.slot_count for each in self._samples if each.is_allocated)
+        sampled = uncut[GoComponent.MVCC] + REVISION_BYTES * slots
         # The counts have no connection, so that component has only the HTTP/2 streams.
         watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
-        if counts.pending_response_count >= self._profile.release.watch_channel_slots:
-            watchers += heap[GoComponent.REQUESTS]  # encoded ahead of a full queue
         sizes = {
             "raft log": heap[GoComponent.RAFT],
-            "keyIndex": max(heap[GoComponent.MVCC], followed),
+            "keyIndex": max(heap[GoComponent.MVCC], sampled),
             "lease heap": heap[GoComponent.LEASE],
-            "watchers": watchers,
+            "watchers": watchers + encoded_bytes,
         }
         return EtcdSizes(sizes, self._profile.name)
 
@@ -68,11 +116,25 @@ class EtcdEstimate:
         components = GoModel(self._profile).step(counts).components
         return {name: band.likely for name, band in components.items()}
 
-    def _unused_array_bytes(self) -> int:
-        self._grow_arrays()
-        slots = sum(array.slots - array.length for array in self._arrays.values())
-        return REVISION_BYTES * slots
 
-    def _grow_arrays(self) -> None:
-        for entry, array in self._arrays.items():
-            array.grow(len(entry))
+def _encode_ahead(streams: Iterable[WatchStream]) -> tuple[int, set[WatchEvent]]:
+    """Follow etcd's gRPC layer, which encodes the first responses of each stream.
+
+    It sends until the client's window is full, and queues a little more. It also
+    encodes the next response, before it finds that this one must wait.
+
+    Returns:
+        (bytes of the copies that stay in etcd, events that only those copies hold).
+    """
+    encoded_bytes = 0
+    passed_on: set[WatchEvent] = set()
+    waiting: set[WatchEvent] = set()
+    for stream in streams:
+        offset, is_blocked = 0, False
+        for batch in (each[2] for each in stream.outbox if isinstance(each, tuple)):
+            if not is_blocked and offset + batch.byte_count > _WINDOW_BYTES:
+                encoded_bytes += batch.byte_count
+            is_blocked = offset >= _WINDOW_BYTES + SEND_QUOTA_BYTES
+            (waiting if is_blocked else passed_on).update(batch.events)
+            offset += batch.byte_count
+    return encoded_bytes, passed_on - waiting

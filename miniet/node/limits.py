@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from miniet.backend.errors import BackendFailedError, BackendFullError
 from miniet.backend.temporary import TemporaryBackend
+from miniet.client.calls import REQUEST_NAMES
 from miniet.client.errors import ClientError
 from miniet.common import system
 from miniet.errors import MinietError, RequestError
@@ -30,6 +31,20 @@ _SERVER_ARGUMENTS = {"clock", "config", "process", "snapshot", "tls", "users"}
 def unsupported(feature: str) -> str:
     """Return the message for something that only the full server has."""
     return f"the toy node does not support {feature}; use miniet.Server"
+
+
+def check_method(method: str) -> None:
+    """Reject a name that the node would mistake for another method.
+
+    It dispatches on the request's type, so `KV/RangeStream` would run as `KV/Range`.
+    """
+    name = method.removeprefix("/etcdserverpb.")
+    if name not in REQUEST_NAMES:
+        raise NotImplementedError(
+            f"the toy node has no method {method!r}; use a name such as 'KV/Range'"
+        )
+    if name == "KV/RangeStream":
+        raise NotImplementedError(unsupported(name))
 
 
 def check_can_start(unknown_arguments: Iterable[str]) -> None:

@@ -55,6 +55,9 @@ from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 
 STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
 ELECTION_TIMEOUT_S = 1
+# etcd commits its backend every 100 ms. One client writes about this much in that time.
+WRITES_PER_COMMIT = 100
+BYTES_PER_COMMIT = 8 << 20
 
 _live_nodes: "WeakValueDictionary[int, ToyNode]" = WeakValueDictionary()
 
@@ -72,8 +75,9 @@ class ToyNode(Calls, limits.PointsToServer):
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
 
-    Python and Go use memory differently, so `memory` also estimates etcd's usage. For
-    other differences, see "Where the node differs from etcd" in docs/experiments.md.
+    Python and Go use memory differently, so `memory` also estimates etcd's usage.
+    `miniet.compare_memory` checks your experiment on a real etcd. The known differences
+    are under "Where the node differs from etcd" in docs/experiments.md.
 
     Args:
         emulate: the etcd release to behave as, such as `"3.4.9"`; by default, 3.6.
@@ -101,6 +105,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self._position = releases.LogPosition()  # indexes of the last raft snapshots
         self._clock = clock.MovableClock(is_frozen=self._has_frozen_clock)
         self._file = TemporaryBackend(owner=self)
+        self._commit_due = WRITES_PER_COMMIT  # a raft index
         self._lease_ids = count(1)
         self._guard = limits.CallGuard(self._file)
         _live_nodes[id(self)] = self
@@ -145,6 +150,7 @@ class ToyNode(Calls, limits.PointsToServer):
         timeout_s: float | None = None,
     ) -> Response:
         """Run an etcd request to completion. `put`, `get` and the like call this."""
+        limits.check_method(method)
         check_request(method, request)
         try:
             request = messages.received(request)
@@ -247,9 +253,12 @@ class ToyNode(Calls, limits.PointsToServer):
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
-                with self._estimate.compacting(self.key_index):
+                with self._estimate.compacting(self.key_index, request.revision):
                     while self.store.compaction_pending:
                         self.store.step_compaction()
+                self.backend.commit()
+                # LMDB reuses the free pages only after one more commit.
+                self._commit_due = entry.index + 1
                 return pb.CompactionResponse()
             case LeaseGrantRequest():  # goes to the lease heap and to the backend
                 new = self.lessor.grant(request.lease_id, request.ttl_s)
@@ -283,7 +292,10 @@ class ToyNode(Calls, limits.PointsToServer):
         while expired := self.lessor.take_expired():  # from the top of the heap
             for lease_id in expired:
                 self._handle(pb.LeaseRevokeRequest(ID=lease_id))
-        self.backend.commit()  # to the mapped file, which tracemalloc cannot see
+        applied, batch = self.raft_log.last_index(), self.backend.batch_tx
+        if applied >= self._commit_due or batch.put_bytes >= BYTES_PER_COMMIT:
+            self.backend.commit()  # to the mapped file, which tracemalloc cannot see
+            self._commit_due = applied + WRITES_PER_COMMIT
         while self.watchers.can_resume_victims or self.watchers.has_unsynced:
             self.watchers.step_victims()  # retry watchers whose stream was full
             self.watchers.step_unsynced()  # read older events from the backend
@@ -316,15 +328,17 @@ class ToyNode(Calls, limits.PointsToServer):
         return Events(stream, self._calling)
 
     def advance(self, seconds: float | timedelta) -> None:
-        """Move the clock forward. On return, all due leases have expired."""
+        """Move the clock forward. All due leases expire, and the backend commits."""
         seconds = clock.to_seconds(seconds)
         with self._calling():
             self._clock.advance(seconds)
+            self._commit_due = 0
 
     def restart(self) -> None:
         """Stop, and start again from the backend's file, which becomes resident.
 
-        All watchers end. Each lease gets its full TTL again, plus one second.
+        All watchers end. Each lease gets its full TTL again, plus at least one second:
+        with 1,000 leases or more, the expiries are spread out to 750 per second.
         `key_index` and `lease_heap` are rebuilt as new objects, so read them again.
 
         The raft log keeps its entries since the last `snapshot_count` snapshot. etcd
@@ -360,7 +374,8 @@ class ToyNode(Calls, limits.PointsToServer):
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
         )
-        return NodeSizes(measured, self._estimate.sizes(counts), len(_live_nodes) - 1)
+        estimate = self._estimate.sizes(counts, self.watchers.streams())
+        return NodeSizes(measured, estimate, len(_live_nodes) - 1)
 
     def close(self) -> None:
         """Delete the backend's file now, instead of at garbage collection or exit."""

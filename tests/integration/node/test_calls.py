@@ -258,6 +258,10 @@ def test_cancel_frees_a_very_large_batch(node):
 # ---- errors
 
 
+def range_as(node, method):
+    return node.call(method, rpc_pb2.RangeRequest(key=b"k"), rpc_pb2.RangeResponse)
+
+
 def nested_txn(depth):
     request = inner = rpc_pb2.TxnRequest()
     for _ in range(depth):
@@ -288,6 +292,8 @@ def nested_txn(depth):
         (lambda n: n.defrag(), AttributeError, "object has no attribute 'defrag'$"),
         (lambda n: type(n)(emulates="3.4"), TypeError, "unexpected.*'emulates'$"),
         (lambda n: n.watch([]), NotImplementedError, "Server"),
+        (lambda n: range_as(n, "KV/RangeStream"), NotImplementedError, "RangeStream"),
+        (lambda n: range_as(n, "KV/Ranges"), NotImplementedError, "no method 'KV/Ran"),
         (lambda n: n.no_space(), AttributeError, "'no_space'.*Server"),
         (lambda n: type(n)(data_dir="data"), TypeError, "data_dir.*Server"),
         (lambda n: type(n)(emulate="3.3"), ValueError, "emulate.*'3.4'"),

@@ -1,12 +1,15 @@
 """`ToyNode.memory` follows each structure, and only that one."""
 
+import dataclasses
+import gc
+import random
 import sys
 import tracemalloc
 
 import pytest
 
 import miniet
-from miniet.common.units import KIB
+from miniet.common.units import KIB, MIB
 from miniet.mvcc import RangeQuery
 
 HEAP = ["raft log", "keyIndex", "lease heap", "watchers"]
@@ -166,6 +169,90 @@ def test_estimate_keeps_revision_arrays_as_long_as_etcd(node, free):
     free(node)
     node.compact(node.put("other"))
     assert node.memory().etcd["keyIndex"] < 20 * KIB
+
+
+def drawn_writes(seed):
+    """Return the number of keys in each of up to 3,000 rounds of writes."""
+    rng = random.Random(seed)
+    key_count = round(2000 ** rng.random())
+    rounds = min(max(2, round(3000 ** rng.random())), 12_000 // key_count)
+    hot_count = rng.choice([key_count, 1 + key_count // 20])
+    return [key_count] + [rng.choice([key_count, hot_count]) for _ in range(rounds)]
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", range(6))
+def test_bookkeeping_takes_at_most_a_tenth_of_what_a_compaction_frees(node, seed):
+    tracemalloc.stop()
+    for key_count in drawn_writes(seed):
+        for first in range(0, key_count, 100):
+            numbers = range(first, min(first + 100, key_count))
+            node.txn(success={f"/pods/{number}": "" for number in numbers})
+    last = node.revision()
+    files = [tracemalloc.Filter(True, f"*/miniet/{n}/*") for n in ("node", "memory")]
+
+    def traced_bytes():
+        gc.collect()
+        traces = tracemalloc.take_snapshot().filter_traces(files).traces
+        return sum(trace.size for trace in traces if "toy_node" not in str(trace))
+
+    tracemalloc.start()
+    for revision in sorted({last // 2, last // 2 + 1, last}):
+        before_bytes, before_count = traced_bytes(), node.key_index.revision_count
+        node.compact(revision)
+        freed_bytes = 17 * (before_count - node.key_index.revision_count)
+        assert traced_bytes() - before_bytes <= freed_bytes / 10
+
+
+@pytest.mark.traced
+@pytest.mark.parametrize("version_count", [3, 10, 40])
+def test_estimate_keeps_short_arrays_through_later_compactions(node, version_count):
+    tracemalloc.stop()
+    for _ in range(version_count):
+        for group in range(5):
+            node.txn(success={f"{group}/{number}": "" for number in range(100)})
+    tracemalloc.start()
+    before = node.memory().etcd["keyIndex"]
+    for revision in node.revision() // 2, node.put("other"), node.put("other"):
+        node.compact(revision)
+        assert node.memory().etcd["keyIndex"] == pytest.approx(before, rel=0.15)
+
+
+@pytest.mark.traced
+@pytest.mark.parametrize(
+    ("value_bytes", "put_count", "bytes_per_stream"),
+    [(500_000, 1, 500_000), (500_000, 5, 1_000_000), (1000, 5, 0)],
+)
+def test_estimate_has_each_streams_encoded_copies(
+    node, value_bytes, put_count, bytes_per_stream
+):
+    streams = [node.watch("key") for _ in range(50)]
+    empty = node.memory().etcd["watchers"]
+    for _ in range(put_count):
+        node.put("key", bytes(value_bytes))
+    growth = node.memory().etcd["watchers"] - empty
+    assert growth == pytest.approx(50 * bytes_per_stream, rel=0.1, abs=50_000)
+    assert [len(list(events)) for events in streams] == [put_count] * 50
+    assert node.memory().etcd["watchers"] == empty
+
+
+@pytest.mark.traced
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_fast_writes_leave_most_of_the_file_unmapped(node):
+    for number in range(400):
+        node.put(f"/pods/{number}", bytes(64 * KIB))
+    sizes = node.memory()
+    assert sizes["backend"] > 25 * MIB > 3 * sizes["mapped backend"]
+
+
+@pytest.mark.traced
+def test_sizes_can_be_a_field_of_a_dataclass(node):
+    sizes = node.memory()
+    reading = dataclasses.make_dataclass("Reading", ["node", "etcd"])(sizes, sizes.etcd)
+    copy = dataclasses.asdict(reading)
+    assert copy == {"node": sizes, "etcd": sizes.etcd}
+    assert repr(copy).count("raft log") == 2
 
 
 @pytest.mark.traced

@@ -1,0 +1,71 @@
+"""The node commits in batches, and every reader of a size still sees all writes."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import miniet
+from miniet.common.schema import KEY_BUCKET
+from miniet.common.units import MIB, parse_size
+
+
+@pytest.fixture
+def node():
+    with miniet.ToyNode() as node:
+        yield node
+
+
+def committed_count(backend):
+    with backend.read_tx() as tx:
+        return len([*tx.keys(KEY_BUCKET, b"\0", b"\xff", 1000)])
+
+
+@pytest.mark.parametrize(("value_bytes", "batch_count"), [(10, 100), (MIB, 8)])
+def test_one_commit_takes_100_writes_or_8_mib(node, value_bytes, batch_count):
+    before = node.backend.statistics().commit_count
+    for _ in range(4 * batch_count):
+        node.put("key", bytes(value_bytes))
+        node.get("key")
+    assert node.backend.statistics().commit_count - before in (4, 5)
+
+
+@pytest.mark.parametrize(
+    "read_size",
+    [
+        lambda backend: backend.size_bytes,
+        lambda backend: backend.size_in_use_bytes,
+        lambda backend: backend.statistics().size_bytes,
+        lambda backend: backend.path.stat().st_size,
+        lambda backend: parse_size(repr(backend).split(",")[0].split(" ", 1)[1]),
+        lambda backend: committed_count(backend) * MIB,
+    ],
+)
+def test_kept_backend_shows_every_write(node, read_size):
+    backend = node.backend
+    for count in 1, 2, 3:
+        node.put("key", bytes(MIB))
+        assert read_size(backend) // MIB == count
+
+
+@pytest.mark.parametrize("call", [lambda n: n.advance(0), miniet.ToyNode.restart])
+def test_advance_and_restart_commit(node, call):
+    path = node.backend.path
+    node.put("key", bytes(MIB))
+    assert path.stat().st_size < MIB
+    call(node)
+    assert path.stat().st_size > MIB
+
+
+def test_writes_after_a_compaction_reuse_its_pages(node):
+    for _ in range(3):
+        for _ in range(40):
+            revision = node.put("key", bytes(100_000))
+        node.compact(revision)
+    assert node.backend.size_bytes < 1.2 * 40 * 100_000
+
+
+def test_size_on_another_thread_is_that_of_the_last_commit(node):
+    node.put("key", bytes(MIB))
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(lambda: node.backend.size_bytes).result() < MIB
+    assert node.backend.size_bytes > MIB
