@@ -10,6 +10,8 @@ Three ways to use miniet:
         node.put("key", "value")
         print(node)
 
+`compare_memory` runs such an experiment on the node and on a real etcd.
+
 Each structure has a package. `node/toy_node.py` connects them; read that file first.
 
     raft        the raft log: `MemoryStorage`
@@ -24,6 +26,7 @@ the server takes a third of a second. PYTEST_DONT_REWRITE keeps pytest from warn
 program has imported this package before it calls `pytest.main`.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
@@ -52,6 +55,7 @@ if TYPE_CHECKING:
     )
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.server.settings.config import Config
+    from miniet.tools.comparison.run import compare_memory
     from miniet.trace.memory_trace import MemoryTrace
 
 __path__ = PackagePath(__path__)
@@ -78,6 +82,7 @@ __all__ = [
     "ToyNode",
     "UnsupportedError",
     "__version__",
+    "compare_memory",
     "diagnose",
 ]
 
@@ -100,6 +105,7 @@ _MODULES = {
     "miniet.embedded.server": ("Server",),
     "miniet.trace.memory_trace": ("MemoryTrace",),
     "miniet.server.rpc.statistics": ("ServerStatistics",),
+    "miniet.tools.comparison.run": ("compare_memory",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
 _SUBPACKAGES = {"client": "miniet.client", "evidence": "miniet.diagnosis.evidence"}
@@ -110,7 +116,8 @@ def __getattr__(name: str) -> object:
         return import_module(_SUBPACKAGES[name])
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
-    if name == "ToyNode":  # under pyfakefs, its import fails with an unrelated error
+    # Under pyfakefs, importing the node fails with an unrelated error.
+    if name in ("ToyNode", "compare_memory") and _MODULE_OF[name] not in sys.modules:
         from miniet.common.system import require_real_files
         from miniet.errors import MinietError
 

@@ -2,7 +2,8 @@
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
+from queue import Queue
 from typing import Any, Self
 
 import grpc
@@ -43,25 +44,23 @@ class WatchStream:
         timeout_s: float = 30.0,
     ) -> None:
         """Open the stream and request its watchers. Use `EtcdClient.watch` instead."""
-        requests = [rpc_pb2.WatchRequest(create_request=create) for create in creates]
+        # None ends the requests, once the call has ended. An earlier end would
+        # half-close the stream, and etcd's grpc-proxy then ends it.
+        requests: Queue[rpc_pb2.WatchRequest | None] = Queue()
+        for create in creates:
+            requests.put(rpc_pb2.WatchRequest(create_request=create))
+        self._requests = requests
         self._error_of = error_of
         self._timeout_s = timeout_s
         self._events: deque[Event] = deque()
-        self.watcher_count = len(requests)
-        ended = threading.Event()
-
-        def send() -> Iterator[rpc_pb2.WatchRequest]:
-            yield from requests
-            # Returning half-closes the stream, and etcd's grpc-proxy then ends it.
-            ended.wait()
-
+        self.watcher_count = requests.qsize()
         self._call: Any = channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
             request_serializer=rpc_pb2.WatchRequest.SerializeToString,
             response_deserializer=rpc_pb2.WatchResponse.FromString,
-        )(send(), metadata=metadata)
-        if not self._call.add_callback(ended.set):
-            ended.set()
+        )(iter(requests.get, None), metadata=metadata)
+        if not self._call.add_callback(lambda: requests.put(None)):
+            requests.put(None)
 
     def __enter__(self) -> Self:
         return self
@@ -81,13 +80,15 @@ class WatchStream:
                 within the client's timeout.
         """
         while not self._events:
-            response = self._receive_in_time()
-            if response.compact_revision:
-                raise CompactedError(response.compact_revision)
-            if response.canceled:
-                raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
-            self._events.extend(map(event_of, response.events))
+            self._accept(self._receive_in_time())
         return self._events.popleft()
+
+    def _accept(self, response: rpc_pb2.WatchResponse) -> None:
+        if response.compact_revision:
+            raise CompactedError(response.compact_revision)
+        if response.canceled:
+            raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
+        self._events.extend(map(event_of, response.events))
 
     def _receive_in_time(self) -> rpc_pb2.WatchResponse:
         # gRPC has deadlines only for whole calls.

@@ -1,9 +1,10 @@
 """Optional programs that run servers to show their memory.
 
-    demo      `miniet demo`: grows and frees each structure
-    explore   `miniet explore`: a browser page that draws a live server, with lessons
-    lab       `miniet lab`: ready-made scenarios, measured and predicted
-    observer  `miniet observe`: joins a real cluster as a learner
+    comparison  `miniet.compare_memory`: one experiment on the node and on a real etcd
+    demo        `miniet demo`: grows and frees each structure
+    explore     `miniet explore`: a browser page that draws a live server, with lessons
+    lab         `miniet lab`: ready-made scenarios, measured and predicted
+    observer    `miniet observe`: joins a real cluster as a learner
 
 No tool imports another. Their commands and flags are in `miniet.cli`.
 """

@@ -147,7 +147,9 @@ def test_pyfakefs_is_named_and_no_open_file_changes(run):
 
         with Patcher(), pytest.raises(MinietError, match="pyfakefs is active"):
             from miniet import ToyNode
-        from miniet import ToyNode
+        from miniet.node import ToyNode
+        with Patcher():
+            from miniet import ToyNode  # it is loaded now
         from miniet.backend import Backend
 
         files = [tempfile.TemporaryFile() for _ in range(8)]
@@ -225,8 +227,8 @@ def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
             tempfile.tempdir = {str(disk.path)!r}
             node = ToyNode()
             with pytest.raises(DataError, match="No space left.*the disk$"):
-                for _ in range(3):
-                    node.put("key", bytes(1 << 20))
+                for _ in range(100):  # until the next commit
+                    node.put("key", bytes(50_000))
             for _ in range(2):
                 with pytest.raises(RuntimeError, match="No space left.*new toy node"):
                     node.get("key")

@@ -57,6 +57,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"diagnosis.evidence", "memory.capture", "server.errors", "server.settings"},
     "testing": CLUSTER | {"node"},
     "tools": set(),
+    "tools.comparison": CLUSTER | {"memory", "node", "server.errors"},
     "tools.explore": CLUSTER
     | MODEL
     | {"diagnosis.report", "diagnosis.view.local", "engine.compactor"}
@@ -100,7 +101,8 @@ ONLY_IN: dict[str, set[str]] = {
     "httptools": {"server"},
     "prometheus_client": {"server", "diagnosis.evidence"},
     "trustme": {"embedded.security"},
-    "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"},
+    "google": {"pb", "embedded", "server", "client", "diagnosis.evidence", "node"}
+    | {"tools.comparison"},
     "lmdb": {"backend"},
     "crc32c": {"common.checksum"},
     "sortedcontainers": COMPONENTS,

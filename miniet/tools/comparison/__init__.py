@@ -1,0 +1,7 @@
+"""`miniet.compare_memory`: runs one experiment on the toy node and on a real etcd.
+
+run          checks the arguments, and runs the stages on each side
+meters       measures a stage on the node, or on etcd
+etcd_calls   gives a real etcd the node's calls
+result       the readings, and their table
+"""

@@ -1,0 +1,262 @@
+"""`compare_memory` runs one experiment on the node and on a real etcd."""
+
+import io
+import os
+import re
+import sys
+import tempfile
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+import miniet
+from miniet.client import ClientError, CompactedError
+from miniet.common.units import MIB
+from miniet.memory.process import read_process
+from tests.support.binaries import find_binary
+
+pytestmark = pytest.mark.traced
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+
+
+def binary_of(release):
+    return find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
+
+
+@pytest.fixture(
+    params=[pytest.param(r, marks=pytest.mark.etcd) for r in ("3.4", "3.6")]
+)
+def binary(request):
+    return binary_of(request.param)
+
+
+@pytest.fixture
+def scratch(tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    return tmp_path
+
+
+def puts(etcd):
+    for _ in range(20):
+        revision = etcd.put("key", bytes(MIB))
+    yield "20 puts"
+    etcd.compact(revision)
+    etcd.defragment()
+    yield
+
+
+def never_runs(etcd):
+    pytest.fail("the experiment ran")
+
+
+def fake_etcd(directory, version):
+    path = directory / "etcd"
+    path.write_text(f"#!/bin/sh\necho 'etcd Version: {version}'\n")
+    path.chmod(0o755)
+    return path
+
+
+def test_without_etcd_only_the_node_runs(capsys):
+    result = miniet.compare_memory(puts, emulate="3.5")
+    first, second = result.stages
+    assert (first.name, second.name, first.etcd) == ("20 puts", "stage 2", None)
+    assert first.node.file_bytes // MIB == second.node.heap_bytes // MIB == 20
+    assert second.node.traced_peak_bytes < MIB < 20 * MIB < first.node.traced_peak_bytes
+    assert result.version.startswith("3.5.")
+    assert not tracemalloc.is_tracing()
+    assert capsys.readouterr() == ("", "")
+
+
+def test_plain_function_is_one_stage():
+    def one_put(etcd):
+        return etcd.put("key", bytes(MIB))
+
+    (stage,) = miniet.compare_memory(one_put).stages
+    assert (stage.name, stage.node.heap_bytes // MIB) == ("one_put", 1)
+
+
+def test_callers_traces_and_peak_survive_and_do_not_count():
+    with miniet.ToyNode() as other:
+        tracemalloc.start(3)
+        try:
+            other.put("key", bytes(MIB))
+            bytes(50 * MIB)
+            (stage,) = miniet.compare_memory(lambda etcd: etcd.put("key")).stages
+            assert stage.node.heap_bytes < MIB / 10
+            assert tracemalloc.get_traceback_limit() == 3
+            assert tracemalloc.get_traced_memory()[1] // MIB == 51
+            assert other.memory()["raft log"] > MIB
+        finally:
+            tracemalloc.stop()
+
+
+def test_terminal_shows_progress(monkeypatch):
+    terminal = io.StringIO()
+    terminal.isatty = lambda: True
+    monkeypatch.setattr(sys, "stderr", terminal)
+    miniet.compare_memory(lambda etcd: (yield "a\x1b[2J"))
+    assert terminal.getvalue().splitlines()[-1] == r"the toy node: measured a\x1b[2J"
+
+
+@pytest.mark.parametrize(
+    ("version", "settings", "kind", "text"),
+    [
+        ("3.3.25", {}, miniet.UnsupportedError, "3.4 to 3.7"),
+        ("3.4.23", {"snapshot_catchup_entries": 9}, miniet.UnsupportedError, "no flag"),
+        ("3.5.10", {"snapshot_catchup_entries": 9}, miniet.UnsupportedError, "no flag"),
+        ("3.4.23", {"emulate": "3.4.9"}, miniet.UnsupportedError, "not '3.4.9'"),
+        ("3.6.14", {"snapshot_cont": 1}, TypeError, "snapshot_cont"),
+        ("3.6.14", {"snapshot_count": -1}, ValueError, "snapshot_count"),
+        ("unknown", {}, miniet.StartError, "does not report an etcd release"),
+    ],
+)
+def test_unfit_program_or_setting_is_rejected_first(
+    tmp_path, version, settings, kind, text
+):
+    with pytest.raises(kind, match=text):
+        miniet.compare_memory(never_runs, fake_etcd(tmp_path, version), **settings)
+
+
+@pytest.mark.parametrize("name", ["", "localhost:2379", "http://localhost:2379", "/"])
+def test_missing_program_is_rejected_first(name):
+    with pytest.raises(miniet.StartError, match="not an endpoint"):
+        miniet.compare_memory(never_runs, name)
+
+
+async def asynchronous(etcd):
+    etcd.put("key")
+
+
+@pytest.mark.parametrize(
+    ("experiment", "kind", "text"),
+    [
+        (puts(None), TypeError, "must be a function"),
+        (asynchronous, TypeError, "async"),
+        (lambda etcd: (yield from ()), ValueError, "no stage"),
+    ],
+)
+def test_unfit_experiment_is_rejected(experiment, kind, text):
+    with pytest.raises(kind, match=text):
+        miniet.compare_memory(experiment)
+
+
+@on_linux
+def test_etcds_figures_belong_to_their_stage(binary):
+    def experiment(etcd):
+        yield from puts(etcd)
+        etcd.restart()
+        yield "restarted"
+        yield "idle"
+
+    result = miniet.compare_memory(experiment, binary)
+    written, defragmented, restarted, idle = (stage.etcd for stage in result.stages)
+    assert written.file_bytes > 20 * MIB > 2 * MIB > defragmented.file_bytes
+    assert written.peak_rss_bytes - written.start_rss_bytes > 20 * MIB
+    assert 20 * MIB < defragmented.heap_bytes < 30 * MIB
+    assert MIB <= defragmented.resident_bytes < 5 * MIB
+    assert restarted.peak_rss_bytes >= restarted.start_rss_bytes
+    assert restarted.allocated_bytes is None
+    assert idle.allocated_bytes < 5 * MIB
+    assert max(map(len, str(result).splitlines())) <= 80
+
+
+@on_linux
+def test_peak_does_not_carry_over_from_an_earlier_stage(binary):
+    def experiment(etcd):
+        yield from puts(etcd)  # the defragmentation unmaps the old file
+        if not isinstance(etcd, miniet.ToyNode):
+            peaks.append(read_process(etcd._member.pid).peak_resident_bytes)
+        yield "idle"
+
+    peaks = []
+    *earlier, idle = (s.etcd for s in miniet.compare_memory(experiment, binary).stages)
+    assert peaks[0] < max(each.peak_rss_bytes for each in earlier)
+    assert idle.peak_rss_bytes >= idle.start_rss_bytes
+
+
+def test_calls_give_the_same_results_on_both_sides(binary):
+    def experiment(etcd):
+        seen = []
+        results.append(seen)
+        events, stale = etcd.watch("/", prefix=True), etcd.watch("/big")
+        seen.append(list(events))
+        for _ in range(300):  # both watchers become victims
+            etcd.put("/big", bytes(20_000))
+        etcd.put("elsewhere")
+        seen.append([event.revision for event in events])
+        seen.append(len(list(etcd.watch("/big", start_revision=2))))
+        etcd.put("/short", lease=etcd.lease(2))
+        etcd.put("/long", lease=etcd.lease(600))
+        etcd.advance(2)
+        seen.append([(event.type, event.key) for event in events])
+        etcd.compact(etcd.put("elsewhere"))
+        with pytest.raises(CompactedError):
+            list(stale)
+        etcd.restart()
+        with pytest.raises(ClientError):
+            list(events)
+        seen.append((etcd.get("/short"), etcd.get("/long"), etcd.revision()))
+
+    results = []
+    miniet.compare_memory(experiment, binary)
+    on_node, on_etcd = results
+    assert on_node == on_etcd
+    assert on_node[:3] == [[], [*range(2, 302)], 300]
+    assert on_node[3][-1] == ("DELETE", b"/short")
+
+
+@pytest.mark.parametrize(("put_count", "copies"), [(1, 1), (4, 2)])
+def test_unread_streams_stay_unread_and_match_the_estimate(binary, put_count, copies):
+    def experiment(etcd):
+        for _ in range(40):
+            etcd.watch("key")  # not kept
+        for _ in range(put_count):
+            etcd.put("key", bytes(10**6))
+
+    (stage,) = miniet.compare_memory(experiment, binary).stages
+    assert stage.etcd.heap_bytes > 40 * copies * 10**6
+    assert 1 / 1.5 < stage.node.estimate_bytes / stage.etcd.heap_bytes < 1.5
+
+
+@pytest.mark.parametrize("error", [ZeroDivisionError, KeyboardInterrupt])
+def test_failure_on_etcd_leaves_no_process_and_no_file(binary, scratch, error):
+    def experiment(etcd):
+        tracemalloc.start()
+        etcd.watch("key")
+        yield
+        if not isinstance(etcd, miniet.ToyNode):
+            pids.append(etcd._member.pid)
+            raise error
+
+    pids = []
+    with pytest.raises(error) as caught:
+        miniet.compare_memory(experiment, binary)
+    with pytest.raises(ProcessLookupError):
+        os.kill(*pids, 0)
+    assert list(scratch.iterdir()) == []
+    assert not tracemalloc.is_tracing()
+    if error is ZeroDivisionError:
+        assert re.match("in stage 2 .* on etcd 3", *caught.value.__notes__)
+
+
+def test_failure_on_the_node_leaves_no_file(scratch):
+    with pytest.raises(ClientError):
+        miniet.compare_memory(lambda etcd: etcd.put(""))
+    assert list(scratch.iterdir()) == []
+    assert not tracemalloc.is_tracing()
+
+
+@pytest.mark.etcd
+def test_attribute_of_the_node_is_explained_on_etcd():
+    with pytest.raises(AttributeError, match="real etcd has no 'raft_log'"):
+        miniet.compare_memory(lambda etcd: etcd.raft_log, binary_of("3.6"))
+
+
+@pytest.mark.etcd
+def test_without_proc_the_unknown_columns_are_named(monkeypatch):
+    monkeypatch.setattr("miniet.memory.process._PROC", Path("/nonexistent"))
+    result = miniet.compare_memory(lambda etcd: etcd.put("key"), binary_of("3.6"))
+    assert result.stages[0].etcd.peak_rss_bytes is None
+    assert "resident" not in str(result).partition("\n")[0]
+    assert re.search(r"cannot measure .*etcd's peak RSS", str(result))

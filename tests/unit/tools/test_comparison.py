@@ -1,0 +1,59 @@
+"""The table of `compare_memory`."""
+
+from dataclasses import replace
+
+import pytest
+
+from miniet.common.units import MIB
+from miniet.tools.comparison.result import (
+    EtcdReading,
+    MemoryComparison,
+    NodeReading,
+    Stage,
+)
+
+NODE = NodeReading(200 * MIB, 201 * MIB, 13 * MIB // 10, MIB, MIB)
+ETCD = EtcdReading(212 * MIB, 77 * MIB, 213 * MIB, 0, MIB, 12 * MIB)
+TABLE = """\
+             |       heap       |traced| etcd's RSS |    file    |  resident
+MiB          | node  est.  etcd | peak |start  peak | node  etcd | node  etcd
+defragmented |  200   201   212 | 1.30*| 77.0   213 | 1.00  1.00 | 1.00* 12.0
+
+est.: the node's estimate of the heap of etcd 3.6.14.
+traced peak: the highest rise of the node's Python heap in the stage.
+etcd's RSS: its whole process. A traced peak is marked against its rise.
+* Differs from etcd by over 1.5 times and at least 1 MiB. Trust etcd's figure."""
+
+
+def table(*stages):
+    return str(MemoryComparison("3.6.14", stages))
+
+
+def test_table():
+    assert table(Stage("defragmented", NODE, ETCD)) == TABLE
+
+
+@pytest.mark.parametrize(
+    ("node_bytes", "etcd_bytes", "is_marked"),
+    [
+        (15 * MIB, 10 * MIB, False),
+        (15 * MIB + 1, 10 * MIB, True),
+        (10 * MIB, 15 * MIB + 1, True),
+        (0, MIB - 1, False),
+        (0, MIB, True),
+    ],
+)
+def test_mark_needs_the_factor_and_a_mib(node_bytes, etcd_bytes, is_marked):
+    node = replace(NODE, traced_peak_bytes=136 * MIB, file_bytes=node_bytes)
+    etcd = replace(ETCD, resident_bytes=MIB, file_bytes=etcd_bytes)
+    text = table(Stage("one", node, etcd))
+    assert text.count("*") == 2 * is_marked
+    assert ("Trust etcd's" in text) == is_marked
+
+
+@pytest.mark.parametrize("name", ["", "x" * 15, "x" * 200, "a b " * 50, "a\n\x1b[2J"])
+def test_any_name_fits_80_columns_as_plain_text(name):
+    large = replace(NODE, heap_bytes=20_000 * MIB)
+    lines = table(Stage(name, large, ETCD), Stage("b", NODE, ETCD)).split("\n")
+    assert all(len(line) <= 80 and line.isprintable() for line in lines)
+    assert len({line.rfind("|") for line in lines if "|" in line}) == 1
