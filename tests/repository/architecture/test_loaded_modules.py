@@ -49,6 +49,7 @@ def loaded_packages(directory, arguments):
 
 def test_three_uses_import_no_diagnosis(tmp_path):
     uses = [b.text for b in blocks(ROOT / "README.md") if b.language == "python"]
+    uses = [text for text in uses if "compare_memory" not in text]
     assert len(uses) == 3
     script = "\n".join([*uses, "tracemalloc.stop()", TRACED_BLOCK])
     script = script.replace("deadline=None", "deadline=None, max_examples=2")

@@ -97,7 +97,7 @@ def scripts(scratch):
             file = scratch / "example.py"
             file.write_text(text)
             program = "python -m pytest" if "def test_" in text else "python"
-            if is_compiled() and "tracemalloc" in text:
+            if is_compiled() and re.search("tracemalloc|compare_memory", text):
                 program = f"{INTERPRETED_VARIABLE}=1 {program}"
             yield f"{program} {file}"
         elif block.language == "sh":

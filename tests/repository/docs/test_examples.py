@@ -23,7 +23,9 @@ SCRIPTS = {
     f"{page}-{number}": block
     for page in ("README.md", "docs/api.md", "docs/tracing.md")
     for number, block in enumerate(blocks(ROOT / page))
-    if block.language == "python" and "def test_" not in block.text
+    if block.language == "python"
+    and "def test_" not in block.text
+    and "compare_memory" not in block.text  # see test_experiments.py
 }
 
 

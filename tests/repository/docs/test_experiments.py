@@ -1,13 +1,15 @@
 """The session in docs/experiments.md prints what it shows, and its property holds."""
 
+import re
 import tracemalloc
 
 import pytest
 
 from tests.repository.docs.examples import ROOT, blocks
 from tests.repository.docs.test_examples import assert_same_sizes, run, words
+from tests.support.binaries import find_binary
 
-*SESSION, PROPERTY = (
+*SESSION, PROPERTY, COMPARISON = (
     block
     for block in blocks(ROOT / "docs/experiments.md")
     if block.language == "python"
@@ -36,3 +38,21 @@ def test_property_passes_in_another_project(name, tmp_path):
     text = PROPERTY.text if name == "manual" else machine.read_text("utf-8")
     (tmp_path / "test_compaction.py").write_text(text)
     assert "1 passed" in run(["python", "-m", "pytest", "test_compaction.py"], tmp_path)
+
+
+@pytest.mark.etcd
+@pytest.mark.traced
+def test_comparison_prints_its_table(tmp_path):
+    binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
+    script = COMPARISON.text.replace('"etcd"', repr(str(binary)))
+    printed = run(["python", "-W", "error", "-c", script], tmp_path)
+    # Which figures are marked depends on the machine's speed.
+    shown, printed = (re.sub(r"[*|]", " ", t) for t in (COMPARISON.output, printed))
+    assert words(printed) == words(shown)
+
+
+@pytest.mark.traced
+def test_comparison_in_the_readme_needs_no_etcd(tmp_path):
+    (script,) = (b for b in blocks(ROOT / "README.md") if "compare_memory" in b.text)
+    printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
+    assert re.search(r"(?m)^one put \| 1\.0", printed)
