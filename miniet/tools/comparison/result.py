@@ -86,14 +86,17 @@ class MemoryComparison:
         return "\n".join([*_table(names, rows, known), "", *notes])
 
     def _notes(self, rows: list[_Row], known: list[_Column]) -> Iterator[str]:
-        yield f"est.: the node's estimate of the heap of etcd {self.version}."
+        yield (
+            f"heap: measured in the node; estimated (est.) for etcd {self.version}"
+            + ("; live in etcd." if self.stages[0].etcd else ".")
+        )
         yield "traced peak: the highest rise of the node's Python heap in the stage."
         if self.stages[0].etcd is None:
             yield 'No etcd ran. To check the node, pass etcd="etcd" or a path.'
         else:
             yield (
-                "etcd's RSS: its whole process. A traced peak is marked against its "
-                "rise."
+                "etcd's RSS: its whole process. Compare peak - start to the traced "
+                "peak."
             )
         if any("*" in cell for row in rows for cell in row.values()):
             yield (
@@ -135,12 +138,15 @@ def _cells(stage: Stage) -> _Row:
             ("resident", "node"): _cell(node.resident_bytes),
         }
     start, peak = etcd.start_rss_bytes, etcd.peak_rss_bytes
-    rise = None if start is None or peak is None else peak - start
+    # etcd can reuse resident pages, so it needed between the rise and the whole peak.
+    needed = None
+    if start is not None and peak is not None:
+        needed = min(max(node.traced_peak_bytes, peak - start), peak)
     return {
         ("heap", "node"): _cell(node.heap_bytes, etcd.heap_bytes),
         ("heap", "est."): _cell(node.estimate_bytes, etcd.heap_bytes),
         ("heap", "etcd"): _cell(etcd.heap_bytes),
-        ("traced", "peak"): _cell(node.traced_peak_bytes, rise),
+        ("traced", "peak"): _cell(node.traced_peak_bytes, needed),
         ("etcd's RSS", "start"): _cell(start),
         ("etcd's RSS", "peak"): _cell(peak),
         ("file", "node"): _cell(node.file_bytes, etcd.file_bytes),

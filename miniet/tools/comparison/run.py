@@ -50,7 +50,8 @@ def compare_memory(
 
     Args:
         experiment: takes an object with the node's calls. Each `yield` ends a stage and
-            names its row; a plain function is one stage. On etcd, `advance` waits.
+            names its row; a plain function is one stage. Code after the last `yield`
+            is not measured. On etcd, `advance` waits.
         etcd: the path of an etcd 3.4 to 3.7, or its name on PATH; never an endpoint.
             The node emulates its release. Without it, only the node runs.
         **settings: the arguments of `ToyNode`; etcd gets them as flags.

@@ -55,4 +55,4 @@ def test_comparison_prints_its_table(tmp_path):
 def test_comparison_in_the_readme_needs_no_etcd(tmp_path):
     (script,) = (b for b in blocks(ROOT / "README.md") if "compare_memory" in b.text)
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
-    assert re.search(r"(?m)^one put \| 1\.0", printed)
+    assert re.search(r"(?m)^experiment \|  100 ", printed)

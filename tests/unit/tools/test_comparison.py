@@ -19,9 +19,9 @@ TABLE = """\
 MiB          | node  est.  etcd | peak |start  peak | node  etcd | node  etcd
 defragmented |  200   201   212 | 1.30*| 77.0   213 | 1.00  1.00 | 1.00* 12.0
 
-est.: the node's estimate of the heap of etcd 3.6.14.
+heap: measured in the node; estimated (est.) for etcd 3.6.14; live in etcd.
 traced peak: the highest rise of the node's Python heap in the stage.
-etcd's RSS: its whole process. A traced peak is marked against its rise.
+etcd's RSS: its whole process. Compare peak - start to the traced peak.
 * Differs from etcd by over 1.5 times and at least 1 MiB. Trust etcd's figure."""
 
 
@@ -49,6 +49,15 @@ def test_mark_needs_the_factor_and_a_mib(node_bytes, etcd_bytes, is_marked):
     text = table(Stage("one", node, etcd))
     assert text.count("*") == 2 * is_marked
     assert ("Trust etcd's" in text) == is_marked
+
+
+@pytest.mark.parametrize(
+    ("peak_mib", "is_marked"), [(6, True), (10, False), (100, False), (170, True)]
+)
+def test_peak_is_checked_against_the_rise_and_the_whole_rss(peak_mib, is_marked):
+    node = replace(NODE, traced_peak_bytes=peak_mib * MIB, resident_bytes=12 * MIB)
+    etcd = replace(ETCD, start_rss_bytes=100 * MIB, peak_rss_bytes=110 * MIB)
+    assert ("*" in table(Stage("one", node, etcd))) == is_marked
 
 
 @pytest.mark.parametrize("name", ["", "x" * 15, "x" * 200, "a b " * 50, "a\n\x1b[2J"])
