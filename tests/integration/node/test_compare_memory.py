@@ -13,7 +13,6 @@ import pytest
 import miniet
 from miniet.client import ClientError, CompactedError
 from miniet.common.units import MIB
-from miniet.memory.process import read_process
 from tests.support.binaries import find_binary
 
 pytestmark = pytest.mark.traced
@@ -164,15 +163,15 @@ def test_etcds_figures_belong_to_their_stage(binary):
 @on_linux
 def test_peak_does_not_carry_over_from_an_earlier_stage(binary):
     def experiment(etcd):
-        yield from puts(etcd)  # the defragmentation unmaps the old file
-        if not isinstance(etcd, miniet.ToyNode):
-            peaks.append(read_process(etcd._member.pid).peak_resident_bytes)
+        for _ in range(60):
+            revision = etcd.put("key", bytes(MIB))
+        etcd.compact(revision)  # makes the file resident
+        etcd.defragment()  # unmaps it
+        yield "busy"
         yield "idle"
 
-    peaks = []
-    *earlier, idle = (s.etcd for s in miniet.compare_memory(experiment, binary).stages)
-    assert peaks[0] < max(each.peak_rss_bytes for each in earlier)
-    assert idle.peak_rss_bytes >= idle.start_rss_bytes
+    busy, idle = (s.etcd for s in miniet.compare_memory(experiment, binary).stages)
+    assert idle.start_rss_bytes <= idle.peak_rss_bytes < busy.peak_rss_bytes - 20 * MIB
 
 
 def test_calls_give_the_same_results_on_both_sides(binary):
