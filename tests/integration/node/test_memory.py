@@ -184,6 +184,7 @@ def drawn_writes(seed):
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(6))
 def test_bookkeeping_takes_at_most_a_tenth_of_what_a_compaction_frees(node, seed):
+    node.memory()  # the model's first call allocates 256 bytes in the interpreter
     tracemalloc.stop()
     for key_count in drawn_writes(seed):
         for first in range(0, key_count, 100):
