@@ -8,8 +8,8 @@ README = Path(__file__).parent / "README.md"
 _HEAD = """\
 # Advice that is tested
 
-For these [findings](../../docs/doctor-reference.md#findings), `test_advice.py` creates
-the problem, follows the doctor's advice and checks that the finding is gone.
+For these [findings](../../../docs/doctor-reference.md#findings), `test_advice.py`
+creates the problem, follows the doctor's advice and checks that the finding is gone.
 `test_loop.py` fills etcd 3.3 to 3.7 in generated ways, follows the steps for NOSPACE
 with all their conditions, and asks the doctor again. The steps may start each member
 at most once. From seed 1000 on, live keys and history fill the backend together, or
