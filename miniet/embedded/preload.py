@@ -60,7 +60,7 @@ def preload_controls() -> None:
 
 def preload_factories() -> None:
     """Import what servers and clusters need, wherever they will run."""
-    # This module also imports `Server` and `Cluster`.
+    # Importing `real_etcd` also imports `Server` and `Cluster`.
     _preload("miniet.embedded.cluster.real_etcd", *_SERVER_LIBRARIES)
     preload_controls()
     if _PROTOBUF_CHOICE in sys.modules:

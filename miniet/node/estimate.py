@@ -60,7 +60,7 @@ class EtcdEstimate:
 
     @contextmanager
     def compacting(self, index: TreeIndex, revision: int) -> Iterator[None]:
-        """Surround a compaction, to see how many revisions it drops from each key."""
+        """Wrap a compaction, and sample the array slots that etcd would keep."""
         samples = [*self._samples, *self._sample(index, revision)]
         yield
         self._samples = tuple(each for each in samples if each.is_allocated)
@@ -118,9 +118,9 @@ class EtcdEstimate:
 
 
 def _encode_ahead(streams: Iterable[WatchStream]) -> tuple[int, set[WatchEvent]]:
-    """Follow etcd's gRPC layer, which encodes the first responses of each stream.
+    """Estimate the responses that etcd has already encoded for unread streams.
 
-    It sends until the client's window is full, and queues a little more. It also
+    gRPC sends until the client's window is full, and queues a little more. It also
     encodes the next response, before it finds that this one must wait.
 
     Returns:
