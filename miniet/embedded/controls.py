@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
+from miniet.clock import monotonic
 from miniet.common.keys import to_bytes
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.embedded.hosting.link import Link
@@ -31,6 +32,12 @@ class Controls(ABC):
     """Methods to access one server's data, inject faults and measure its memory."""
 
     _clients: OwnClients
+    _is_frozen = False
+    _advanced_s = 0.0  # the sum of all jumps of the clock
+
+    def _lease_time_s(self) -> float:
+        """Return a time that passes as fast as the TTLs of the server's leases."""
+        return self._advanced_s + (0 if self._is_frozen else monotonic())
 
     @abstractmethod
     def _client_url(self) -> str:

@@ -94,6 +94,7 @@ class Server(Controls):
         self._options = Options.of(
             data_dir, emulate, config, clock, snapshot, tls, users, settings
         )
+        self._is_frozen = self._options.is_frozen
         self._wants_process = process
         self._clients = OwnClients(self._options.users, self._options.certificates)
         self._run: ServerLink | None = None
@@ -252,7 +253,9 @@ class Server(Controls):
         A jump of at least the backend's batch interval (100 ms by default) also commits
         the backend, except under `hold("commit")`. The database size is then current.
         """
-        self._link().call("advance", to_seconds(seconds))
+        seconds = to_seconds(seconds)
+        self._link().call("advance", seconds)
+        self._advanced_s += seconds
 
     def __enter__(self) -> Self:
         self.start()

@@ -11,6 +11,7 @@ history is to send its requests to a server in order. The modules are:
 api                         request and response types
     model, hashes, space        expected responses, hashes and database sizes
     generator, strategies       random histories
+    validation                  checking a history before it is played
     properties, watchers        playing a history, and reporting violated properties
     wire, remote, servers       protobuf, gRPC, and server processes
     node_target                 playing a history on a toy node instead of a server
@@ -18,7 +19,7 @@ api                         request and response types
     shrinking                   shortening a failing history
     etcdctl, counterexample     printing a failing history as commands
     known_issues                recognizing etcd's known bugs
-    checking                    `check_history`
+    checking, interference      `check_history`, and what may disturb it
     caches, outages             `check_cache`, and the outages that it uses
     search, saved               `miniet check compaction` and its JSON
 """

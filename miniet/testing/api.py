@@ -4,7 +4,8 @@ They mirror etcd's API, but depend on neither protobuf nor miniet's internal typ
 """
 
 import re
-from dataclasses import dataclass, fields
+from collections.abc import Sequence
+from dataclasses import dataclass, field, fields
 from enum import Enum, IntEnum
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar, dataclass_transform
 
@@ -23,13 +24,20 @@ if TYPE_CHECKING:
 
     _Text: TypeAlias = _AcceptsText[bytes]
     _Operand: TypeAlias = _AcceptsText[int | bytes]
+    _Choice: TypeAlias = _AcceptsText[int]
 else:
     _Text = bytes | str
     _Operand = int | bytes | str
+    _Choice = int | str
 
 # Defaults for the fields of type `_Text` and `_Operand`.
 _EMPTY: Any = b""
 _ZERO: Any = 0
+
+
+def _default(member: IntEnum) -> Any:
+    """Let a type checker accept an enum's member as the default of a `_Choice`."""
+    return member
 
 
 class Reason(Enum):
@@ -106,6 +114,15 @@ class CompareTarget(IntEnum):
     LEASE = 4
 
 
+ENUM_OF_FIELD: dict[str, type[IntEnum]] = {
+    "sort_order": SortOrder,
+    "sort_target": SortTarget,
+    "result": CompareResult,
+    "target": CompareTarget,
+}
+"""The fields that take a member of an enum, its number or its name."""
+
+
 def padded_number(value: bytes) -> int | None:
     """Parse a large test value: a positive number with at least 64 leading zeros.
 
@@ -115,8 +132,11 @@ def padded_number(value: bytes) -> int | None:
     return int(found[1]) if found else None
 
 
-def _source(value: object) -> str:
-    """Return Python source for a value, abbreviating repetitions as in `b'x' * 100`."""
+def _source(name: str, value: object) -> str:
+    """Return Python source for a field, abbreviating repetitions as in `b'x' * 100`."""
+    for member in ENUM_OF_FIELD.get(name, ()):
+        if member == value:
+            return repr(member.name)
     if not isinstance(value, bytes):
         return repr(value)
     if number := padded_number(value):
@@ -136,12 +156,20 @@ def _request(kind: type[_Class]) -> type[_Class]:
 
 @_request
 class _Request:
-    """Base class of requests. Its repr omits default values to keep histories short."""
+    """Base class of requests. Its repr omits default values to keep histories short.
+
+    Building a request converts text to bytes, and an enum's name to its member. It
+    checks nothing: `check_history` does, and can then name the request's position.
+    """
 
     def __post_init__(self) -> None:
         for name in ("key", "range_end", "value", "operand"):
             if isinstance(text := getattr(self, name, None), str):
                 object.__setattr__(self, name, to_bytes(text))
+        for name, enum in ENUM_OF_FIELD.items():
+            text = getattr(self, name, None)
+            if isinstance(text, str) and text in enum.__members__:
+                object.__setattr__(self, name, enum[text])
 
     def given(self) -> dict[str, Any]:
         """Return the fields that differ from their defaults."""
@@ -152,7 +180,7 @@ class _Request:
         }
 
     def __repr__(self) -> str:
-        given = ", ".join(f"{n}={_source(value)}" for n, value in self.given().items())
+        given = ", ".join(f"{n}={_source(n, v)}" for n, v in self.given().items())
         return f"{type(self).__name__}({given})"
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
@@ -164,15 +192,15 @@ class Range(_Request):
     """Read a key or a range of keys.
 
     As in etcd, the defaults read one key at the current revision, with no limit and no
-    filters.
+    filters. `sort_order` and `sort_target` also take names, such as `"DESCEND"`.
     """
 
     key: _Text
     range_end: _Text = _EMPTY
     limit: int = 0
     revision: int = 0
-    sort_order: int = SortOrder.NONE
-    sort_target: int = SortTarget.KEY
+    sort_order: _Choice = _default(SortOrder.NONE)
+    sort_target: _Choice = _default(SortTarget.KEY)
     keys_only: bool = False
     count_only: bool = False
     min_mod_revision: int = 0
@@ -203,13 +231,14 @@ class DeleteRange(_Request):
 class Compare(_Request):
     """A txn condition that must hold for every key in a range.
 
-    `operand` is bytes if `target` is VALUE, and an integer otherwise.
+    `result` and `target` also take names, such as `"GREATER"` and `"MOD"`. `operand` is
+    text or bytes if `target` is VALUE, and an integer otherwise.
     """
 
     key: _Text
     range_end: _Text = _EMPTY
-    result: int = CompareResult.EQUAL
-    target: int = CompareTarget.VERSION
+    result: _Choice = _default(CompareResult.EQUAL)
+    target: _Choice = _default(CompareTarget.VERSION)
     operand: _Operand = _ZERO
 
 
@@ -225,10 +254,18 @@ Operation: TypeAlias = Put | DeleteRange | Range | Txn
 
 @dataclass(frozen=True)
 class RangeAnswer:
+    """The response to a range.
+
+    ties: set by the model if some pairs are equal in the sort target, so that a server
+        may return them in any order. It has the sorted pairs before the limit applies,
+        with one list for each value of the target.
+    """
+
     revision: int
     pairs: list[Change]
     count: int
     more: bool
+    ties: Sequence[list[Change]] = field(default=(), compare=False, repr=False)
 
 
 @dataclass(frozen=True)
@@ -260,7 +297,8 @@ Answer: TypeAlias = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
 class Watch(_Request):
     """Watch a key or a range of keys, beginning at `start_revision`.
 
-    `start_revision` must be an actual revision, not etcd's shorthand 0 for "next".
+    The watch ends at the current revision. A `start_revision` of 0 means the next
+    revision, so such a watch gets no events.
     """
 
     key: _Text

@@ -56,6 +56,7 @@ from miniet.testing.outages import (
 from miniet.testing.remote import EmbeddedHost, Remote
 from miniet.testing.responses import describe
 from miniet.testing.targets import UNUSED_KEY
+from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
     from miniet.embedded.second_endpoint import SecondEndpoint
@@ -113,6 +114,7 @@ def check_cache(
         timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists the preceding steps.
+        TypeError, ValueError: a request is invalid, as for `check_history`.
         ValueError: an outage disconnected no client, or the server rejected a write
             that the check added to the history.
         InvalidRequestError: the server rejects a write as invalid or too large.
@@ -123,7 +125,7 @@ def check_cache(
         raise TypeError(
             f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
         )
-    check = _Check(history, server, endpoint, read, patience(timeout_s))
+    check = _Check(normalized(history), server, endpoint, read, patience(timeout_s))
     try:
         check.run()
     except (AssertionError, ValueError) as error:

@@ -1,18 +1,37 @@
 """`check_history`: plays one history on the server or toy node of a user's test."""
 
-from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, ExitStack, suppress
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from miniet.client.errors import ClientError
 from miniet.node.toy_node import ToyNode
 from miniet.releases import Release, release_of
-from miniet.testing.api import History, Range, RangeAnswer, Reason, Request
+from miniet.testing.api import History, Range, Request, Watch, WatchAnswer
 from miniet.testing.counterexample import issue_notes, violation_text
-from miniet.testing.known_issues import EARLY_PROGRESS, LOST_DELETION, SKIPPED_EVENTS
+from miniet.testing.interference import Interference
+from miniet.testing.known_issues import (
+    EARLY_PROGRESS,
+    LOST_DELETION,
+    SKIPPED_EVENTS,
+    KnownIssue,
+    known_issue,
+)
 from miniet.testing.model import Model
 from miniet.testing.node_target import NodeTarget, check_playable
-from miniet.testing.properties import InvalidRequestError, Property, Target, play
-from miniet.testing.targets import UNUSED_KEY, is_empty
+from miniet.testing.properties import (
+    InvalidRequestError,
+    Property,
+    Target,
+    UndecidedError,
+    Violation,
+    play,
+)
+from miniet.testing.responses import describe
+from miniet.testing.space import LEASE_BYTES
+from miniet.testing.targets import is_empty
+from miniet.testing.validation import normalized
 
 if TYPE_CHECKING:
     from miniet.embedded.server import Server
@@ -30,7 +49,8 @@ def check_history(
 ) -> None:
     """Play a history on an empty `Server` or `ToyNode`, and compare it with `Model`.
 
-    The model follows the server's release. Nothing else may write or compact meanwhile.
+    The model follows the server's release. Nothing else may write or compact meanwhile,
+    and a lease must not expire while the history depends on it.
 
     Args:
         history: a list of requests, for example from `histories`. `Restart(kill=True)`
@@ -42,94 +62,187 @@ def check_history(
             compaction and some writes that it discards, so that a watch cannot resume.
     Raises:
         AssertionError: a property is violated; the message is the counterexample.
-        ValueError: something else has written or compacted, or a request is invalid.
+        TypeError, ValueError: a request is invalid; the message names it and its field.
+        ValueError: something else has written, compacted or changed a lease.
         MinietError: a request timed out.
         NotImplementedError: `server` is a toy node, which supports neither `outage`
             nor watchers that stay open.
     """
     __tracebackhide__ = True
-    history = list(history)  # an iterator could be read only once
-    for request in history:
-        if not isinstance(request, Request):
-            raise TypeError(f"{request!r:.80} is not a request of miniet.testing.api")
+    history = normalized(history)
     if isinstance(server, ToyNode):
         check_playable(history, has_outage=outage is not None)
-    target, release = _empty_target(server)
-    model = Model(release=release)
-    states = _states(history, model)
-    begin, end = _outage_span(states, model)
-
-    def between(position: int) -> None:
-        if outage and position + 1 == begin:
-            block.enter_context(outage())
-        elif position == end:
-            block.close()
-        if after and position >= 0:
-            after(position)
-            if position + 1 < len(history):
-                _require_no_other_writer(target, *states[position])
-
-    with ExitStack() as block:
-        between(-1)
-        try:
-            for found in play(history, target, after=between, release=release):
-                if found.issue in _HARMLESS:
-                    continue
-                if found.issue is None and found.property is not Property.AVAILABILITY:
-                    _require_no_other_writer(target, *states[len(found.history) - 1])
-                text = violation_text(found, issue_notes(found.issue))
-                raise AssertionError(f"\n{text}")
-        except InvalidRequestError as error:
-            raise ValueError(f"the history is not valid: {error}") from None
+    subject = _of_node(server) if isinstance(server, ToyNode) else _of_server(server)
+    _Check(history, subject, after, outage).run()
 
 
-def _empty_target(server: "Server | ToyNode") -> tuple[Target, Release]:
-    """Return the target that sends a history's requests, and the server's release."""
-    if isinstance(server, ToyNode):
-        # A node numbers its leases from 1, as histories do.
-        if not is_empty(server) or len(server.lessor):
-            raise ValueError("check_history needs an empty toy node; create a new one")
-        return NodeTarget(server), server.store.release
+@dataclass(frozen=True)
+class _Subject:
+    """What a check needs of a toy node or a server."""
 
-    from miniet.testing.remote import EmbeddedHost, Remote  # only these need grpcio
+    target: Target
+    release: Release
+    list_leases: Callable[[], set[int]]
+    now_s: Callable[[], float]
+    auth_record_sizes: Callable[[], list[int]] = list
+
+
+def _of_node(node: ToyNode) -> _Subject:
+    # A node numbers its leases from 1, as histories do.
+    if not is_empty(node) or len(node.lessor):
+        raise ValueError("check_history needs an empty toy node; create a new one")
+    return _Subject(
+        NodeTarget(node),
+        node.store.release,
+        lambda: set(node.lessor),
+        node._clock.monotonic_s,
+    )
+
+
+def _of_server(server: "Server") -> _Subject:
+    from miniet.testing import remote  # only a server needs grpcio
+
+    # If one of these calls fails, the history's own requests show what is wrong.
+    def list_leases() -> set[int]:
+        with suppress(ClientError):
+            return set(server.client().leases())
+        return set()
+
+    def auth_record_sizes() -> list[int]:
+        with suppress(ClientError):
+            return remote.auth_record_sizes(server.client())
+        return []
 
     if not is_empty(server.client()):
         raise ValueError("check_history needs an empty server; call reset() first")
-    return Remote(EmbeddedHost(server)), release_of(server.client().status().version)
+    return _Subject(
+        remote.Remote(remote.EmbeddedHost(server)),
+        release_of(server.client().status().version),
+        list_leases,
+        server._lease_time_s,
+        auth_record_sizes,
+    )
 
 
-def _states(history: History, model: Model) -> list[tuple[int, int]]:
-    """Return the revision and the compact revision after each request."""
-    states = []
+class _Check:
+    """One run of `check_history`."""
+
+    def __init__(
+        self,
+        history: History,
+        subject: _Subject,
+        after: Callable[[int], object] | None,
+        outage: Callable[[], AbstractContextManager[object]] | None,
+    ) -> None:
+        self._history, self._subject = history, subject
+        self._after, self._outage = after, outage
+        self._interference = Interference(
+            history, subject.target, subject.release, subject.list_leases, subject.now_s
+        )
+        self._outage_block = ExitStack()
+        self._outage_span = _outage_span(history, subject.release) if outage else None
+        self._position = 0  # of the request that is being played
+
+    def run(self) -> None:
+        __tracebackhide__ = True
+        self._interference.require_unused_leases()
+        with self._outage_block:
+            self._switch_outage()
+            for found in self._violations():
+                if found.issue not in _HARMLESS:
+                    found = self._explained(found)
+                    text = violation_text(found, issue_notes(found.issue))
+                    raise AssertionError(f"\n{text}")
+
+    def _violations(self) -> Iterator[Violation]:
+        __tracebackhide__ = True
+        try:
+            yield from play(
+                self._history,
+                self._subject.target,
+                after=self._completed,
+                release=self._subject.release,
+                other_records=self._other_records,
+            )
+        except InvalidRequestError as error:
+            raise ValueError(
+                f"the history is not valid: {error} (history[{self._position}])"
+            ) from None
+        except UndecidedError as error:
+            place = f"history[{self._position}]"
+            text = f"{place}: {error.request!r:.80} is inconclusive: {error}"
+            error.args = ("\n".join([text, *self._notes_on_silence(error.request)]),)
+            raise
+
+    def _notes_on_silence(self, request: Request) -> list[str]:
+        """Name the known bug that keeps a watch waiting for its events, if any."""
+        if not isinstance(request, Watch):
+            return []
+        model, played = self._interference.model, self._history[: self._position + 1]
+        issue = known_issue(played, model, model.apply(request), WatchAnswer([]))
+        return issue_notes(issue)
+
+    def _completed(self, position: int) -> None:
+        self._interference.completed()
+        self._position = position + 1
+        self._switch_outage()
+        if self._after and self._position == len(self._history):
+            self._after(position)  # no request is left that this could disturb
+        elif self._after:
+            with self._interference.read_only_code():
+                self._after(position)
+
+    def _switch_outage(self) -> None:
+        """Begin or end the outage, if that is due before the next request."""
+        if self._outage and self._outage_span:
+            first, last = self._outage_span
+            if self._position == first:
+                with self._interference.user_code():
+                    self._outage_block.enter_context(self._outage())
+            elif self._position == last + 1:
+                with self._interference.user_code():
+                    self._outage_block.close()
+
+    def _other_records(self) -> list[int]:
+        """Return the size of each lease, user and role that the history did not add."""
+        leases = self._subject.list_leases() - self._interference.model.leases.keys()
+        return [LEASE_BYTES] * len(leases) + self._subject.auth_record_sizes()
+
+    def _explained(self, found: Violation) -> Violation:
+        """Raise `ValueError` if the server is not at fault; add a known bug, if any."""
+        if found.property is Property.AVAILABILITY:
+            return found
+        self._interference.check_leases()
+        issue = found.issue or self._issue_in_state(found.history)
+        if issue is None:
+            self._interference.check_writers(found.history[-1])
+        return replace(found, issue=issue)
+
+    def _issue_in_state(self, played: History) -> KnownIssue | None:
+        """Return the known bug that explains the server's revision and key count.
+
+        Some bugs change the data at a restart, and are recognized only in a range.
+        """
+        count = Range(b"\0", b"\0", count_only=True)
+        model = self._interference.model.copy()
+        model.apply(played[-1])
+        expected, actual = model.apply(count), self._subject.target.send(count)
+        if describe(expected) == describe(actual):
+            return None
+        return known_issue([*played, count], model, expected, actual)
+
+
+def _outage_span(history: History, release: Release) -> tuple[int, int] | None:
+    """Return the positions of the first and the last request of the outage."""
+    model, revisions, compactions = Model(release=release), [], []
     for request in history:
         model.apply(request)
-        states.append((model.revision, model.compact_revision))
-    return states
-
-
-def _outage_span(
-    states: list[tuple[int, int]], model: Model
-) -> tuple[int | None, int | None]:
-    """Return the positions of the first and the last request of the outage."""
+        revisions.append(model.revision)
+        compactions.append(model.compact_revision)
     last = model.compact_revision
     if last <= 2:  # the compaction discards no event: the first write is revision 2
-        return None, None
+        return None
     # Start at a key's last change, since a later change would hide a missed event.
     final = (changes[-1].revision for changes in model.histories.values())
     missed = max((revision for revision in final if revision < last), default=last - 1)
-    revisions, compactions = zip(*states, strict=True)
     return revisions.index(missed), compactions.index(last)
-
-
-def _require_no_other_writer(target: Target, revision: int, compacted: int) -> None:
-    found = target.send(Range(UNUSED_KEY, revision=max(compacted, 1)))
-    if found is Reason.COMPACTED:
-        problem = "has compacted more than the history"
-    elif isinstance(found, RangeAnswer) and found.revision > revision:
-        problem = f"is at revision {found.revision}, but the history at {revision}"
-    else:
-        return
-    raise ValueError(
-        f"the server {problem}; during check_history, neither `after` nor another "
-        "client may write or compact"
-    )

@@ -146,6 +146,7 @@ def _chosen_operations(txn: Txn, model: Model) -> Iterator[Operation]:
 def line(request: Request) -> str:
     """Return a request as a shell command, or as a comment if it has no command."""
     try:
+        _require_no_negative_argument(request)
         match request:
             case Restart():
                 signal = "SIGKILL" if request.kill else "SIGTERM"
@@ -172,6 +173,14 @@ def line(request: Request) -> str:
         return f"{_ETCDCTL} {_arguments(request)}"
     except _InexpressibleError:
         return f"{_COMMENT}{request!r}"
+
+
+def _require_no_negative_argument(request: Request) -> None:
+    """Reject a number that would look like a flag, or break a variable's name."""
+    names = ["lease", "lease_id", "ttl_s", *["revision"] * isinstance(request, Compact)]
+    for each in operations_of(request):
+        if any(getattr(each, name, 0) < 0 for name in names):
+            raise _InexpressibleError
 
 
 def _txn_input(txn: Txn) -> str:

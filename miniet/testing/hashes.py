@@ -11,28 +11,34 @@ def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
 
     Releases before 3.5.10 reject a request at exactly the compact revision. Later
     releases may return a hash that they cached during a compaction. Such a hash starts
-    at the revision of the preceding compaction.
+    at the revision of the preceding compaction. They look it up before they replace
+    revision 0 with the current one, so after `Compact(0)` they hash no record.
     """
     if revision > model.revision:
         return Reason.FUTURE_REVISION
     if 0 < revision <= model.compact_revision and actual is Reason.COMPACTED:
         return actual
-    revision, start = revision or model.revision, model.compact_revision
+    start = model.compact_revision
     if isinstance(actual, HashAnswer) and revision in model.compactions:
         before = [-1, *model.compactions][model.compactions.index(revision)]
         if actual.compact_revision == before:
-            start = before
-    if revision < start:
+            return HashAnswer(_hash(model, before, revision, actual), before)
+    if 0 < revision < start:
         return Reason.COMPACTED
+    return HashAnswer(_hash(model, start, revision or model.revision, actual), start)
+
+
+def _hash(model: Model, start: int, revision: int, actual: Outcome) -> int:
+    """Return the hash at `revision` of a history that is compacted at `start`."""
     live = set(model.pairs(revision))
     if not live and start > 0 and isinstance(actual, HashAnswer):
         # With no live keys, etcd hashes whatever the compaction has not deleted yet.
-        return HashAnswer(actual.hash, start)
+        return actual.hash
     crc = crc32c(b"key")
     for change in model.changes():
         if start < change.revision <= revision or change in live:
             crc = crc32c(_record(change), crc)
-    return HashAnswer(crc, start)
+    return crc
 
 
 def _record(change: Change) -> bytes:

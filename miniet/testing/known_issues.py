@@ -12,11 +12,13 @@ from miniet.releases import Release, release_of
 from miniet.testing.api import (
     Change,
     Compact,
+    DeleteRange,
     HashAnswer,
     HashKV,
     History,
     Outcome,
     ProgressAnswer,
+    Put,
     Range,
     RangeAnswer,
     Reason,
@@ -26,6 +28,7 @@ from miniet.testing.api import (
     Txn,
     WatchAnswer,
 )
+from miniet.testing.generator import operations_of, overlaps
 from miniet.testing.model import Model
 from miniet.testing.responses import describe
 
@@ -260,6 +263,19 @@ def _without(lost: list[Change], answer: WatchAnswer) -> list[str]:
     return describe(replace(answer, events=events))
 
 
+def _keeps_a_deleted_value(found: _Evidence) -> bool:
+    """Return whether the server crashed on a put whose key the txn had just deleted."""
+    operations = [*operations_of(found.history[-1])]
+    is_crash = found.expected is Reason.KEY_NOT_FOUND and isinstance(found.actual, str)
+    return is_crash and any(
+        isinstance(put, Put)
+        and (put.ignore_value or put.ignore_lease)
+        and isinstance(delete, DeleteRange)
+        and overlaps(put, delete)
+        for delete, put in combinations(operations, 2)
+    )
+
+
 LOST_DELETION = KnownIssue(
     18089,
     "a compaction drops the deletions at its own revision",
@@ -296,6 +312,12 @@ LOST_VALUE = KnownIssue(
     lambda release: release.keeps_deletes_at_compaction,
     _lacks_values,
 )
+UNCHECKED_OVERLAP = KnownIssue(
+    22445,
+    "a txn may put a key that it has deleted; keeping its value or lease then crashes",
+    lambda release: True,
+    _keeps_a_deleted_value,
+)
 KNOWN_ISSUES = (
     LOST_DELETION,
     SKIPPED_EVENTS,
@@ -303,6 +325,7 @@ KNOWN_ISSUES = (
     LOST_REVISIONS,
     REPLAYED_TXN,
     LOST_VALUE,
+    UNCHECKED_OVERLAP,
 )
 
 

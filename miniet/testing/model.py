@@ -13,12 +13,13 @@ The model follows the rules of its `release`, by default etcd 3.4. It leaves two
 to the caller:
 
 - Validation. The model skips the checks that a server makes before it reads its data,
-  such as for an empty key or a txn that puts a key twice.
+  such as for an empty key or a txn that puts a key twice. See `validation.py`.
 - Lease expiry. Call `expired` to list the expired leases, and `revoke` to remove each.
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
+from itertools import groupby
 from math import ceil
 from typing import Any, cast
 
@@ -147,7 +148,9 @@ class Model:
         self, at: int, key: bytes = b"\x00", end: bytes = b"\x00"
     ) -> list[Change]:
         """Return the key-value pairs in a range at revision `at`, in key order."""
-        keys = sorted(k for k in self.histories if in_range(k, key, end))
+        keys = [key]
+        if end:
+            keys = sorted(k for k in self.histories if in_range(k, key, end))
         return [pair for k in keys if (pair := self.pair(k, at)) is not None]
 
     def changes(self) -> list[Change]:
@@ -229,8 +232,8 @@ class Model:
                     return Done(revision)
                 case Watch():
                     return self.watch(request)
-                case HashKV():
-                    self._check_readable(request.revision or self.revision)
+                case HashKV() if request.revision > 0:
+                    self._check_readable(request.revision)
                 case Grant():
                     self.grant(request.lease_id, request.ttl_s)
                 case Revoke():
@@ -351,18 +354,24 @@ class Model:
             pairs = pairs[: limit + 1]
         pairs = [pair for pair in pairs if all(passes(pair) for passes in active)]
         # etcd does not specify the order of ties. Here they stay in key order.
-        if query.sort_order or query.sort_target:
-            down = query.sort_order == SortOrder.DESCEND
-            pairs.sort(key=SORT_KEYS[query.sort_target], reverse=down)
+        sort_key = SORT_KEYS[query.sort_target]
+        pairs.sort(key=sort_key, reverse=query.sort_order == SortOrder.DESCEND)
+        groups = [
+            [self._returned(pair, query) for pair in group]
+            for _, group in groupby(pairs, sort_key)
+        ]
+        pairs = [pair for group in groups for pair in group]
         more = 0 < limit < len(pairs)
-        if limit > 0:
-            pairs = pairs[:limit]
-        if query.keys_only:
-            pairs = [replace(pair, value=b"") for pair in pairs]
-            reads_values = self.release.reads_values_for_keys
-            if not reads_values and query.sort_target != SortTarget.VALUE:
-                pairs = [replace(pair, lease=0) for pair in pairs]
-        return RangeAnswer(now, pairs, count, more)
+        ties = groups if len(groups) < len(pairs) else ()
+        return RangeAnswer(now, pairs[:limit] if more else pairs, count, more, ties)
+
+    def _returned(self, pair: Change, query: Range) -> Change:
+        """Return the fields of a key-value pair that the response to `query` has."""
+        if not query.keys_only:
+            return pair
+        if self.release.reads_values_for_keys or query.sort_target == SortTarget.VALUE:
+            return replace(pair, value=b"")
+        return replace(pair, value=b"", lease=0)
 
     # ---- watches
 
@@ -373,7 +382,7 @@ class Model:
         exactly at the compact revision may miss the deletions at that revision; see
         `may_be_missed`.
         """
-        if watch.start_revision < self.compact_revision:
+        if self._start(watch) < self.compact_revision:
             raise Refused(Reason.COMPACTED)
         return self.wanted(watch)
 
@@ -382,7 +391,7 @@ class Model:
 
         If the start revision is compacted, the response cancels the watcher instead.
         """
-        if watch.start_revision < self.compact_revision:
+        if self._start(watch) < self.compact_revision:
             return WatchAnswer([], self.compact_revision)
         events = []
         for change in self.wanted(watch):
@@ -396,10 +405,13 @@ class Model:
         return [
             change
             for change in self.changes()
-            if change.revision >= watch.start_revision
+            if change.revision >= self._start(watch)
             and in_range(change.key, watch.key, watch.range_end)
             and not (watch.no_delete if change.is_deletion else watch.no_put)
         ]
+
+    def _start(self, watch: Watch) -> int:
+        return watch.start_revision or self.revision + 1
 
     def may_be_missed(self, change: Change) -> bool:
         """Return whether `change` is a deletion at the exact revision of a compaction.

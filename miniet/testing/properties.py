@@ -11,13 +11,14 @@ These are not violations:
   compaction runs.
 - If the txn at the compact revision changed a key twice, a watch may get only the
   second change.
+- Key-value pairs that are equal in the sort target may come in any order.
 - An event may lack its previous value if that was compacted.
 - A server may reject a txn that deletes from a key onward and also puts a key in that
   range.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Protocol, get_args
@@ -47,7 +48,7 @@ from miniet.testing.api import (
 from miniet.testing.hashes import expected_hash
 from miniet.testing.known_issues import KnownIssue, known_issue
 from miniet.testing.model import Model
-from miniet.testing.responses import describe
+from miniet.testing.responses import describe, with_ties_as_in
 from miniet.testing.space import shows_in_size, size_limit
 from miniet.testing.watchers import Stream, Watchers, promised
 
@@ -113,7 +114,7 @@ class UnsupportedRequestError(UndecidedError):
     """The server does not implement this kind of request."""
 
 
-class InvalidRequestError(UndecidedError):
+class InvalidRequestError(UndecidedError, ValueError):
     """The server rejects a request as invalid or too large, whatever it has stored."""
 
 
@@ -159,6 +160,7 @@ def play(
     release: Release = BASE_RELEASE,
     exercised: set[Property] | None = None,
     may_get_snapshots: bool = False,
+    other_records: Callable[[], Iterable[int]] = tuple,
 ) -> Iterator[Violation]:
     """Send a history to an empty server, and yield each wrong response.
 
@@ -173,6 +175,7 @@ def play(
         may_get_snapshots: whether the server is a follower that may receive a snapshot
             from the leader. All its watchers must then catch up, so a compaction can
             cancel even an idle watcher.
+        other_records: returns the sizes of the records that the history did not write.
     """
     model, checks = Model(release=release), Counter() if checks is None else checks
     exercised = set() if exercised is None else exercised
@@ -189,7 +192,9 @@ def play(
                         exercised.add(Property.PROGRESS)
                 else:
                     ended = watchers.close() if isinstance(request, Restart) else []
-                    checked, expected, actual = _ask(target, model, request, expected)
+                    checked, expected, actual = _ask(
+                        target, model, request, expected, other_records
+                    )
                     checks[checked] += 1
                     if _exercises(checked, model, expected):
                         exercised |= {checked, Property.AVAILABILITY}
@@ -240,19 +245,24 @@ def _ask_stream(
 
 
 def _ask(
-    target: Target, model: Model, request: Request, expected: Outcome
+    target: Target,
+    model: Model,
+    request: Request,
+    expected: Outcome,
+    other_records: Callable[[], Iterable[int]],
 ) -> tuple[Property, Outcome, Outcome]:
     """Return the property that is checked, and the expected and actual response."""
     checked = PROPERTY_OF.get(type(request), Property.WRITES)
     if isinstance(request, Watch):
         assert isinstance(expected, WatchAnswer)
-        until = max((each.revision for each in model.wanted(request)), default=0)
         if expected.compact_revision:
-            return Property.CANCELLATION, expected, target.watch(request, max(until, 1))
-        actual = target.watch(request, until)
-        return checked, _promised(model, expected), _promised(model, actual)
+            until = max((each.revision for each in model.wanted(request)), default=1)
+            return Property.CANCELLATION, expected, target.watch(request, until)
+        expected = replace(expected, events=promised(model, expected.events))
+        actual = target.watch(request, _last_certain_revision(model, expected))
+        return checked, expected, _promised(model, actual)
     if isinstance(request, MeasureSpace):
-        limit = size_limit(model)
+        limit = size_limit(model, other_records())
         actual = target.measure(limit if model.may_be_compacting else None)
         fits = isinstance(actual, SizeAnswer) and actual.size_bytes <= limit
         return checked, actual if fits else SizeAnswer(limit, is_limit=True), actual
@@ -262,7 +272,15 @@ def _ask(
     bounds = Reason.COMPACTED, Reason.FUTURE_REVISION
     if expected in bounds or actual in bounds:
         checked = Property.BOUNDS
-    return checked, expected, actual
+    return checked, with_ties_as_in(actual, expected), actual
+
+
+def _last_certain_revision(model: Model, answer: WatchAnswer) -> int:
+    """Return the revision of the last event that the release is sure to send, or 0."""
+    keeps_all = model.release.keeps_deletes_at_compaction
+    changes = (change for change, _ in answer.events)
+    certain = (each for each in changes if keeps_all or not model.may_be_missed(each))
+    return max((each.revision for each in certain), default=0)
 
 
 def _promised(model: Model, answer: Outcome) -> Outcome:

@@ -10,6 +10,8 @@ from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import open_channel
 from miniet.clock import monotonic
 from miniet.compat.deprecated import keep_old_names
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.real_etcd import RealEtcd
 from miniet.embedded.hosting.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire
@@ -40,7 +42,9 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 5.0
 """Timeout for a request, which involves only a few small keys."""
-_MEASURE_INTERVAL_S = 0.05
+EXIT_S = 1.0
+"""How long to wait for a crashing server to exit after its connections close."""
+_POLL_INTERVAL_S = 0.05
 
 
 class Host(Protocol):
@@ -117,7 +121,7 @@ class Remote:
                 raise UnsupportedRequestError(MeasureSpace(), "Status has no dbSize")
             if is_last or size <= (awaited_bytes or size):
                 return SizeAnswer(size)
-            pause(_MEASURE_INTERVAL_S)
+            pause(_POLL_INTERVAL_S)
 
     def open_stream(self) -> "_Stream":
         return _Stream(self, self._host.client(), self._silence_s)
@@ -217,6 +221,20 @@ def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:
     return (("token", response.token),)
 
 
+def auth_record_sizes(client: EtcdClient) -> list[int]:
+    """Return the size in bytes of each user and role that a server stores."""
+
+    def call(method: str, **fields: str) -> Any:
+        request = getattr(rpc_pb2, f"Auth{method}Request")(**fields)
+        response_type = getattr(rpc_pb2, f"Auth{method}Response")
+        return client.call(f"Auth/{method}", request, response_type)
+
+    records = [(name, call("UserGet", name=name)) for name in call("UserList").users]
+    records += [(name, call("RoleGet", role=name)) for name in call("RoleList").roles]
+    # A name is both the record's key and one of its fields.
+    return [2 * len(name.encode()) + rest.ByteSize() for name, rest in records]
+
+
 class EmbeddedHost:
     """The `Host` of a `miniet.Server`, which cannot be killed."""
 
@@ -230,6 +248,10 @@ class EmbeddedHost:
         self._server.restart()
 
     def last_output(self) -> str | None:
+        if isinstance(self._server, RealEtcd | Member):
+            deadline_s = monotonic() + EXIT_S
+            while self._server.is_running and monotonic() < deadline_s:
+                pause(_POLL_INTERVAL_S)
         return None if self._server.is_running else "the server has stopped"
 
 

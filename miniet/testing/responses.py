@@ -1,5 +1,9 @@
 """Responses as lines of text. Two responses are equal if their lines are."""
 
+from dataclasses import replace
+from math import inf
+from typing import Any
+
 from miniet.common.keys import key_text
 from miniet.testing.api import (
     Answer,
@@ -13,6 +17,7 @@ from miniet.testing.api import (
     RangeAnswer,
     Reason,
     SizeAnswer,
+    TxnAnswer,
     WatchAnswer,
     padded_number,
 )
@@ -44,6 +49,24 @@ def describe(outcome: Outcome) -> list[str]:
             return lines[::-1] if outcome.is_early else lines
     first, *rest = _answer(outcome)
     return [f"{first} at revision {outcome.revision}", *rest]
+
+
+def with_ties_as_in(actual: Outcome, expected: Outcome) -> Outcome:
+    """Return `expected`, with the ties of its sorted ranges ordered as in `actual`."""
+    match expected, actual:
+        case RangeAnswer(ties=[_, *_]) as ours, RangeAnswer() as theirs:
+            places = {pair.key: place for place, pair in enumerate(theirs.pairs)}
+            pairs = [
+                pair
+                for tie in ours.ties
+                for pair in sorted(tie, key=lambda pair: places.get(pair.key, inf))
+            ]
+            return replace(ours, pairs=pairs[: len(ours.pairs)])
+        case TxnAnswer() as txn, TxnAnswer() as other:
+            if len(txn.answers) == len(other.answers):
+                answers: Any = map(with_ties_as_in, other.answers, txn.answers)
+                return replace(txn, answers=[*answers])
+    return expected
 
 
 def _answer(answer: Answer) -> list[str]:

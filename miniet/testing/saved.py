@@ -6,30 +6,19 @@ from dataclasses import MISSING, fields
 from pathlib import Path
 from typing import Any, get_args
 
-from miniet.common.keys import to_bytes
 from miniet.errors import MinietError
-from miniet.testing import wire
 from miniet.testing.api import (
     Compare,
-    CompareResult,
-    CompareTarget,
     Grant,
     History,
-    MeasureSpace,
     OpenWatcher,
-    Operation,
     Put,
-    Range,
     Request,
-    Restart,
-    SortOrder,
-    SortTarget,
-    StreamRequest,
     Txn,
-    Watch,
 )
 from miniet.testing.etcdctl import PREAMBLE, commands
 from miniet.testing.search import EXERCISES_MIN, Finding, Search
+from miniet.testing.validation import normalized
 
 FORMAT = "miniet-check-compaction/1"
 FILE_BYTES_MAX = 32 << 20
@@ -145,7 +134,7 @@ def _history(saved: Any) -> History:
         raise too_long
     if not saved:
         raise ValueError("its history is empty")
-    history: History = [*map(_decode, saved)]
+    history = normalized(map(_decode, saved))
     parts = [part for request in history for part in _parts(request)]
     opened = [each for each in parts if isinstance(each, OpenWatcher)]
     watcher_count = sum(each.count for each in opened)
@@ -158,14 +147,11 @@ def _history(saved: Any) -> History:
         raise ValueError("two watchers have the same id")
     if watcher_count * sum(len(p.key) + len(p.value) for p in puts) > WATCHED_BYTES_MAX:
         raise ValueError(f"watchers could get more than {WATCHED_BYTES_MAX >> 20} MiB")
-    for each in parts:
-        if not _is_valid(each):
-            raise ValueError(f"{each!r:.80} is not a valid request")
-    for request in history:
-        if isinstance(request, Compare):
-            raise ValueError(f"{request!r:.80} is not inside a txn")
-        if not isinstance(request, Restart | MeasureSpace | StreamRequest):
-            wire.message(request)  # raises if a number is out of range
+    for position, request in enumerate(history):
+        if isinstance(request, Grant) and request.ttl_s < _TTL_S_MIN:
+            raise ValueError(
+                f"history[{position}]: Grant.ttl_s must be at least {_TTL_S_MIN}"
+            )
     return history
 
 
@@ -176,45 +162,19 @@ def _parts(request: Request | Compare) -> Iterator[Request | Compare]:
             yield from _parts(each)
 
 
-def _is_valid(request: Request | Compare) -> bool:
-    """Return whether the model can say what a server must do with a request."""
-    match request:
-        case Txn():
-            operations = request.success + request.failure
-            compares = all(isinstance(each, Compare) for each in request.compare)
-            return compares and all(isinstance(each, Operation) for each in operations)
-        case Compare():
-            is_known = request.result in [*CompareResult]
-            return is_known and request.target in [*CompareTarget]
-        case Range():
-            is_known = request.sort_order in [*SortOrder]
-            return is_known and request.sort_target in [*SortTarget]
-        case Watch():
-            return request.start_revision > 0
-        case OpenWatcher():
-            return request.count > 0 and 0 <= request.start_revision < 1 << 63
-        case Grant():
-            return request.lease_id != 0 and request.ttl_s >= _TTL_S_MIN
-    return True
-
-
 def _decode(saved: Any, depth: int = 0) -> Any:
     if depth > NESTING_MAX:
         raise ValueError(f"txns are nested more than {NESTING_MAX} deep")
     if not isinstance(saved, dict) or saved.get("type") not in _KINDS:
         raise ValueError(f"{saved!r:.80} is not a request")
     kind = _KINDS[saved["type"]]
-    types = {each.name: each.type for each in fields(kind)}
+    names = {each.name for each in fields(kind)}
     values = {name: value for name, value in saved.items() if name != "type"}
     for name, value in values.items():
-        if isinstance(value, list) and name in ("compare", "success", "failure"):
+        if name not in names:
+            raise ValueError(f"{kind.__name__} cannot have {name:.80}={value!r:.80}")
+        if kind is Txn and isinstance(value, list):
             values[name] = tuple(_decode(each, depth + 1) for each in value)
-            continue
-        values[name] = to_bytes(value) if isinstance(value, str) else value
-        wanted = types.get(name)
-        allowed = get_args(wanted) or (wanted,)
-        if type(values[name]) not in allowed or (name, value) == ("key", ""):
-            raise ValueError(f"{kind.__name__} cannot have {name}={value!r:.80}")
     for each in fields(kind):
         if each.default is MISSING and each.name not in values:
             raise ValueError(f"a {kind.__name__} lacks its {each.name!r}")

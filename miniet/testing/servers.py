@@ -15,12 +15,10 @@ from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.properties import CrashError, UndecidedError
-from miniet.testing.remote import TIMEOUT_S
+from miniet.testing.remote import EXIT_S, TIMEOUT_S
 from miniet.testing.targets import UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
-_EXIT_S = 1.0
-"""How long to wait for a crashing server to exit after its connections close."""
 _DATA_BYTES = 512 << 20
 _LINE_CHARACTERS_MAX = 200
 _FATAL = re.compile(r'"level":"(fatal|panic)"|^panic: | [CF] \| |not defined|^Error')
@@ -157,7 +155,7 @@ class ServerProcess:
 
     def last_output(self) -> str | None:
         assert self._process is not None
-        return self._ending() if self._process.wait(_EXIT_S) else None
+        return self._ending() if self._process.wait(EXIT_S) else None
 
     def _ending(self) -> str:
         assert self._process is not None

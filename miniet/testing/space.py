@@ -1,8 +1,9 @@
 """How large a defragmented database may be after a compaction.
 
 Half the histories end with keys and values of 125 kB. After compaction and
-defragmentation, `dbSize` may exceed the retained records by about 24 pages. With 4 KiB
-pages, one leaked record exceeds that. A logical compaction has 10 s to free the space.
+defragmentation, `dbSize` may exceed the retained revisions, the leases, and the users
+and roles by about 24 pages. With 4 KiB pages, one leaked record exceeds that. A logical
+compaction has 10 s to free the space.
 
 These records fill whole pages, so the property misses a defragmentation that leaves
 pages mostly empty.
@@ -17,24 +18,37 @@ from miniet.testing.model import Model
 _OVERHEAD_BYTES = 24 * PAGESIZE
 """Allowance for headers, other buckets and free pages."""
 _RECORD_BYTES = 100
+"""Allowance for a record's header, key in the backend, and numbers."""
+LEASE_BYTES = 0
+"""A lease's record has only numbers."""
 
 
-def size_limit(model: Model) -> int:
-    """Return the largest allowed database size in bytes, given the retained records."""
+def size_limit(model: Model, other_records: Iterable[int] = ()) -> int:
+    """Return the largest allowed database size in bytes, given the retained records.
+
+    Args:
+        other_records: the size of each record that the model does not know of.
+    """
     oldest = model.compact_revision
     recent = (each for each in model.changes() if each.revision >= oldest)
-    return _OVERHEAD_BYTES + _size({*recent, *model.pairs(oldest)})
+    changes = _sizes({*recent, *model.pairs(oldest)})
+    leases = [LEASE_BYTES] * len(model.leases)
+    return _OVERHEAD_BYTES + _occupied([*changes, *leases, *other_records])
 
 
 def shows_in_size(model: Model) -> bool:
     """Return whether a server that deletes nothing would exceed the limit."""
-    return _size(model.changes()) > size_limit(model)
+    return _occupied(_sizes(model.changes())) > size_limit(model)
 
 
-def _size(changes: Iterable[Change]) -> int:
-    """Return an upper bound on the bytes that the records of `changes` occupy.
+def _sizes(changes: Iterable[Change]) -> list[int]:
+    return [len(each.key) + len(each.value or b"") for each in changes]
+
+
+def _occupied(records: Iterable[int]) -> int:
+    """Return an upper bound on the bytes that records of the given sizes occupy.
 
     A small record may leave half a page empty; a large one, the rest of its last page.
     """
-    sizes = (len(c.key) + len(c.value or b"") + _RECORD_BYTES for c in changes)
+    sizes = (size + _RECORD_BYTES for size in records)
     return sum(size + min(size, PAGESIZE) for size in sizes)

@@ -41,7 +41,7 @@ def refusal(request: Request, code: str, details: str) -> Reason | str | None:
             return reason if code == its_code else wrong
     if code == "UNIMPLEMENTED":
         raise UnsupportedRequestError(request, details)
-    if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED"):
+    if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED", "PERMISSION_DENIED"):
         is_stricter = isinstance(request, Txn) and writes_a_key_twice(request)
         kind = StricterServerError if is_stricter else InvalidRequestError
         raise kind(request, f"the server rejects {request!r:.80}: {details}")

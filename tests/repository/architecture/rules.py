@@ -90,6 +90,8 @@ SERVER_MAY_IMPORT: dict[str, set[str]] = {
 ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 # This module reads ToyNode's watch streams. The model imports nothing from the core.
 ALSO_MAY_IMPORT["testing.node_target"] = {"watch"}
+# This module uses the engine's copy of etcd's rule on txns that write a key twice.
+ALSO_MAY_IMPORT["testing.validation"] = {"engine"}
 
 # The folders or modules that may use each library.
 ONLY_IN: dict[str, set[str]] = {

@@ -1,0 +1,181 @@
+"""Recognizes what has changed a server beside its history.
+
+The model knows only the history. A response differs from the model's, although the
+server is correct, if a lease expires, or if the user's `after` or another client
+changes the server. `Interference` raises `ValueError` for these causes.
+
+A lease that the history does not depend on may come and go. A lease that disappears
+without one of these causes is still the server's fault.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Never
+
+from miniet.releases import Release
+from miniet.testing.api import (
+    Grant,
+    History,
+    Put,
+    Range,
+    RangeAnswer,
+    Reason,
+    Request,
+    Revoke,
+    Txn,
+)
+from miniet.testing.generator import operations_of
+from miniet.testing.model import Model
+from miniet.testing.properties import Target
+from miniet.testing.targets import UNUSED_KEY
+
+_TTL_S_MIN = 1
+"""A server raises a shorter TTL to at least this."""
+
+
+def leases_used_by(requests: Iterable[Request]) -> set[int]:
+    """Return the IDs of the leases that the requests grant, revoke or put with."""
+    used = set()
+    for operation in (each for request in requests for each in operations_of(request)):
+        if isinstance(operation, Grant | Revoke):
+            used.add(operation.lease_id)
+        elif isinstance(operation, Put):
+            used.add(operation.lease)
+    return used - {0}
+
+
+class Interference:
+    """Follows one history. Call `completed` after each of its requests.
+
+    model: has applied the requests that are completed.
+
+    Args:
+        list_leases: returns the IDs of the server's leases.
+        now_s: returns the time on the clock that expires leases.
+    """
+
+    def __init__(
+        self,
+        history: History,
+        target: Target,
+        release: Release,
+        list_leases: Callable[[], set[int]],
+        now_s: Callable[[], float],
+    ) -> None:
+        self.model = Model(release=release)
+        self._history, self._target = history, target
+        self._list_leases, self._now_s = list_leases, now_s
+        self._used = leases_used_by(history)
+        self._completed_count = 0
+        self._sent_s = now_s()  # the next request is sent no earlier than this
+        self._earliest_expiry_s: dict[int, float] = {}
+        self._changed_by_user: set[int] = set()  # leases that came or went
+
+    def require_unused_leases(self) -> None:
+        """Raise `ValueError` if the server already has one of the history's leases."""
+        if leftover := self._present_leases():
+            raise ValueError(
+                f"check_history needs an empty server, but it has lease "
+                f"{min(leftover)}, which the history uses; call reset() first"
+            )
+
+    def completed(self) -> None:
+        """Note that the next request has got the right response."""
+        request = self._history[self._completed_count]
+        if self.model.apply(request) is None and isinstance(request, Grant):
+            ttl_s = max(request.ttl_s, _TTL_S_MIN)
+            self._earliest_expiry_s[request.lease_id] = self._sent_s + ttl_s
+        self._completed_count += 1
+        self._sent_s = self._now_s()
+
+    @contextmanager
+    def user_code(self) -> Iterator[None]:
+        """Note which of the history's leases come or go during a block."""
+        before = self._present_leases()
+        yield
+        self._changed_by_user ^= before ^ self._present_leases()
+        self._sent_s = self._now_s()
+
+    @contextmanager
+    def read_only_code(self) -> Iterator[None]:
+        """Like `user_code`, but raise `ValueError` if the block writes or compacts."""
+        before = self._revision()
+        with self.user_code():
+            yield
+        after = self._revision()
+        if after != before and None not in (before, after):
+            self._check_leases(used=set())
+            self.check_writers()
+            _reject_writer("has been reset")
+
+    # ---- causes of a wrong response to the next request
+
+    def check_leases(self) -> None:
+        """Raise `ValueError` if a lease that the request depends on came or went."""
+        self._check_leases(leases_used_by([self._history[self._completed_count]]))
+
+    def check_writers(self, request: Request | None = None) -> None:
+        """Raise `ValueError` if the server has more writes or compactions.
+
+        Args:
+            request: the next request, if the server has already applied it.
+        """
+        model = self.model.copy()
+        if request is not None:
+            model.apply(request)
+        revision = self._revision(model)
+        if model.compact_revision < 0 and self._has_compacted():
+            revision = Reason.COMPACTED
+        if revision is Reason.COMPACTED:
+            _reject_writer("has compacted more than the history")
+        if isinstance(revision, int) and revision > model.revision:
+            _reject_writer(
+                f"is at revision {revision}, but the history at {model.revision}"
+            )
+
+    def _check_leases(self, used: set[int]) -> None:
+        # A lease with keys affects every later request, because its end deletes them.
+        with_keys = {pair.lease for pair in self.model.pairs(self.model.revision)}
+        ended = (with_keys & self.model.leases.keys()) - self._present_leases()
+        when = f"before history[{self._completed_count}]"
+        for lease in sorted(used | ended):
+            is_granted = lease in self.model.leases
+            if is_granted and self._earliest_expiry_s[lease] <= self._now_s():
+                raise ValueError(
+                    f"lease {lease} has expired {when}, but the model has no clock; "
+                    "give its Grant a larger ttl_s"
+                )
+            if lease in self._changed_by_user:
+                raise ValueError(
+                    f"lease {lease} was {'revoked' if is_granted else 'granted'} "
+                    f"{when}; neither `after` nor `outage` may grant or revoke a lease "
+                    "whose ID the history uses"
+                )
+
+    # ---- the server's state
+
+    def _present_leases(self) -> set[int]:
+        return self._used and self._used & self._list_leases()
+
+    def _revision(self, model: Model | None = None) -> int | Reason | None:
+        """Read at the model's oldest revision, and return the current revision.
+
+        Return a `Reason` if the server lacks that revision, and None if the read fails.
+        """
+        oldest = max((model or self.model).compact_revision, 1)
+        found = self._target.send(Range(UNUSED_KEY, revision=oldest, count_only=True))
+        if isinstance(found, RangeAnswer):
+            return found.revision
+        return found if isinstance(found, Reason) else None
+
+    def _has_compacted(self) -> bool:
+        """Detect even a compaction at revision 1, which fails no ordinary read."""
+        read = Range(UNUSED_KEY, revision=-1)  # only a txn checks a negative revision
+        return self._target.send(Txn(success=(read,))) is Reason.COMPACTED
+
+
+def _reject_writer(problem: str) -> Never:
+    raise ValueError(
+        f"the server {problem}; during check_history, neither `after` nor another "
+        "client may write or compact, and automatic compaction must not run"
+    )

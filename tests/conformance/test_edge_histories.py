@@ -1,0 +1,97 @@
+"""`check_history` never blames a correct server; see `edge_histories.py`."""
+
+import pytest
+
+from miniet.errors import MinietError
+from miniet.releases import CURRENT
+from miniet.testing import check_history
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    HashKV,
+    Put,
+    Range,
+    Restart,
+    Txn,
+    Watch,
+)
+from tests.conformance.edge_histories import is_fault, new_server, verdicts
+from tests.support.binaries import find_binary
+from tests.unit.testing.test_handwritten import ACCEPTED
+
+on_etcds = pytest.mark.parametrize(
+    "release", [pytest.param(each, marks=pytest.mark.etcd) for each in CURRENT]
+)
+
+
+def require_no_fault(name, seeds):
+    found = dict(verdicts(name, seeds))
+    assert {seed: text for seed, text in found.items() if is_fault(text)} == {}
+    # Rejecting every history would raise no false alarm either.
+    assert [*found.values()].count("passed") > len(found) / 2
+
+
+def require_etcd(release):
+    if not find_binary("etcd", release):
+        pytest.skip(f"needs etcd {release}")
+
+
+def test_node_gets_no_false_alarm():
+    require_no_fault("node", range(40))
+
+
+@pytest.mark.extended
+def test_server_gets_no_false_alarm():
+    require_no_fault("server", range(40, 80))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("name", ["node", "server", *CURRENT])
+def test_many_histories_raise_no_false_alarm(name):
+    if name in CURRENT:
+        require_etcd(name)
+    require_no_fault(name, range(1000, 1300))
+
+
+@on_etcds
+def test_etcd_accepts_the_edge_values_that_the_model_does(release):
+    require_etcd(release)
+    with new_server(release, 0) as etcd:
+        for history in ACCEPTED.values():
+            check_history(history, etcd)
+            etcd.reset()
+
+
+@on_etcds
+def test_crash_on_keeping_a_deleted_value_is_a_known_bug(release):
+    require_etcd(release)
+    txn = Txn(success=(DeleteRange("a", "\0"), Put("a", ignore_value=True)))
+    with (
+        new_server(release, 0) as etcd,
+        pytest.raises(AssertionError, match=r"(?s)has stopped.*issues/22445"),
+    ):
+        check_history([Put("a"), txn], etcd)
+
+
+@pytest.mark.etcd
+def test_replayed_txn_is_recognized_in_a_hash():
+    require_etcd("3.4")
+    failing = Txn(success=(Put("a"), Range("a", revision=9)))
+    with (
+        new_server("3.4", 0) as etcd,
+        pytest.raises(AssertionError, match="issues/18667"),
+    ):
+        check_history([failing, Restart(), HashKV()], etcd)
+
+
+@pytest.mark.etcd
+def test_watch_that_waits_for_a_lost_value_names_the_known_bug():
+    require_etcd("3.6")
+    txn = Txn(success=(DeleteRange("a", "\0"), Put("a")))
+    history = [Put("a"), txn, Compact(3, True), Watch("a", "", 3, no_delete=True)]
+    with (
+        new_server("3.6", 0) as etcd,
+        pytest.raises(MinietError, match=r"(?s)history\[3\]: Watch.*issues/22376"),
+    ):
+        check_history(history, etcd)
