@@ -9,6 +9,7 @@ server, and `test_basics.py`, which tests a store. Each further file has one sub
     test_node             the toy node's structures after random histories
     test_crashes          a compaction or defragmentation is stopped, and then repeated
     test_defragmentation  every bucket is kept, and the free pages are removed
+    test_reset            a server responds after `reset()` as a new one does
     test_leftovers        leaked objects, files and mappings
 
 `tests/property/shortcuts` covers the code that runs only above a size or count

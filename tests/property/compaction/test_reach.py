@@ -77,6 +77,7 @@ REACH = {
     "lease expiry": [VIEWS],
     "corruption checks": [SERVERS, "corruption_checks_accuse_only_a_corrupt_member"],
     "a test's controls": [CALLERS, VIEWS],
+    "reset": ["second_history_gets_the_responses_of_a_new_server"],
 }
 UNCONCERNED = re.compile(
     r"(Auth|Cluster|Health)/|Lease/LeaseKeepAlive|Maintenance/(MoveLeader|Downgrade)"

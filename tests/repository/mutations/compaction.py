@@ -20,6 +20,7 @@ _FILES = [f"test_{name}.py" for name in _FIRST]
 _FILES += sorted({path.name for path in (ROOT / _FOLDER).glob("test_*.py")} - {*_FILES})
 _TESTS = tuple(f"{_FOLDER}/{file}" for file in _FILES)
 _LAWS = f"{_FOLDER}/test_memory_laws.py"
+_RESET = f"{_FOLDER}/test_reset.py"
 _bug = partial(Mutation, tests=_TESTS)
 
 ETCD_BUGS = (
@@ -238,6 +239,35 @@ ETCD_BUGS = (
         file="miniet/mvcc/restore.py",
         old="leases.pop(key, None)\n    return True",
         new="pass\n    return True",
+    ),
+    *(
+        _bug(
+            name=f"engine/reset-keeps-{name.strip('_').replace('_', '-')}",
+            breaks=f"`Store.{name}` survives a reset of the server",
+            file="miniet/engine/state.py",
+            old="        self.store.reset()",
+            new=f"        kept = self.store.{name}\n"
+            "        self.store.reset()\n"
+            f"        self.store.{name} = kept",
+            tests=(_RESET,),
+        )
+        for name in ("_hashes", "compact_revision", "finished_compact_revision")
+    ),
+    _bug(
+        name="engine/reset-keeps-the-compactor",
+        breaks="after a reset, automatic compaction follows the earlier revisions",
+        file="miniet/engine/engine.py",
+        old="            self.compactor.reset()",
+        new="            pass",
+        tests=(_RESET,),
+    ),
+    _bug(
+        name="engine/reset-keeps-leases",
+        breaks="a lease survives a reset of the server",
+        file="miniet/engine/state.py",
+        old="        self.lessor.reset()\n        self.alarms",
+        new="        self.alarms",
+        tests=(_RESET,),
     ),
     _bug(
         name="watch/catch-up-ignores-a-filter",
