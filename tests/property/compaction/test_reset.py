@@ -37,11 +37,12 @@ AUTO_COMPACTION = {
     "revision": {"auto_compaction_mode": "revision", "auto_compaction_retention": "3"},
 }
 OVERWRITES = [Grant(1), Put("a", "1", 1), *[Put("b", "1")] * 5, DeleteRange("b")]
-COMPACTIONS = [*OVERWRITES, Compact(6), Put("a", "2", 1), Compact(8), Put("c")]
+COMPACTIONS = [*OVERWRITES, Compact(6), Put("a", "2", 1), Compact(8), *[Put("c")] * 2]
+"""It ends between two automatic compactions, so that a reset must restart the timer."""
 
 
 def responses(etcd, history):
-    """Play a history, and return each request with its response."""
+    """Play a history, and return each response and the compact revision after it."""
     remote, log = Remote(EmbeddedHost(etcd)), []
     for request in history:
         if not isinstance(request, Watch):  # `state` watches from every revision
@@ -49,6 +50,7 @@ def responses(etcd, history):
             etcd.advance(STEP_S)
             # A hash depends on whether the last compaction has finished.
             assert eventually(lambda: has_compacted(etcd))
+            log.append(("compacted", etcd.statistics().store.compact_revision))
     return log
 
 
