@@ -11,6 +11,7 @@ from miniet.backend.extents import Extents
 from miniet.backend.record_size import record_size
 from miniet.common.schema import KEY_BUCKET
 from miniet.common.units import MIB
+from miniet.engine.requests import Compare
 from miniet.mvcc import RangeQuery
 from miniet.mvcc.etcd_range import ignores_limit, loaded_count, loads_values
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
@@ -34,11 +35,19 @@ class EtcdReads:
         exceeds_limit = query.limit > 0 and ignores_limit(query, release)
         discards = query.keys_only or query.has_filter or exceeds_limit
         is_wasteful = discards and loads_values(query, release)
-        if not is_wasteful or self._stored_bytes() < _NOTICED_BYTES:
+        return self._loaded_bytes(query, at) if is_wasteful else 0
+
+    def compared_bytes(self, compare: Compare) -> int:
+        """Return what etcd reads to compare a range of keys: all of their values."""
+        query = RangeQuery(compare.key, compare.range_end)
+        return self._loaded_bytes(query, self._store.current_revision)
+
+    def _loaded_bytes(self, query: RangeQuery, at: int) -> int:
+        if self._stored_bytes() < _NOTICED_BYTES:
             return 0
         index, extents = self._store.index, self._backend.extents(KEY_BUCKET)
         key_count = index.key_count_in(query.key, query.range_end)
-        count = loaded_count(query, release, key_count)
+        count = loaded_count(query, self._release, key_count)
         loaded_bytes = 0
         for offset, weight in self._sample(range(count), _SAMPLED_KEYS):
             if found := index.entry_after(query.key, offset).get(at):

@@ -20,6 +20,7 @@ from miniet.mvcc.bulk import BarePairs
 from miniet.server.gateway.gateway import GatewayCall
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.local_calls import LocalStream
+from miniet.server.transport.stream_call import StreamCall
 from miniet.server.transport.unary_call import UnaryCall
 from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
@@ -69,6 +70,8 @@ class Responses:
         read = parts[0] if len(parts) == 1 else _combined(parts)
         if isinstance(call, GatewayCall):
             read = replace(read, is_json=True)
+        elif isinstance(call, StreamCall) and _is_in_key_order(request):
+            read = replace(read, kind="RangeStream part")
         for part in parts:
             self._usage.sent.add(part.name, part.sent_bytes)
         self._unpolled_count += 1
@@ -184,6 +187,10 @@ class Responses:
 
     def _reads(self, request: TxnOp, result: OpResult) -> Iterator[Read]:
         if isinstance(request, TxnRequest) and isinstance(result, TxnResult):
+            for compare in request.compare:
+                if compare.range_end and (loaded := self._etcd.compared_bytes(compare)):
+                    name = range_name(compare.key, compare.range_end)
+                    yield Read(name, loaded, 0, "range comparison")
             branch = request.success if result.succeeded else request.failure
             for operation, each in zip(branch, result.responses, strict=True):
                 if not isinstance(each, PutResult):
@@ -210,6 +217,11 @@ def _combined(parts: list[Read]) -> Read:
     names = {p.name for p in parts if 4 * len(parts) * p.loaded_bytes >= loaded_bytes}
     name = common_name(min(names), max(names))
     return Read(name, loaded_bytes, sum(part.sent_bytes for part in parts), "txn")
+
+
+def _is_in_key_order(request: TxnOp) -> bool:
+    """Distinguish a `RangeStream` from `Observe`, which sorts by creation."""
+    return isinstance(request, RangeQuery) and request.sort_target == SortTarget.KEY
 
 
 def _kind(request: RangeQuery) -> str:

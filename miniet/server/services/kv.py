@@ -12,7 +12,7 @@ from miniet.engine.request_codec import (
     read_put,
     txn_request,
 )
-from miniet.engine.requests import PutRequest, RequestKind, TxnOp, TxnRequest
+from miniet.engine.requests import PutRequest, RequestKind, TxnRequest
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.errors import RequestError
 from miniet.mvcc import RangeResult, ReadTxn
@@ -83,12 +83,6 @@ class KvService(Service):
         """Return an encoder that leaves the bytes from `_encode_large` unchanged."""
         small = self._with_header(encode)
         return lambda result: result if isinstance(result, bytes) else small(result)
-
-    def _observe(
-        self, request: TxnOp, result: OpResult, range_total: int, call: Call
-    ) -> None:
-        for observer in self._engine.observers:
-            observer.on_result(request, result, range_total, call)
 
     async def _encode_large(self, result: OpResult) -> bytes:
         header = self._headers.encode(result.revision, self._engine.term)

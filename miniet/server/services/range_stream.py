@@ -58,10 +58,20 @@ class RangeStreamService(Service):
         query = range_query(request)
         validation.check_range(query)
         _check_order(query)
+        first_key, store = query.key, self._engine.store
+        range_total = store.range_total
+
+        async def send(part: RangeResult) -> None:
+            """Observers see each part as a read that began after the previous one."""
+            nonlocal range_total
+            self._observe(replace(query, key=first_key), part, range_total, stream)
+            range_total = store.range_total
+            await stream.send(part)
+
         if not query.serializable:
             await self._driver.read_point()
         if query.count_only or query.limit < 0:
-            await stream.send(await self._first_part(stream, query))
+            await send(await self._first_part(stream, query))
             return
         left = query.limit or _ALL
         query = replace(
@@ -73,9 +83,9 @@ class RangeStreamService(Service):
         while part.more and (left := left - len(part.kvs)):
             query.key = KeyValue.decode(part.kvs[-1]).key + b"\x00"
             query.limit = min(self._next_count(query.limit, part.kvs), left)
-            await stream.send(RangeResult(part.kvs, 0, False, 0))
+            await send(RangeResult(part.kvs, 0, False, 0))
             part = await self._driver.read(lambda view: view.range_steps(query, False))
-        await stream.send(RangeResult(part.kvs, count, part.more, revision))
+        await send(RangeResult(part.kvs, count, part.more, revision))
 
     async def _first_part(self, call: Call, query: RangeQuery) -> RangeResult:
         """Check the permission and read; later parts are of the same revision."""

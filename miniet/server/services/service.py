@@ -5,6 +5,7 @@ from typing import Protocol, TypeVar
 
 from miniet.common.steps import Steps
 from miniet.engine.requests import TxnOp
+from miniet.engine.results import OpResult
 from miniet.mvcc import ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -59,6 +60,13 @@ class Service:
             return begin(view)
 
         return await self._driver.read(begin_checked)
+
+    def _observe(
+        self, request: TxnOp, result: OpResult, range_total: int, call: Call
+    ) -> None:
+        """Show a result to the engine's observers, such as a trace."""
+        for observer in self._engine.observers:
+            observer.on_result(request, result, range_total, call)
 
     def _header(self, revision: int = 0) -> rpc_pb2.ResponseHeader:
         """Make a header with `revision`, or with the current revision for 0."""
