@@ -99,6 +99,17 @@ def burst(
     )
 
 
+def defragmentation_copies(counts: Counts) -> Band:
+    """Estimate the heap of the defragmentation that wrote the current file.
+
+    It copies 10,000 pairs per batch. The pages of a batch stay in memory until the
+    batch is committed.
+    """
+    share = min(1.0, fitted.BATCH_OPERATIONS / max(1, counts.index_revision_count))
+    batch = round(counts.backend_opened_bytes * share)
+    return Band(batch, 2 * batch, 3 * batch)
+
+
 def stacks(counts: Counts, profile: Profile) -> Band:
     """Predict the stacks of all goroutines."""
     is_new = profile.release.returns_write_buffers
@@ -193,16 +204,10 @@ def _transaction(counts: Counts, before: Counts, profile: Profile) -> Band:
 
 
 def _defragmentation(counts: Counts, before: Counts) -> Band:
-    """Estimate the memory of a defragmentation, which copies 10,000 pairs per batch.
-
-    The pages of a batch stay in memory until the batch is committed.
-    """
-    opened = counts.backend_opened_bytes
-    pairs = counts.index_revision_count
-    if opened == before.backend_opened_bytes or not before.backend_opened_bytes:
+    """Estimate the memory of a defragmentation, if the counts show a new file."""
+    if before.backend_opened_bytes in (0, counts.backend_opened_bytes):
         return NOTHING
-    batch = round(opened * min(1.0, fitted.BATCH_OPERATIONS / max(1, pairs)))
-    return Band(batch, 2 * batch, 3 * batch)
+    return defragmentation_copies(counts)
 
 
 def _replay(counts: Counts) -> Band:

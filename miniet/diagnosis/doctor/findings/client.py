@@ -18,6 +18,7 @@ from miniet.diagnosis.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 from miniet.diagnosis.evidence.traffic import LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
+from miniet.memory.open_calls import call_remedy
 
 _ALIKE_SHARE = 0.8
 """Counts that belong together still differ by the well-behaved clients."""
@@ -25,20 +26,6 @@ _LEASE_RESIDENT_BYTES = 1600
 """A lease with one key, and as much garbage."""
 _REVOKED_LEASE_BYTES = 120
 """Heap that stays allocated per revoked lease: 91 to 144 bytes on etcd 3.4 to 3.7."""
-_WAITS = (
-    "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
-    "the holder, which has the key with the lowest create revision under that name, "
-    "and make it release or resign. Give such calls a deadline."
-)
-_CALL_REMEDIES = {
-    "LeaseKeepAlive": "Restart the client that leaves keep-alive streams open, and fix "
-    "or upgrade it. One stream can renew any number of leases.",
-    "Lock": _WAITS,
-    "Campaign": _WAITS,
-    "Put": "These writes wait for raft. Check the disk latency of all members, and "
-    "limit the client's concurrent writes.",
-}
-_CLOSE_CALLS = "Restart the client that leaves these calls open, and make it end them."
 _ONE_WATCH_EACH = (
     "Make the client watch one common prefix, or share a gRPC connection among its "
     "watches. If it uses the JSON gateway, where each POST to /v3/watch takes a "
@@ -126,7 +113,7 @@ def open_calls(case: Case) -> Finding | None:
             f"Clients have {counted(count, f'{method} call')} open.",
             _client_hosts(case),
         ),
-        steps=[by_hand(_CALL_REMEDIES.get(method, _CLOSE_CALLS))],
+        steps=[by_hand(call_remedy(method))],
     )
 
 

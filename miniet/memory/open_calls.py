@@ -1,0 +1,21 @@
+"""What to do about gRPC calls that stay open, for the doctor and the trace."""
+
+_WAITS = (
+    "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
+    "the holder, which has the key with the lowest create revision under that name, "
+    "and make it release or resign. Give such calls a deadline."
+)
+_CALL_REMEDIES = {
+    "LeaseKeepAlive": "Restart the client that leaves keep-alive streams open, and fix "
+    "or upgrade it. One stream can renew any number of leases.",
+    "Lock": _WAITS,
+    "Campaign": _WAITS,
+    "Put": "These writes wait for raft. Check the disk latency of all members, and "
+    "limit the client's concurrent writes.",
+}
+_CLOSE_CALLS = "Restart the client that leaves these calls open, and make it end them."
+
+
+def call_remedy(method: str) -> str:
+    """Return the remedy for many open calls of a method, such as `LeaseKeepAlive`."""
+    return _CALL_REMEDIES.get(method, _CLOSE_CALLS)
