@@ -40,6 +40,19 @@ class KeyRow:
     new_bytes: int
     """The part of `Live` in new keys, assuming that all its keys have the same size."""
 
+    @property
+    def late_count(self) -> int:
+        """How far it ends above its highest count in the first half of its life.
+
+        This is 0 for a row that has stopped rising, or that only replaces older keys.
+        """
+        if not self.points:
+            return 0
+        first_s = next(time_s for time_s, count in self.points if count)
+        middle_s = (first_s + self.points[-1][0]) / 2
+        early_count = max(count for time_s, count in self.points if time_s <= middle_s)
+        return max(self.new_count - max(early_count, self.deleted_count), 0)
+
 
 def key_table(usage: Usage, end_s: float) -> list[KeyRow]:
     """Return the rows, most bytes first; `other` is last."""

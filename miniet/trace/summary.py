@@ -4,7 +4,6 @@ It blames a component's growth on a cause only if that cause accounts for at lea
 """
 
 from collections.abc import Iterator
-from itertools import takewhile
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
@@ -83,7 +82,10 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     new_bytes = min(live_bytes, sum(row.new_bytes for row in rows))
     key_growth = result.usage.key_count.final
     if rows and (new_bytes >= least_bytes or key_growth >= KEYS_MIN):
-        yield new_bytes + _RECORD_BYTES * max(key_growth, 0), _new_keys(rows)
+        size_bytes = new_bytes + _RECORD_BYTES * max(key_growth, 0)
+        # Small rows that have stopped rising must not open the summary.
+        is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
+        yield size_bytes if is_notable else 0, _new_keys(rows)
 
     (before, revisions), kept = result.old_revisions(), result.kept_tombstone_count
     history_bytes = sum(n for _, n in stored.history)
@@ -104,18 +106,32 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
         yield free_bytes, _free_pages(free_bytes)
 
 
+def _notable(rows: list[KeyRow]) -> list[KeyRow]:
+    """Return the first two rows that still rise or are large, and the largest one."""
+
+    def size_of(row: KeyRow, count: int) -> float:
+        return count * (row.new_bytes / row.new_count + _RECORD_BYTES)
+
+    def net_bytes(row: KeyRow) -> float:
+        return size_of(row, row.new_count - row.deleted_count)
+
+    rows = [row for row in rows if row.is_named and row.new_count >= KEYS_MIN]
+    rows = [row for row in rows if row.late_count or row.new_bytes >= _STORE_BYTES_MIN]
+    rows.sort(key=lambda r: (size_of(r, r.late_count), net_bytes(r)), reverse=True)
+    largest = max(rows, key=net_bytes, default=None)
+    return [row for place, row in enumerate(rows) if place < 2 or row is largest]
+
+
 def _new_keys(rows: list[KeyRow]) -> str:
-    """Count the new keys, and name the one or two rows that gained the most."""
+    """Count the new keys, and name the notable rows."""
     text = f"{counted(sum(row.new_count for row in rows), 'new key')} remained"
-    large = [row for row in rows if row.new_count >= KEYS_MIN]
-    large.sort(key=lambda row: row.new_count - row.deleted_count, reverse=True)
-    named = takewhile(lambda row: row.is_named, large[:2])
-    parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in named]
+    parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in _notable(rows)]
     if not parts:
         return f"{text}."
     if len(rows) == 1 and not rows[0].deleted_count:
         return f"{text}, all in {rows[0].label}."
-    return f"{text}, including {' and '.join(p.replace('+', '', 1) for p in parts)}."
+    *first, last = (part.replace("+", "", 1) for part in parts)
+    return f"{text}, including {', '.join(first)}{' and ' * bool(first)}{last}."
 
 
 def _history(revisions: int, compactions: int) -> str:
@@ -143,8 +159,15 @@ def _free_pages(size_bytes: int) -> str:
 
 def _nospace(result: Result) -> str:
     text = "After NOSPACE, puts fail until space is freed and the alarm is disarmed."
-    if result.rises[FILE] < result.start.sizes.counts.backend_size_bytes:
+    start, end = result.start.sizes.counts, result.end.sizes.counts
+    if result.rises[FILE] < start.backend_size_bytes:
         text += " Most of the backend is older than the trace."
+    stored = result.usage.stored
+    live_bytes = start.backend_in_use_bytes + sum(n for _, n in stored.live)
+    free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
+    # Otherwise, compaction and defragmentation free enough.
+    if 2 * live_bytes >= free_bytes + sum(n for _, n in stored.history):
+        text += " A key takes space until it is deleted and compacted."
     return text
 
 

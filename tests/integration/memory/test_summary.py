@@ -488,7 +488,8 @@ def test_leak_is_named_before_rows_that_only_replace_their_keys():
         with etcd.trace_memory() as trace:
             for kind, count in ("metrics", 40), ("events", 40), ("leak", 20):
                 etcd.delete(f"/{kind}/", prefix=True)
-                etcd.client().txn(success={f"/{kind}/{n}": "" for n in range(count)})
+                pairs = {f"/{kind}/{n}": bytes(4000) for n in range(count)}
+                etcd.client().txn(success=pairs)
     assert "100 new keys remained, including 20 in /leak/* and 40 (net 0)" in text_of(
         trace
     )

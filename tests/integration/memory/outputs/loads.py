@@ -229,6 +229,49 @@ def leak_beside_bulk_load(etcd, client, left_open):
 
 
 @load()
+def leak_beside_flat_rows(etcd, client, left_open):
+    """Many small keys are loaded at startup. Fewer uploads are never deleted."""
+    for kind in "routes", "users":
+        etcd.load({f"/{kind}/{n}": "on" for n in range(110)})
+    for n in range(40):
+        yield client.put(f"/uploads/{n}", bytes(4000))
+    client.put("/users/late")
+
+
+@load()
+def leaks_that_stop(etcd, client, left_open):
+    """A large and a small leak stop early, and two smaller ones go on."""
+    for n in range(30):
+        pairs = {f"/audit/{n}": "", f"/marks/{n}": "x"}
+        if n < 12:
+            pairs |= {f"/dumps/{n}": bytes(20_000), f"/jobs/{n}": bytes(100)}
+        yield client.txn(success=pairs)
+
+
+@load()
+def leases_beside_flat_rows(etcd, client, left_open):
+    """Small keys are loaded at startup. Leases are never revoked."""
+    yield etcd.load({f"/routes/{n}": "on" for n in range(600)})
+    for n in range(1, 221, 20):
+        yield client.grant_all(600, range(n, n + 20))
+
+
+@load()
+def live_keys_fill_quota(etcd, client, left_open):
+    """Reports are never overwritten or deleted, until NOSPACE."""
+    for n in range(12):
+        yield client.put(f"/reports/{n}", bytes(250_000))
+    left_open.enter_context(etcd.no_space())
+
+
+@load(older=[{f"/reports/{n}": bytes(250_000) for n in range(4)}])
+def older_keys_fill_quota(etcd, client, left_open):
+    """The keys that cause NOSPACE are older than the trace."""
+    yield client.put("/last")
+    left_open.enter_context(etcd.no_space())
+
+
+@load()
 def history_fills_quota(etcd, client, left_open):
     """The history of one key causes NOSPACE, while small events pile up."""
     for n in range(12):
