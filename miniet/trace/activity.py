@@ -17,6 +17,7 @@ from miniet.memory.counts import Counts
 from miniet.mvcc.key_index import KeyIndex
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
+from miniet.trace.etcd_growth import defragmentation
 from miniet.trace.key_tally import KeyTally, Name, range_name
 from miniet.trace.logged import LoggedWrites
 from miniet.trace.responses import Responses
@@ -34,6 +35,7 @@ _RECORDED = (
     "connection_count",
     "watcher_count",
     "held_event_bytes",
+    "calls_in_flight",
 )
 _WATCHERS_MAX = 1000
 _WATCHERS_STEP = 1.25
@@ -57,7 +59,12 @@ class Activity:
         self._logged = LoggedWrites(member.engine.raft_storage)
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
-        self._clock = clock
+        self._clock, self._backend = clock, member.backend
+        self._defragment_count, self._has_new_file = (
+            member.backend.defragment_count,
+            False,
+        )
+        self._deleted_count = 0  # by the current request
         # Requests may have run since `start` was counted, and no observer saw them.
         self._start_key_count = member.engine.store.index.live_count
         self._applied_s = 0.0  # the time of the last request
@@ -88,6 +95,9 @@ class Activity:
     def on_delete(self, entries: Sequence[KeyIndex]) -> None:
         """Count keys that a request, or the end of their lease, is about to delete."""
         self._usage.new_keys.on_delete(entries)
+        self._deleted_count += len(entries)
+        if self._deleted_count > self._usage.deleted_count_max:
+            self._usage.deleted_count_max = self._deleted_count
         if self._start_key_count:
             self._stored.on_delete(entries)
 
@@ -99,6 +109,7 @@ class Activity:
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
         self._responses.on_counts(counts)
+        self._note_defragmentation(counts)
         usage = self._usage
         for count, record in usage.records.items():
             if getattr(counts, count) >= getattr(record, count):
@@ -110,6 +121,15 @@ class Activity:
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
                 usage.unread.add(name, size_bytes)
 
+    def _note_defragmentation(self, counts: Counts) -> None:
+        """A defragmentation's own sample has the old file, and the next has the new."""
+        if self._has_new_file:
+            burst = defragmentation(counts)
+            if burst.heap_bytes >= self._usage.defragmentation.heap_bytes:
+                self._usage.defragmentation = burst
+        self._has_new_file = self._backend.defragment_count > self._defragment_count
+        self._defragment_count = self._backend.defragment_count
+
     def _sample_watchers(self) -> None:
         watch = self._engine.watch
         self._watcher_count = watch.places.watcher_count
@@ -120,7 +140,7 @@ class Activity:
 
     def _begin_change(self) -> None:
         self._note_key_count()
-        self._applied_s = self._clock()
+        self._applied_s, self._deleted_count = self._clock(), 0
         self._usage.new_keys.advance(self._applied_s)
 
     def _note_key_count(self) -> None:

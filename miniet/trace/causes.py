@@ -9,6 +9,8 @@ from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
+from miniet.memory.open_calls import call_remedy
+from miniet.trace.counters import OPEN_CALLS
 from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.key_rows import NOTICED_BYTES, Amounts, choose_names, divide
 from miniet.trace.key_table import labels
@@ -16,7 +18,7 @@ from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 
 _MANY = 200
-"""This many new watchers, leases or connections are notable."""
+"""This many new watchers, leases, connections or open calls are notable."""
 _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
 """What miniet holds for a request in progress, and for each pair that it reads."""
 _NAMES_MAX, _NAMED_SHARE = 3, 0.8
@@ -35,7 +37,9 @@ _REMEDIES = {
     ),
     Component.WAL: "The WAL's buffers are freed when their entries are on disk.",
     Component.ENGINE: "The engine frees a request when it has applied it.",
-    Component.SERVER: "A request is freed when its response is sent.",
+    Component.SERVER: (
+        "A request is freed when its response is sent, and a stream when it ends."
+    ),
 }
 
 
@@ -61,6 +65,7 @@ class Causes:
         """Return the causes that no table shows."""
         causes = (
             *(self.ranges(), self.events(), self.history() or self._backlog()),
+            self.open_calls(),
             *self.by_level().values(),
         )
         return [*filter(None, causes)]
@@ -134,6 +139,28 @@ class Causes:
             is_notable=True,
         )
 
+    def open_calls(self) -> Cause | None:
+        """Describe the method with the most open streams, or calls that wait."""
+        counts = {method: self._new(method) for method in OPEN_CALLS.values()}
+        if counts["Watch"] <= 2 * self._new("watchers"):
+            del counts["Watch"]  # the sentence on watchers covers their streams
+        method = max(counts, key=counts.__getitem__)
+        if (count := counts[method]) < 2:
+            return None
+        text = f"Up to {self._result.highest[method]:,} {method} calls"
+        # These methods keep their own watch open inside the server.
+        copies = 3 if method in ("Campaign", "Lock", "Observe") else 1
+        rows = {_REQUESTS: count * copies * _CALL_BYTES}
+        if method == "Watch":
+            text += ", most of them without a watcher,"
+            rows = _sizes(stream_count=count)
+        # A client with a stream or two on its connection has no leak.
+        is_leak = count > 2 * self._result.highest["connections"]
+        remedy = call_remedy(method) if is_leak else "A call is freed when it ends."
+        return Cause(
+            f"{text} were open at once. {remedy}", rows, is_leak and count >= _MANY
+        )
+
     def _backlog(self) -> Cause:
         size_bytes, usage = self._new("event_bytes"), self._usage
         names = _names(usage.unread.amounts())
@@ -190,14 +217,13 @@ class Causes:
 
     def _watchers(self) -> Cause:
         count, left = self._new("watchers"), self._end.watcher_count
+        rises = {name: self._rise(name, "watcher_count") for name in _WATCHER_COUNTS}
+        rises["stream_count"] = min(rises["stream_count"], 2 * count)
         return Cause(
             f"Up to {self._result.highest['watchers']:,} watchers were open at once, "
             f"mostly on {_names(self._usage.watched.amounts())}{_remaining(left)}. "
             "A watcher is freed when the client cancels it or disconnects.",
-            _sizes(
-                watcher_count=count,
-                **{name: self._rise(name, "watcher_count") for name in _WATCHER_COUNTS},
-            ),
+            _sizes(watcher_count=count, **rises),
             count >= _MANY,
         )
 
@@ -235,7 +261,7 @@ class Causes:
         return Cause(f"{text} {remedy}", rows, count >= _MANY)
 
     def _new(self, level: str) -> int:
-        return self._result.highest[level] - self._result.first[level]
+        return self._result.level_rise(level)
 
     def _rise(self, count: str, record: str = "") -> int:
         """Return the growth of a count until it, or `record`, was highest."""

@@ -26,6 +26,15 @@ _RECORD_STEPS = {
     **dict.fromkeys(("connections", "watchers", "leases"), 32),
 }
 """These levels need a sample when they exceed the last such sample by this much."""
+OPEN_CALLS = {
+    "/etcdserverpb.Lease/LeaseKeepAlive": "LeaseKeepAlive",
+    "/etcdserverpb.Watch/Watch": "Watch",
+    "/grpc.health.v1.Health/Watch": "Health.Watch",
+    "/v3electionpb.Election/Campaign": "Campaign",
+    "/v3electionpb.Election/Observe": "Observe",
+    "/v3lockpb.Lock/Lock": "Lock",
+}
+"""The methods whose calls can stay open, and the name of each one's level."""
 
 
 class Counters:
@@ -49,6 +58,8 @@ class Counters:
         self._member, self._engine, self._clients = member, member.engine, clients
         methods = member.call_metrics.methods
         self._backups = next(each for each in methods if each.method == "Snapshot")
+        self._endless = {OPEN_CALLS[m.path]: m for m in methods if m.path in OPEN_CALLS}
+        self._open_total, self._open_counts = -1, dict[str, int]()
         self._freed_before = self._freed()
         self.first = self._levels = self._read_levels()
         self.highest = dict(self._levels)
@@ -206,7 +217,16 @@ class Counters:
             "watchers": engine.watch.places.watcher_count,
             "leases": engine.lessor.lease_count,
             "requests": calls.requests_in_flight,
+            **self._read_open_calls(calls.calls_in_flight - calls.requests_in_flight),
         }
+
+    def _read_open_calls(self, total: int) -> dict[str, int]:
+        """Count the calls by method, which is slow, only if their total has changed."""
+        if total != self._open_total:
+            self._open_total = total
+            for name, calls in self._endless.items():
+                self._open_counts[name] = calls.started - sum(calls.handled)
+        return self._open_counts
 
     def _read_events(self) -> dict[str, int]:
         """Return the totals, in the order in which one sample lists its marks."""

@@ -8,7 +8,8 @@ from miniet.common.units import MIB
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
-from miniet.memory.predict.process import stacks
+from miniet.memory.predict.calibration import HTTP_STREAM_BYTES, STREAM_STACK_BYTES
+from miniet.memory.predict.process import defragmentation_copies, stacks
 from miniet.trace.key_tally import Name
 
 GARBAGE_FACTOR = 2
@@ -16,6 +17,7 @@ GARBAGE_FACTOR = 2
 FROM_OLD_REVISION = "started at an old revision"
 BY_VALUE = "value-sorted range"
 """The only kind of read for which miniet, too, loads more than it sends."""
+OPEN_STREAMS = "open streams"
 _CALL_BYTES, _PAIR_BYTES = 8192, 200
 """The stack and the stream of a call; the decoded form of a pair, besides its data."""
 _WARM_UP_BYTES = 4 * MIB
@@ -54,7 +56,7 @@ class Read:
 
 @dataclass(slots=True)
 class Burst:
-    """Reads that etcd would serve together."""
+    """Reads that etcd would serve together, or a defragmentation."""
 
     counts: Counts = field(default_factory=Counts)
     """What the member held at about that time."""
@@ -81,20 +83,32 @@ def buffer_bytes(put_bytes: int, put_squares: int) -> int:
     return _WARM_UP_BYTES + min(_PUT_BUFFERS * typical_bytes, 2 * put_bytes)
 
 
+def defragmentation(counts: Counts) -> Burst:
+    """Return the cost of writing the current file, which bbolt maps beside the old."""
+    copied_bytes = defragmentation_copies(counts).likely
+    return Burst(counts, heap_bytes=copied_bytes + counts.backend_opened_bytes)
+
+
 def peak_growth(
     release: str,
     start: Counts,
     moments: Iterable[Counts],
     bursts: Mapping[str, Burst],
     mapped_bytes: int,
+    stream_count: int = 0,
 ) -> tuple[int, str]:
     """Return the highest growth at any of these moments, or during a burst of reads.
 
     Args:
         mapped_bytes: the growth of the backend's resident pages on miniet.
+        stream_count: the highest number of new streams that have no watch stream.
     Returns:
-        The bytes, and the name of the burst that causes most of them, or "".
+        The bytes, and what causes most of them: a burst's name, `OPEN_STREAMS` or "".
     """
+    is_new = profile_of(release).release.returns_write_buffers
+    # Such a stream has one goroutine, and a watch stream has three.
+    stack_bytes = STREAM_STACK_BYTES[is_new] // 3
+    each_bytes = GARBAGE_FACTOR * HTTP_STREAM_BYTES[is_new] + stack_bytes
     peaks = []
     for name, burst in (*(("", Burst(c)) for c in moments), *bursts.items()):
         # The bursts already include the responses in flight.
@@ -105,6 +119,9 @@ def peak_growth(
         )
         # A read maps the pages of all values that it loads.
         pages_bytes = max([mapped_bytes, *(read.loaded_bytes for read in burst.reads)])
-        total = max(sum(growth.values()) + pages_bytes, 0)
-        peaks.append((total, name if 2 * burst.heap_bytes > total else ""))
+        call_count = max(counts.calls_in_flight - start.calls_in_flight, 0)
+        stream_bytes = each_bytes * min(call_count, stream_count)
+        total = max(sum(growth.values()) + pages_bytes + stream_bytes, 0)
+        most_bytes, cause = max((burst.heap_bytes, name), (stream_bytes, OPEN_STREAMS))
+        peaks.append((total, cause if 2 * most_bytes > total else ""))
     return max(peaks)

@@ -102,6 +102,10 @@ class Result:
         """Return how often an event of the server occurred, such as a compaction."""
         return sum(m.count for m in self.marks if m.name == event and not m.is_own)
 
+    def level_rise(self, level: str) -> int:
+        """Return the maximum of a level of `Counters`, relative to the start."""
+        return self.highest[level] - self.first[level]
+
     def count_growth(self, count: str) -> int:
         """Return the change of a field of `Counts`."""
         before, after = (end.sizes.counts for end in (self.start, self.end))

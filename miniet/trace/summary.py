@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
-from miniet.trace.etcd_growth import buffer_bytes, peak_growth
+from miniet.trace.etcd_growth import OPEN_STREAMS, buffer_bytes, peak_growth
 from miniet.trace.key_rows import KEYS_MIN, NOTICED_BYTES
 from miniet.trace.key_table import NEW_KEYS, KeyRow
-from miniet.trace.marks import COMPACTION, NOSPACE, TRUNCATION
+from miniet.trace.marks import COMPACTION, DEFRAGMENTATION, NOSPACE, TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE, IN_USE, MAPPED
 
@@ -25,7 +25,10 @@ _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
     "old events": Causes.history,
+    OPEN_STREAMS: Causes.open_calls,
 }
+_DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
+"""The order of magnitude on etcd 3.4 to 3.7; it only decides whether they matter."""
 
 
 def summarize(result: Result) -> list[str]:
@@ -53,7 +56,7 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
             cause = max(found, key=lambda cause: cause.rows.get(row, 0))
             is_explained = 2 * cause.rows.get(row, 0) >= rises[row]
             yield rises[row], cause.text if is_explained else causes.remedy(component)
-    lead = _LEADS[costliest](causes) if costliest else None
+    lead = _LEADS[costliest](causes) if costliest in _LEADS else None
     for cause in found:
         if cause.is_notable or cause == lead:
             yield max(cause.rows.values()), cause.text
@@ -172,7 +175,7 @@ def _nospace(result: Result) -> str:
 
 
 def _estimate(result: Result) -> tuple[str, str]:
-    """Return the sentence on etcd, and the kind of read that causes most of that."""
+    """Return the sentence on etcd, and the kind of work that causes most of that."""
     usage, release = result.usage, result.end.sizes.profile
     grown_bytes, kind = peak_growth(
         release,
@@ -182,14 +185,29 @@ def _estimate(result: Result) -> tuple[str, str]:
             "ranges": usage.reads,
             "watch events": usage.events,
             "old events": usage.replay,
+            DEFRAGMENTATION: usage.defragmentation,
         },
         result.rises.get(MAPPED, 0),
+        result.level_rise("LeaseKeepAlive") + result.level_rise("Health.Watch"),
     )
     grown_bytes += buffer_bytes(usage.put_bytes, usage.put_squares)
     subject = f"etcd {release} would grow by"
     if result.log_bytes_max and result.event_count(TRUNCATION):
         subject = f"With a raft log as short as this one, {subject}"
+    if omitted := " and ".join(_left_out(result, max(grown_bytes // 2, _SMALL_BYTES))):
+        text = f"{subject} at least {rough_size(grown_bytes)}."
+        return f"{text} This estimate leaves out {omitted}.", kind
     if grown_bytes < _SMALL_BYTES:
         return f"{subject} about {rough_size(_SMALL_BYTES)} or less (estimate).", ""
     reason = f", mostly for {kind}" if kind else ""
     return f"{subject} about {rough_size(grown_bytes)}{reason} (estimated peak).", kind
+
+
+def _left_out(result: Result, least_bytes: int) -> Iterator[str]:
+    """Yield the work that the model lacks, if it can cost etcd at least this much."""
+    deleted_count = result.usage.deleted_count_max
+    if deleted_count * _DELETED_KEY_BYTES >= least_bytes:
+        yield f"the deletion of {deleted_count:,} keys by one request or lease"
+    waiter_count = result.level_rise("Lock") + result.level_rise("Campaign")
+    if waiter_count * _WAITER_BYTES >= least_bytes:
+        yield f"{waiter_count:,} calls that waited for a lock or an election"

@@ -40,6 +40,8 @@ class Usage:
     """The sum of large puts' squared sizes, for a mean that is weighted by bytes."""
     keyless_count: int = 0
     """Requests in the raft log that write no key."""
+    deleted_count_max: int = 0
+    """The most keys that one request, or the end of one lease, has deleted."""
     leased: KeyTally = field(default_factory=KeyTally)
     stored: Stored = field(default_factory=Stored)
     key_count: KeyCount = field(default_factory=KeyCount)
@@ -56,3 +58,5 @@ class Usage:
     """The watch responses of the revision whose fan-out would cost etcd most."""
     replay: Burst = field(default_factory=Burst)
     """The replay of old events to watchers that would cost etcd most."""
+    defragmentation: Burst = field(default_factory=Burst)
+    """The defragmentation that would cost etcd most."""

@@ -399,7 +399,7 @@ class HiddenCauses(Loads):
         self.start()
         compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
         self.client.txn(TxnRequest(compare=[compare]))
-        yield ("A request is freed when its response is sent.",)
+        yield ("A request is freed when its response is sent",)
 
 
 CAUSES = (
