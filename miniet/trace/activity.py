@@ -60,10 +60,8 @@ class Activity:
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
         self._clock, self._backend = clock, member.backend
-        self._defragment_count, self._has_new_file = (
-            member.backend.defragment_count,
-            False,
-        )
+        self._defragment_count = member.backend.defragment_count
+        self._has_new_file = False
         self._deleted_count = 0  # by the current request
         # Requests may have run since `start` was counted, and no observer saw them.
         self._start_key_count = member.engine.store.index.live_count

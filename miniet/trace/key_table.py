@@ -46,7 +46,7 @@ class KeyRow:
 
         This is 0 for a row that has stopped rising, or that only replaces older keys.
         """
-        if not self.points:
+        if not any(count for _, count in self.points):
             return 0
         first_s = next(time_s for time_s, count in self.points if count)
         middle_s = (first_s + self.points[-1][0]) / 2
