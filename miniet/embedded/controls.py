@@ -34,6 +34,7 @@ class Controls(ABC):
     _clients: OwnClients
     _is_frozen = False
     _advanced_s = 0.0  # the sum of all jumps of the clock
+    _canceled_total = 0  # watchers that `cancel_watches` has canceled
 
     def _lease_time_s(self) -> float:
         """Return a time that passes as fast as the TTLs of the server's leases."""
@@ -314,7 +315,9 @@ class Controls(ABC):
         Each gets a response with `canceled` set and `reason` as its `cancel_reason`,
         and then no more events. Its stream stays open.
         """
-        return int(self._link().call("cancel_watches", reason))
+        count = int(self._link().call("cancel_watches", reason))
+        self._canceled_total += count
+        return count
 
     @contextmanager
     def recording(

@@ -3,9 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, suppress
 from dataclasses import dataclass, replace
+from itertools import zip_longest
 from typing import TYPE_CHECKING
 
 from miniet.client.errors import ClientError
+from miniet.clock import monotonic
+from miniet.common.terminal import escape
 from miniet.node.toy_node import ToyNode
 from miniet.releases import Release, release_of
 from miniet.testing.api import History, Range, Request, Watch, WatchAnswer
@@ -21,6 +24,7 @@ from miniet.testing.known_issues import (
 from miniet.testing.model import Model
 from miniet.testing.node_target import NodeTarget, check_playable
 from miniet.testing.properties import (
+    OF_WATCHES,
     InvalidRequestError,
     Property,
     Target,
@@ -60,16 +64,20 @@ def check_history(
         outage: returns a context manager that disconnects your client, such as
             `cannot_resume` or `compacted_before_watch`. The outage covers the last
             compaction and some writes that it discards, so that a watch cannot resume.
+            The check itself must still reach the server.
     Raises:
         AssertionError: a property is violated; the message is the counterexample.
         TypeError, ValueError: a request is invalid; the message names it and its field.
         ValueError: something else has written, compacted or changed a lease.
-        MinietError: a request timed out.
+        MinietError: a request timed out, or the check lost its connection.
         NotImplementedError: `server` is a toy node, which supports neither `outage`
             nor watchers that stay open.
     """
     __tracebackhide__ = True
     history = normalized(history)
+    for name, given in (("after", after), ("outage", outage)):
+        if given is not None and not callable(given):
+            raise TypeError(f"{name} takes a function, not {given!r:.80}")
     if isinstance(server, ToyNode):
         check_playable(history, has_outage=outage is not None)
     subject = _of_node(server) if isinstance(server, ToyNode) else _of_server(server)
@@ -85,6 +93,8 @@ class _Subject:
     list_leases: Callable[[], set[int]]
     now_s: Callable[[], float]
     auth_record_sizes: Callable[[], list[int]] = list
+    has_canceled_watchers: Callable[[], bool] = bool
+    has_other_clients: bool = False
 
 
 def _of_node(node: ToyNode) -> _Subject:
@@ -115,12 +125,17 @@ def _of_server(server: "Server") -> _Subject:
 
     if not is_empty(server.client()):
         raise ValueError("check_history needs an empty server; call reset() first")
+    # A cluster, or a user's wrapper, needs only `client`, `restart` and `is_running`.
+    controls = [*getattr(server, "members", ()), server][0]
+    canceled_before = getattr(controls, "_canceled_total", 0)
     return _Subject(
         remote.Remote(remote.EmbeddedHost(server)),
         release_of(server.client().status().version),
         list_leases,
-        server._lease_time_s,
+        getattr(controls, "_lease_time_s", monotonic),
         auth_record_sizes,
+        lambda: getattr(controls, "_canceled_total", 0) > canceled_before,
+        has_other_clients=True,
     )
 
 
@@ -171,6 +186,8 @@ class _Check:
         except UndecidedError as error:
             place = f"history[{self._position}]"
             text = f"{place}: {error.request!r:.80} is inconclusive: {error}"
+            if self._after or self._outage:
+                text += "; `after` and `outage` must leave server.client() connected"
             error.args = ("\n".join([text, *self._notes_on_silence(error.request)]),)
             raise
 
@@ -212,24 +229,43 @@ class _Check:
         """Raise `ValueError` if the server is not at fault; add a known bug, if any."""
         if found.property is Property.AVAILABILITY:
             return found
-        self._interference.check_leases()
-        issue = found.issue or self._issue_in_state(found.history)
-        if issue is None:
-            self._interference.check_writers(found.history[-1])
+        interference, subject = self._interference, self._subject
+        model = interference.model.copy()
+        model.apply(found.history[-1])
+        try:
+            if found.property in OF_WATCHES and subject.has_canceled_watchers():
+                raise ValueError("cancel_watches() has canceled the history's watchers")
+            interference.check_leases()
+            issue = found.issue or self._issue_in_state(found.history, model)
+            if issue is None:
+                interference.check_first_compaction(model)
+                if subject.has_other_clients:
+                    interference.check_writers(model)
+        except ValueError as error:
+            error.add_note(_difference(found))
+            raise
         return replace(found, issue=issue)
 
-    def _issue_in_state(self, played: History) -> KnownIssue | None:
+    def _issue_in_state(self, played: History, model: Model) -> KnownIssue | None:
         """Return the known bug that explains the server's revision and key count.
 
         Some bugs change the data at a restart, and are recognized only in a range.
         """
         count = Range(b"\0", b"\0", count_only=True)
-        model = self._interference.model.copy()
-        model.apply(played[-1])
         expected, actual = model.apply(count), self._subject.target.send(count)
         if describe(expected) == describe(actual):
             return None
         return known_issue([*played, count], model, expected, actual)
+
+
+def _difference(found: Violation) -> str:
+    """Describe a wrong response whose cause seems to lie outside the server."""
+    lines = zip_longest(found.expected, found.actual, fillvalue="nothing")
+    expected, actual = next(pair for pair in lines if pair[0] != pair[1])
+    return escape(
+        f"history[{len(found.history) - 1}] got '{actual:.200}' instead of "
+        f"'{expected:.200}'. Unless the cause above applies, that is the server's bug."
+    )
 
 
 def _outage_span(history: History, release: Release) -> tuple[int, int] | None:

@@ -31,6 +31,7 @@ from miniet.testing.targets import UNUSED_KEY
 
 _TTL_S_MIN = 1
 """A server raises a shorter TTL to at least this."""
+_OVERCOMPACTED = "has compacted more than the history"
 
 
 def leases_used_by(requests: Iterable[Request]) -> set[int]:
@@ -99,13 +100,13 @@ class Interference:
     @contextmanager
     def read_only_code(self) -> Iterator[None]:
         """Like `user_code`, but raise `ValueError` if the block writes or compacts."""
-        before = self._revision()
+        before = self._revision(self.model)
         with self.user_code():
             yield
-        after = self._revision()
+        after = self._revision(self.model)
         if after != before and None not in (before, after):
             self._check_leases(used=set())
-            self.check_writers()
+            self.check_writers(self.model)
             _reject_writer("has been reset")
 
     # ---- causes of a wrong response to the next request
@@ -114,20 +115,23 @@ class Interference:
         """Raise `ValueError` if a lease that the request depends on came or went."""
         self._check_leases(leases_used_by([self._history[self._completed_count]]))
 
-    def check_writers(self, request: Request | None = None) -> None:
-        """Raise `ValueError` if the server has more writes or compactions.
+    def check_first_compaction(self, model: Model) -> None:
+        """Raise `ValueError` if the server has compacted, but `model` has not.
 
-        Args:
-            request: the next request, if the server has already applied it.
+        A compaction at revision 1 fails no ordinary read, so an earlier history or
+        `after` can leave one unnoticed.
         """
-        model = self.model.copy()
-        if request is not None:
-            model.apply(request)
+        read = Range(UNUSED_KEY, revision=-1)  # only a txn checks a negative revision
+        if model.compact_revision >= 0:
+            return
+        if self._target.send(Txn(success=(read,))) is Reason.COMPACTED:
+            _reject_writer(_OVERCOMPACTED)
+
+    def check_writers(self, model: Model) -> None:
+        """Raise `ValueError` if the server has more writes or compactions."""
         revision = self._revision(model)
-        if model.compact_revision < 0 and self._has_compacted():
-            revision = Reason.COMPACTED
         if revision is Reason.COMPACTED:
-            _reject_writer("has compacted more than the history")
+            _reject_writer(_OVERCOMPACTED)
         if isinstance(revision, int) and revision > model.revision:
             _reject_writer(
                 f"is at revision {revision}, but the history at {model.revision}"
@@ -157,21 +161,16 @@ class Interference:
     def _present_leases(self) -> set[int]:
         return self._used and self._used & self._list_leases()
 
-    def _revision(self, model: Model | None = None) -> int | Reason | None:
+    def _revision(self, model: Model) -> int | Reason | None:
         """Read at the model's oldest revision, and return the current revision.
 
         Return a `Reason` if the server lacks that revision, and None if the read fails.
         """
-        oldest = max((model or self.model).compact_revision, 1)
+        oldest = max(model.compact_revision, 1)
         found = self._target.send(Range(UNUSED_KEY, revision=oldest, count_only=True))
         if isinstance(found, RangeAnswer):
             return found.revision
         return found if isinstance(found, Reason) else None
-
-    def _has_compacted(self) -> bool:
-        """Detect even a compaction at revision 1, which fails no ordinary read."""
-        read = Range(UNUSED_KEY, revision=-1)  # only a txn checks a negative revision
-        return self._target.send(Txn(success=(read,))) is Reason.COMPACTED
 
 
 def _reject_writer(problem: str) -> Never:

@@ -89,7 +89,7 @@ def _encode(value: Any) -> Any:
         return value.decode(errors="surrogateescape")
     if isinstance(value, tuple):
         return [*map(_encode, value)]
-    if isinstance(value, int):
+    if isinstance(value, int | str):
         return value
     given = {name: _encode(each) for name, each in value.given().items()}
     return {"type": type(value).__name__, **given}

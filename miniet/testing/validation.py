@@ -93,6 +93,8 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
             values[name] = _operand(value, values.get("target", Compare.target), label)
         elif value is field.default:
             continue
+        elif name == "watcher_id" and isinstance(value, str):
+            values[name] = value  # it is never sent, so a name works too
         elif kind is Txn:
             inner = _KINDS_IN_TXN[name]
             values[name] = tuple(
@@ -146,7 +148,8 @@ def _integer(value: Any, label: str) -> int:
 
 def _member(value: Any, enum: type[IntEnum], label: str) -> IntEnum:
     """Return a member of `enum`. Building the request has converted a valid name."""
-    if _is_integer(value) and value in [*enum]:
+    is_of_other_enum = type(value) in {*ENUM_OF_FIELD.values()} - {enum}
+    if _is_integer(value) and value in [*enum] and not is_of_other_enum:
         return enum(value)
     names = ", ".join(repr(each.name) for each in enum)
     error = ValueError if _is_integer(value) or isinstance(value, str) else TypeError
@@ -203,9 +206,9 @@ def _check_predictable(request: Request | Compare, label: str) -> None:
                 f"{label}.start_revision takes a revision, or 0 for the next one, not "
                 f"{request.start_revision}"
             )
-        case OpenWatcher() if not 1 <= request.count <= WATCHERS_MAX:
+        case OpenWatcher() if not 0 <= request.count <= WATCHERS_MAX:
             raise ValueError(
-                f"{label}.count takes 1 to {WATCHERS_MAX:,}, not {request.count}"
+                f"{label}.count takes 0 to {WATCHERS_MAX:,}, not {request.count}"
             )
 
 

@@ -2,15 +2,19 @@
 
 from contextlib import contextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 
 from miniet import ToyNode
+from miniet.errors import MinietError
+from miniet.mvcc import Store
 from miniet.pb import rpc_pb2
 from miniet.releases import CURRENT
 from miniet.testing import Model, api, check_cache, check_history
 from miniet.testing.api import (
+    CancelWatcher,
     Compact,
     Compare,
     CompareTarget,
@@ -21,6 +25,7 @@ from miniet.testing.api import (
     OpenWatcher,
     Put,
     Range,
+    ReadEvents,
     Restart,
     Revoke,
     Txn,
@@ -99,6 +104,10 @@ def test_edge_values_are_played_on_a_server(etcd_factory, release):
         etcd.reset()
 
 
+def test_watcher_may_have_a_name_as_its_id(etcd):
+    check_history([OpenWatcher("w", "a"), PUT, ReadEvents(), CancelWatcher("w")], etcd)
+
+
 def test_name_of_an_enum_has_its_effect():
     model = Model()
     for key in "ba":
@@ -146,10 +155,11 @@ MISTAKES = [
     (Compact(2**63), ValueError, ": Compact.revision is out of range"),
     (Range("a", sort_order="up"), ValueError, ": Range.sort_order takes one of 'NONE'"),
     (Range("a", sort_target=9), ValueError, ": Range.sort_target takes one of 'KEY'"),
+    (Range("a", sort_order=CompareTarget.MOD), ValueError, ": Range.sort_order takes"),
     (Grant(0), ValueError, ": Grant.lease_id takes a nonzero ID"),
     (Watch("a", start_revision=-1), ValueError, ": Watch.start_revision takes a"),
-    (OpenWatcher(1, "a", count=0), ValueError, ": OpenWatcher.count takes 1 to"),
-    (OpenWatcher(1, "a", count=10**9), ValueError, ": OpenWatcher.count takes 1 to"),
+    (OpenWatcher(1, "a", count=-1), ValueError, ": OpenWatcher.count takes 0 to"),
+    (OpenWatcher(1, "a", count=10**9), ValueError, ": OpenWatcher.count takes 0 to"),
     (Compare("a"), TypeError, ": Compare(key=b'a') is not a request"),
     (Txn(success={"a": "1"}), TypeError, ": Txn.success takes a tuple of Put or"),
     (Txn(success=PUT), TypeError, ": Txn.success takes a tuple of Put or"),
@@ -193,6 +203,12 @@ def test_mistake_is_named_before_anything_is_sent(etcd, mistake, error, text):
 def test_single_request_is_not_a_history(etcd):
     with pytest.raises(TypeError, match="a history is a list of requests"):
         check_history(PUT, etcd)
+
+
+@pytest.mark.parametrize("name", ["after", "outage"])
+def test_callback_must_be_a_function(etcd, name):
+    with pytest.raises(TypeError, match=f"{name} takes a function"):
+        check_history([PUT], etcd, **{name: 5})
 
 
 def test_request_beyond_a_limit_of_the_server_is_named(etcd_factory):
@@ -248,6 +264,20 @@ def test_expiry_between_two_requests_is_named(etcd):
         pytest.raises(ValueError, match="lease 1 has expired"),
     ):
         check_history([Grant(1, 10), Put("a", lease=1), DeleteRange("a")], etcd)
+
+
+@pytest.mark.extended
+def test_expiry_in_a_cluster_is_named(etcd_cluster_factory):
+    cluster = etcd_cluster_factory(1)
+    with pytest.raises(ValueError, match="lease 1 has expired"):
+        check_history(
+            [Grant(1, 600), Revoke(1)], cluster, after=lambda _: cluster.advance(700)
+        )
+
+
+def test_server_may_be_wrapped(etcd):
+    wrapper = SimpleNamespace(client=etcd.client, restart=etcd.restart, is_running=True)
+    check_history([Grant(1), Restart(), Put("a", lease=1)], wrapper, after=id)
 
 
 def test_lease_changed_by_after_is_named(member):
@@ -315,6 +345,32 @@ def test_lease_that_the_server_loses_is_a_violation(has_after):
         pytest.raises(AssertionError, match="Violated: Leases are granted"),
     ):
         check_history([Grant(1, 10), Restart(), PUT, Revoke(1)], node, after=after)
+
+
+@pytest.mark.patching
+def test_compaction_beyond_its_revision_is_not_blamed_on_the_user_alone(member):
+    compact = Store.compact
+    with (
+        patch.object(Store, "compact", lambda store, at: compact(store, at + 1)),
+        pytest.raises((AssertionError, ValueError)) as raised,
+    ):
+        check_history([PUT, PUT, Compact(2), Range("a", revision=2)], member)
+    if isinstance(member, ToyNode):  # it has no other client that could have compacted
+        assert raised.match("Violated: A request fails exactly if")
+    else:
+        assert raised.match(r"history\[3\] got 'error: .*the server's bug")
+
+
+def test_watchers_canceled_by_after_are_named(etcd):
+    history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
+    with pytest.raises(ValueError, match=r"cancel_watches\(\) has canceled"):
+        check_history(history, etcd, after=once(0, etcd.cancel_watches))
+
+
+def test_stream_ended_by_after_is_inconclusive(etcd):
+    history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
+    with pytest.raises(MinietError, match=r"history\[2\].*`after` and `outage` must"):
+        check_history(history, etcd, after=once(0, etcd.restart))
 
 
 # ---- space
