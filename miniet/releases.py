@@ -387,6 +387,9 @@ class Release:
     """Resident pages of the program in an empty server."""
     file_step_bytes: int = 0
     """How far bbolt from 1.3.7 on lets the file grow beyond its last page."""
+    remembers_file_length: bool = False
+    """Whether bbolt knows the length of a file that it has opened, as from 1.4 on. If
+    not, the first new page extends the file by a step, even if the page would fit."""
     shares_history: bool = False
     """Whether the events read for slow watchers are kept from one pass to the next."""
     leaks_follower_leases: bool = False
@@ -580,6 +583,7 @@ _CHANGES = (
             "old_catch_up_flag": "experimental-snapshot-catchup-entries",
             "has_default_mode_in_file": True,
             "tree_item_bytes": 8,
+            "remembers_file_length": True,
             "shares_history": True,
             "checks_txn_in_order": True,
             "writes_v2_facts": False,

@@ -76,6 +76,7 @@ def test_log_is_cut_by_the_rule_of_its_release(
     [
         ("watch_channel_slots", "3.4.9", "3.4.10"),
         ("file_step_bytes", "3.5.7", "3.5.8"),
+        ("remembers_file_length", "3.5.33", "3.6.0"),
         ("returns_write_buffers", "3.5.32", "3.5.33"),
         ("returns_write_buffers", "3.6.13", "3.6.14"),
         ("shares_history", "3.6.8", "3.6.9"),

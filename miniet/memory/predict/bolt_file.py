@@ -3,7 +3,7 @@
 bbolt writes with system calls, and reads through a memory map. So a page counts toward
 RSS only once it has been read.
 
-Source: bbolt 1.4, node.go (split, spill) and db.go (allocate, grow).
+Source: bbolt 1.3 and 1.4, node.go (split, spill) and db.go (allocate, grow).
 """
 
 from collections import deque
@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.mapped_pages import defragmented_length
+from miniet.releases import Release
 
 LEAF_VALUES = 3
 """The last leaf has two to four values, however large: bbolt splits it at five."""
@@ -23,20 +24,18 @@ runs of cached pages, not only the page that was read."""
 
 
 class BoltFile:
-    """The backend of a new member. Sizes are bytes.
+    """The backend of a new member. Sizes are bytes."""
 
-    Args:
-        step: how far the file grows beyond its last page.
-    """
-
-    def __init__(self, step: int) -> None:
+    def __init__(self, release: Release) -> None:
         self.size = 0.0
         """The size of all pages that were ever written: etcd's DbSize."""
         self.resident = 0.0
-        self.length = float(step)
+        self.length = float(release.file_step_bytes)
         """The file size that `ls` shows, including the unused space at the end."""
-        self._step = step
-        self._opened = self._free = self._leaf_max = 0.0
+        self._step = release.file_step_bytes
+        self._remembers_length = release.remembers_file_length
+        self._known_length = self.length
+        self._opened = self._opened_max = self._free = self._leaf_max = 0.0
         self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
 
     @property
@@ -47,7 +46,7 @@ class BoltFile:
     @property
     def resident_range(self) -> tuple[int, int]:
         """The lower and upper bounds of `resident`, which depends on commit timing."""
-        most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened)
+        most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened_max)
         least = min(self._opened, self.size - self._free)
         return round(least), round(most + fitted.FAULT_BYTES)
 
@@ -57,8 +56,8 @@ class BoltFile:
         reused = min(self._free, written)
         self.size += written - reused
         self._free += REUSED_SHARE * self.leaf - reused
-        if self.size > self.length:
-            self.length = self.size + self._step
+        if written > reused and self.size > self._known_length:
+            self.length = self._known_length = self.size + self._step
         self._touch(TOUCHED_SHARE * (self.leaf + fitted.FAULT_BYTES))
         self._leaf.extend(values)
         self._leaf_max = max(self._leaf_max, self.leaf)
@@ -82,11 +81,17 @@ class BoltFile:
         else:  # the leader's file has an old copy of its last leaf, too
             self._free = self.leaf
             self.size = self.length = size + self.leaf
+        self._opened = 0
         self.open()
 
     def open(self) -> None:
         """Map the whole file, even its unused end (`MAP_POPULATE`)."""
+        self._opened_max = self.length
+        if self._opened and not self._remembers_length:
+            # Any commit since it was last opened may have been the one to extend it.
+            self._opened_max = max(self.length, self.size + self._step)
         self.resident = self._opened = self.length
+        self._known_length = self.length if self._remembers_length else 0
 
     def _touch(self, size: float) -> None:
         self.resident = min(self.resident + size, max(self.size, self._opened))

@@ -83,7 +83,7 @@ class Simulation:
         self.samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
         """The most recent samples, taken at turning points of memory use such as
         collections; oldest first."""
-        self.file = BoltFile(profile.release.file_step_bytes)
+        self.file = BoltFile(profile.release)
         self.position = LogPosition()
         self.is_leader = True
         self.is_log_held = False

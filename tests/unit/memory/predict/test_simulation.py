@@ -12,6 +12,7 @@ from miniet.memory.predict.bolt_file import BoltFile
 from miniet.memory.predict.collector import Collector
 from miniet.memory.predict.planned_member import BOOT_ENTRIES
 from miniet.memory.predict.simulation import Simulation
+from miniet.releases import release_of
 
 
 def loaded(puts=16, size=MIB):
@@ -89,7 +90,7 @@ def test_short_rests_add_up():
 
 
 def test_frequent_commits_make_more_of_the_file_resident():
-    slow, fast = BoltFile(16 * MIB), BoltFile(16 * MIB)
+    slow, fast = BoltFile(release_of("3.6")), BoltFile(release_of("3.6"))
     for _ in range(64):
         slow.commit([MIB])
     for _ in range(2):
@@ -101,9 +102,47 @@ def test_frequent_commits_make_more_of_the_file_resident():
 @pytest.mark.parametrize(("size", "mapped"), [(1.1, 2), (9, 16), (20, 36)])
 def test_defragmented_file_is_mapped_with_its_unused_end(size, mapped):
     """Measured with bbolt 1.4.3."""
-    file = BoltFile(16 * MIB)
+    file = BoltFile(release_of("3.6"))
     file.replace(size * MIB, is_defragmented=True)
     assert file.resident == mapped * MIB
+
+
+@pytest.mark.parametrize(
+    ("version", "lengths"),
+    [
+        ("3.4.23", [3, 3, 6]),
+        ("3.5.33", [16, 16, 22]),
+        ("3.6.14", [16, 16, 16]),
+        ("3.7.1", [16, 16, 16]),
+    ],
+)
+def test_only_etcd_35_extends_its_file_at_the_first_growth_after_a_restart(
+    version, lengths
+):
+    """Measured in MiB: after 2 puts of 1 MiB, a restart, and 1 more put."""
+    file, found = BoltFile(release_of(version)), []
+    for count in (2, 0, 1):
+        if not count:
+            file.open()
+        for _ in range(count):
+            file.commit([MIB])
+        found.append(file.length / MIB)
+    assert found == pytest.approx(lengths, abs=1)
+    file.commit([MIB])  # a later commit uses the space that is left
+    assert file.length == max(found[-1] * MIB, file.size)
+
+
+@pytest.mark.parametrize(("version", "most"), [("3.5", 22), ("3.6", 16)])
+def test_range_covers_each_commit_that_may_have_extended_the_file(version, most):
+    """The small value may or may not fit into free pages."""
+    file = BoltFile(release_of(version))
+    file.open()
+    file.commit([KIB])
+    file.commit([MIB] * 6)
+    file.open()
+    assert file.resident_range[1] / MIB == pytest.approx(most, abs=0.2)
+    file.replace(1.1 * MIB, is_defragmented=True)
+    assert file.resident_range[1] < 4 * MIB
 
 
 @pytest.mark.parametrize("seed", range(10))
