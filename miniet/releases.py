@@ -347,6 +347,8 @@ class Release:
     health_has_reason: bool = False
     """`/health` says why the member is not healthy, and its read may take as long as
     any request, not just a second."""
+    health_commits_v2_entry: bool = True
+    """`/health` commits a v2 `QGET`, and 3.6 panics when it replays that entry."""
     has_probes: bool = False
     """There are `/livez` and `/readyz`."""
     names_sockets_freely: bool = False
@@ -570,6 +572,7 @@ _CHANGES = (
     _Change({5: 8}, {"file_step_bytes": 16 << 20}),
     _Change({5: 10}, {"keeps_compaction_hashes": True}),
     _Change({4: 29, 5: 0}, {"health_has_reason": True}),
+    _Change({4: 29, 5: 0}, {"health_commits_v2_entry": False}),
     _Change({4: 29, 5: 11}, {"has_probes": True}),
     _Change({5: 14}, {"catch_up_flag": "experimental-snapshot-catchup-entries"}),
     _Change({4: 34, 5: 16, 6: 0}, {"keeps_deletes_at_compaction": True}),

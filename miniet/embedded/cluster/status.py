@@ -17,6 +17,7 @@ from miniet.releases import Release, release_of
 UNKNOWN = -1
 """For a leader or term that a member does not reveal without a login."""
 _TIMEOUT_S = 1.0
+_ACCESS_ERRORS = ("etcdserver: user name is empty", "etcdserver: permission denied")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,16 +52,37 @@ def read_status(
 
 def is_serving(endpoint: str, tls: ssl.SSLContext | None = None) -> bool:
     """Return whether a member serves linearizable reads, which needs a quorum."""
-    answer = _ask(endpoint, tls, "/health?exclude=NOSPACE")
-    return answer is not None and answer.get("health") == "true"
+    response = _ask(endpoint, tls, "/v3/kv/range", '{"key": "AA=="}')
+    if response is None:
+        return False
+    error = response.get("message") or response.get("error", "")
+    # etcd checks the caller's permissions only after it has the read index.
+    if "header" in response or error in _ACCESS_ERRORS:
+        return True
+    if error.startswith("etcdserver:") and "learner" not in error:
+        return False
+    return _is_serving_without_range(endpoint, tls)
 
 
-def read_release(peer_endpoint: str, *, of_cluster: bool = False) -> Release | None:
+def _is_serving_without_range(endpoint: str, tls: ssl.SSLContext | None) -> bool:
+    """Probe a learner, or a member without a usable gateway, and commit nothing."""
+    release = read_release(endpoint, tls)
+    if release is not None and not release.health_commits_v2_entry:
+        page = _ask(endpoint, tls, "/health?exclude=NOSPACE&exclude=CORRUPT")
+        return page is not None and page.get("health") == "true"
+    # This can miss a later loss of quorum, but a startup does not finish without one.
+    status = read_status(endpoint, tls)
+    return status is not None and status.leader_id != 0
+
+
+def read_release(
+    endpoint: str, tls: ssl.SSLContext | None = None, *, of_cluster: bool = False
+) -> Release | None:
     """Return a member's release, or its cluster's oldest; None if it is unknown.
 
     The peer port reports both before the member serves clients.
     """
-    versions = _ask(peer_endpoint, None, "/version") or {}
+    versions = _ask(endpoint, tls, "/version") or {}
     with suppress(KeyError, ValueError):
         return release_of(versions["etcdcluster" if of_cluster else "etcdserver"])
     return None
