@@ -38,7 +38,12 @@ _PROBE_S = 1.0
 _UNBLOCK_S = 5.0
 """Interval of `_unblock_startup`; etcd retries its startup proposal after 7 s."""
 _REASON_CHARACTERS_MAX = 300
-_COMPLAINT = re.compile(r"error|not defined|refused|in use|invalid", re.IGNORECASE)
+_EXIT_REASON = re.compile(
+    r"^(panic|fatal error|Error): "  # before a stack trace or the usage
+    r"|^(flag provided|flag needs|bad flag|invalid (boolean )?value) "
+    r'|"level":"(fatal|panic)"|\t(fatal|panic)\t| C \| '  # etcd's three log formats
+    r"|member has been permanently removed"  # only a warning, before a clean shutdown
+)
 
 
 def is_miniet(command: Sequence[str]) -> bool:
@@ -339,11 +344,10 @@ class Member(Controls):
         return self._process is not None and self._process.wait(wait_s)
 
     def last_words(self) -> str:
-        """Return the first error in the member's log, or else the last line."""
+        """Return the first fatal error in the member's log, or else the last line."""
         lines = self._log_lines()
-        # etcd writes its whole usage below "flag provided but not defined".
-        complaints = (line for line in lines if _COMPLAINT.search(line))
-        return next(complaints, lines[-1])[:_REASON_CHARACTERS_MAX]
+        reason = next(filter(_EXIT_REASON.search, lines), lines[-1])
+        return reason.partition(',"stacktrace":')[0][:_REASON_CHARACTERS_MAX]
 
     def _log_lines(self) -> list[str]:
         lines = self.log_path.read_text(errors="replace").splitlines()

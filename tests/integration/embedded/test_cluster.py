@@ -116,6 +116,30 @@ def test_member_that_crashes_says_how(cluster: miniet.Cluster) -> None:
     assert member.pid is None
 
 
+@pytest.mark.parametrize(
+    ("reason", "rest"),
+    [
+        ("panic: detected disallowed v2 WAL [recovered]", "\ngoroutine 144 [running]:"),
+        ("fatal error: out of memory", "\nruntime stack:"),
+        ('{"level":"panic","msg":"failed"', ',"stacktrace":"main"}\npanic: failed'),
+        ("2027-01-03T11:19:25Z\tfatal\tetcd.go:183\tdiscovery failed", "\nmain.main"),
+        ("2027-01-03 11:18:59 C | mvcc/backend: cannot open database", "\npanic: x"),
+        ('invalid value "x" for flag -snapshot-count: parse error', "\nUsage:"),
+        ("the member has been permanently removed from the cluster", "\nstopped"),
+        ("miniet: open /nope: no such file or directory", ""),
+        ("MemoryError", ""),
+    ],
+)
+def test_last_words_are_the_reason_for_the_exit(tmp_path, reason, rest):
+    member = Member("infra1", ["etcd"], "127.0.0.1:0", tmp_path, {}, 0, bool)
+    member.log_path.write_text(
+        '{"level":"info","msg":"failed to detect default host","error":"no route"}\n'
+        '{"level":"error","msg":"dial failed","error":"connection refused"}\n'
+        f"{reason}{rest}\n"
+    )
+    assert member.last_words() == reason
+
+
 def test_member_that_another_thread_kills_during_a_probe_has_no_status(monkeypatch):
     with miniet.Cluster(1, has_gates=False) as cluster:
         member = cluster.members[0]
