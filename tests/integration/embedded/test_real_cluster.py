@@ -1,15 +1,144 @@
-"""A `Cluster` of real etcds unblocks a member's startup, and harms no other member."""
+"""A `Cluster` of real etcds waits for each member's startup, and harms no member."""
 
+import shutil
+import socket
 from functools import partial
+from itertools import product
 
 import pytest
 
 import miniet
 from miniet.embedded.cluster.status import read_release
+from miniet.pb import rpc_pb2
+from miniet.releases import CURRENT
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 
 pytestmark = pytest.mark.etcd
+MUTUAL_TLS = {"tls": True, "flags": ["--client-cert-auth"]}
+SETUPS = {
+    "auth": {"users": {"app": "secret"}},
+    "tls": MUTUAL_TLS,
+    "tls-auth": MUTUAL_TLS | {"users": {"app": "secret"}},
+    "NOSPACE": {},
+    "CORRUPT": {},
+    "no-gateway": {"flags": ["--enable-grpc-gateway=false"]},
+    "learner": {"flags": ["--strict-reconfig-check=false"]},
+}
+QUICK_SETUPS = {("3.4", "tls-auth"), ("3.4", "learner"), ("3.6", "CORRUPT")}
+
+
+def binary_of(release):
+    return find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
+
+
+def is_ready(member):
+    return member._link().call("is_serving", 1.0)
+
+
+def raise_alarm(member, name):
+    member_id = member.raft_status().member_id
+    alarm = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm=name, memberID=member_id)
+    member.client().call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
+
+
+def rejoin_as_learner(cluster, member):
+    leader = cluster.leader
+    removal = rpc_pb2.MemberRemoveRequest(ID=member.raft_status().member_id)
+    leader.client().call("Cluster/MemberRemove", removal, rpc_pb2.MemberRemoveResponse)
+    member.kill()
+    url = cluster._addresses[cluster.members.index(member)].peer_url
+    addition = rpc_pb2.MemberAddRequest(peerURLs=[url], isLearner=True)
+    leader.client().call("Cluster/MemberAdd", addition, rpc_pb2.MemberAddResponse)
+    shutil.rmtree(member.data_dir)
+    member._command = [*member._command, "--initial-cluster-state=existing"]
+
+
+def upgrade(cluster, program, release):
+    program.unlink()
+    program.symlink_to(binary_of(release))
+    for member in cluster.members:
+        member.restart()
+    peers = [member._peer_endpoint for member in cluster.members]
+    wait_until(
+        lambda: all(read_release(p, of_cluster=True).line == release for p in peers),
+        "the cluster version",
+    )
+
+
+@pytest.mark.parametrize(
+    ("release", "setup"),
+    [
+        pytest.param(*pair, marks=() if pair in QUICK_SETUPS else pytest.mark.slow)
+        for pair in product(CURRENT, SETUPS)
+    ],
+)
+def test_probe_needs_a_quorum_and_commits_no_entry(tmp_path, release, setup):
+    with miniet.Cluster(
+        2, tmp_path, command=[binary_of(release)], **SETUPS[setup]
+    ) as cluster:
+        leader = cluster.leader
+        (member,) = (each for each in cluster.members if each is not leader)
+        read = partial(read_release, member._peer_endpoint, of_cluster=True)
+        wait_until(read, "the cluster version")
+        if setup in ("NOSPACE", "CORRUPT"):
+            raise_alarm(leader, setup)
+        if setup == "learner":
+            rejoin_as_learner(cluster, member)
+        member.restart()
+        committed = leader.client().status().raftIndex
+        assert all(is_ready(member) for _ in range(10))
+        assert leader.client().status().raftIndex == committed
+
+        leader.kill()
+        if release == "3.4" and setup in ("no-gateway", "learner"):
+            member.kill()  # the probe knows only whether it has had a leader
+            member.spawn()
+            wait_until(partial(read_release, member._peer_endpoint), "the startup")
+        assert not is_ready(member)
+        member.kill()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("releases", "flags", "panic"),
+    [
+        (("3.4", "3.5", "3.6"), [], ""),
+        (("3.5", "3.6", "3.7"), [], "unmarshal should never fail"),
+        (("3.5", "3.6", "3.7"), ["--snapshot-count=1"], ""),
+    ],
+)
+def test_two_rolling_upgrades_end_as_on_plain_etcds(tmp_path, releases, flags, panic):
+    first, second, third = releases
+    program = tmp_path / "etcd"
+    program.symlink_to(binary_of(first))
+    with miniet.Cluster(3, tmp_path, command=[str(program)], flags=flags) as cluster:
+        cluster.load({"key": "value"})
+        upgrade(cluster, program, second)
+        if panic:
+            with pytest.raises(miniet.StartError, match=panic):
+                upgrade(cluster, program, third)
+        else:
+            upgrade(cluster, program, third)
+            assert cluster.dump() == {"key": "value"}
+
+
+@pytest.mark.parametrize("release", CURRENT)
+@pytest.mark.parametrize(
+    ("flag", "reason"),
+    [
+        ("--no-such-flag", "flag provided but not defined: -no-such-flag"),
+        ("--heartbeat-interval=900", "should be at least as 5 times"),
+        ("--log-level=x", 'panic: .* "x"'),
+        ("--listen-metrics-urls=http://127.0.0.1:{port}", "address already in use"),
+    ],
+)
+def test_start_error_quotes_the_reason_for_the_exit(release, flag, reason):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        flags = [flag.format(port=taken.getsockname()[1])]
+        command = [binary_of(release)]
+        with pytest.raises(miniet.StartError, match=reason):
+            miniet.Cluster(1, command=command, flags=flags, has_gates=False).start()
 
 
 @pytest.mark.parametrize(
@@ -26,8 +155,7 @@ pytestmark = pytest.mark.etcd
 def test_member_serves_although_the_snapshot_includes_its_startup_proposal(
     release, settings
 ):
-    if not (binary := find_binary("etcd", release)):
-        pytest.skip(f"needs etcd {release}")
+    binary = binary_of(release)
     flags = ["--snapshot-count=100"]
     with miniet.Cluster(3, command=[binary], flags=flags, **settings) as cluster:
         follower = next(each for each in cluster.members if each is not cluster.leader)
