@@ -90,6 +90,8 @@ COMPILED_SUITES := \
 LAB_TESTS := $(wildcard tests/integration/embedded/test_lab*.py)
 
 ARGS ?=
+# Precedes the other steps of a target, so that ARGS=--help only prints the options.
+UNLESS_HELP := $(if $(filter -h --help,$(ARGS)),:)
 
 # Two installations into .venv must not overlap.
 .NOTPARALLEL:
@@ -158,13 +160,13 @@ protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
 
 oracle: $(INSTALLED)
-	@tests/conformance/api/install_etcd
-	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) $(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
 		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl tests/conformance/etcd \
 		tests/conformance/gateway tests/conformance/cluster/test_allowed_cn.py \
 		tests/conformance/cluster/test_admission.py tests/property/test_steps.py \
 		tests/conformance/test_edge_histories.py
-	@$(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
+	@$(UNLESS_HELP) $(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)
@@ -180,36 +182,36 @@ simulate: $(INSTALLED)
 	@$(BIN)/python -m tests.simulation --seconds 600 $(ARGS)
 
 watches: $(INSTALLED)
-	@tests/conformance/api/install_etcd 3.6.14
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd 3.6.14
 	@$(BIN)/python -m tests.conformance.watch_load $(ARGS)
 
 hostile: $(INSTALLED)
 	@$(BIN)/python -m tests.conformance.hostile $(ARGS)
-	@$(BIN)/python -m pytest -m slow tests/conformance/hostile
+	@$(UNLESS_HELP) $(BIN)/python -m pytest -m slow tests/conformance/hostile
 
 advice: $(INSTALLED)
-	@tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/integration/advice \
 		tests/conformance/commands/test_no_harm.py tests/conformance/client/test_reading_cost.py \
 		tests/integration/embedded/test_lab_command.py $(ARGS)
 
 incidents: $(INSTALLED)
-	@tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
 	@$(BIN)/python -m benchmarks.incidents $(ARGS)
 
 incidents-over-time: $(INSTALLED)
-	@tests/conformance/api/install_etcd
-	@tests/support/install_tools
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) tests/support/install_tools
 	@$(BIN)/python -m benchmarks.incidents.over_time $(ARGS)
 
 failures: $(INSTALLED)
-	@tests/conformance/api/install_etcd
-	@tests/support/install_tools
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) tests/support/install_tools
 	@$(BIN)/python -m pytest -m slow tests/integration/monitoring/test_failing_member.py \
 		tests/conformance/commands/test_view_failures.py $(ARGS)
 
 cluster: $(INSTALLED)
-	@tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.conformance.cluster $(ARGS)
 
 crash: $(INSTALLED)
@@ -232,11 +234,11 @@ embedded: $(INSTALLED)
 		$(addprefix tests/conformance/,client/test_unlike_miniet.py commands/test_trace_data.py) \
 		tests/unit/testing/test_check_cache.py \
 		tests/repository/docs/test_testing.py tests/repository/docs/test_compaction.py $(ARGS)
-	@$(BIN)/python -m pytest -o etcd_process=true tests/integration/embedded $(ARGS)
+	@$(UNLESS_HELP) $(BIN)/python -m pytest -o etcd_process=true tests/integration/embedded $(ARGS)
 
 clients: $(INSTALLED)
-	@$(BIN)/python -m tests.integration.clients.install
-	@tests/conformance/api/install_etcd
+	@$(UNLESS_HELP) $(BIN)/python -m tests.integration.clients.install
+	@$(UNLESS_HELP) tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.integration.clients $(ARGS)
 
 # A current pip installs twice as fast as the one that comes with Python 3.11. That one

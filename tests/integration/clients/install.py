@@ -1,10 +1,9 @@
 """Installs miniet beside each Python client, and runs a user's tests there.
 
-    python -m tests.integration.clients.install [NAME ...]
-
 `lowest` has no client; it pins miniet's dependencies to their lower bounds.
 """
 
+import argparse
 import re
 import shutil
 import subprocess
@@ -67,7 +66,13 @@ def check(name, wheel, directory):
     return ", ".join([*versions, summary.splitlines()[-1]])
 
 
-def main(names):
+def main() -> int | str:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.integration.clients.install", description=__doc__
+    )
+    choices = f"{', '.join(REQUIREMENTS)} (default: all)"
+    parser.add_argument("names", nargs="*", metavar="NAME", help=choices)
+    names = parser.parse_args().names
     if unknown := set(names) - REQUIREMENTS.keys():
         return f"unknown: {', '.join(unknown)}; choose from {', '.join(REQUIREMENTS)}"
     status = 0
@@ -87,4 +92,4 @@ def main(names):
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

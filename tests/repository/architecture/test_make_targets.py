@@ -1,4 +1,4 @@
-"""Every `slow` test is run by a make target.
+"""Every `slow` test is run by a make target, and each longer check has a `--help`.
 
 Collecting all tests takes half a minute, so this module searches their source instead.
 A target must therefore run all the slow tests of a file, whatever their other markers.
@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 from itertools import pairwise, product
 
 import pytest
@@ -71,6 +72,24 @@ def files_without_a_target(root):
 
 def test_every_slow_test_has_a_target():
     assert files_without_a_target(ROOT) == []
+
+
+@pytest.mark.extended
+def test_each_longer_check_only_prints_its_options_for_help():
+    listing = (ROOT / "Makefile").read_text("utf-8").partition("# Longer checks")[2]
+    targets = re.findall(r"(?m)^#   make ([a-z-]+)", listing)
+    script = subprocess.check_output(
+        ["make", "--dry-run", "--old-file=.venv/.installed", "ARGS=--help", *targets],
+        cwd=ROOT,
+        env={"PATH": os.environ["PATH"]},
+        text=True,
+    )
+    lines = script.replace("\\\n", " ").splitlines()
+    commands = [shlex.split(line) for line in lines if not line.startswith(":")]
+    assert [each[-1] for each in commands] == ["--help"] * len(targets)
+    for module in {each[2] for each in commands} - {"pytest"}:
+        command = [sys.executable, "-m", module, "--help"]
+        assert subprocess.check_output(command, cwd=ROOT).startswith(b"usage:")
 
 
 @pytest.mark.parametrize(
