@@ -238,7 +238,7 @@ class _Check:
             interference.check_leases()
             issue = found.issue or self._issue_in_state(found.history, model)
             if issue is None:
-                interference.check_first_compaction(model)
+                interference.check_first_compaction(found)
                 if subject.has_other_clients:
                     interference.check_writers(model)
         except ValueError as error:

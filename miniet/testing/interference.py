@@ -14,7 +14,9 @@ from typing import Never
 
 from miniet.releases import Release
 from miniet.testing.api import (
+    Compact,
     Grant,
+    HashKV,
     History,
     Put,
     Range,
@@ -26,7 +28,8 @@ from miniet.testing.api import (
 )
 from miniet.testing.generator import operations_of
 from miniet.testing.model import Model
-from miniet.testing.properties import Target
+from miniet.testing.properties import Target, Violation
+from miniet.testing.responses import describe
 from miniet.testing.targets import UNUSED_KEY
 
 _TTL_S_MIN = 1
@@ -115,17 +118,22 @@ class Interference:
         """Raise `ValueError` if a lease that the request depends on came or went."""
         self._check_leases(leases_used_by([self._history[self._completed_count]]))
 
-    def check_first_compaction(self, model: Model) -> None:
-        """Raise `ValueError` if the server has compacted, but `model` has not.
+    def check_first_compaction(self, found: Violation) -> None:
+        """Raise `ValueError` if something else has compacted at revision 0 or 1.
 
-        A compaction at revision 1 fails no ordinary read, so an earlier history or
-        `after` can leave one unnoticed.
+        That fails no ordinary read, so an earlier history or `after` can do it unseen.
         """
-        read = Range(UNUSED_KEY, revision=-1)  # only a txn checks a negative revision
-        if model.compact_revision >= 0:
-            return
-        if self._target.send(Txn(success=(read,))) is Reason.COMPACTED:
-            _reject_writer(_OVERCOMPACTED)
+        request, compacted = found.history[-1], self.model.compact_revision
+        is_rejected = found.actual == describe(Reason.COMPACTED)
+        if compacted < 0 and (is_rejected or not isinstance(request, Compact)):
+            read = Range(UNUSED_KEY, revision=-1)  # only a txn checks such a revision
+            if self._target.send(Txn(success=(read,))) is Reason.COMPACTED:
+                _reject_writer(_OVERCOMPACTED)
+        elif compacted == 0 and isinstance(request, Compact | HashKV):
+            # No read tells 0 from 1, so the response is the only evidence.
+            is_in_hash = found.actual[0].endswith("compact revision 1")
+            if is_in_hash or (is_rejected and request.revision == 1):
+                _reject_writer(_OVERCOMPACTED)
 
     def check_writers(self, model: Model) -> None:
         """Raise `ValueError` if the server has more writes or compactions."""

@@ -317,10 +317,18 @@ def test_leftover_lease_matters_only_if_the_history_uses_it(etcd):
     check_history([PUT, Grant(2)], etcd)
 
 
-def test_leftover_compaction_at_revision_1_is_named(member):
+@pytest.mark.parametrize("last", [HashKV(), Compact(1)], ids=repr)
+def test_leftover_compaction_at_revision_1_is_named(member, last):
     check_history([Compact(1)], member)
     with pytest.raises(ValueError, match="has compacted more than the history"):
-        check_history([PUT, HashKV()], member)
+        check_history([PUT, last], member)
+
+
+@pytest.mark.parametrize("last", [HashKV(2), Compact(1)], ids=repr)
+def test_compaction_at_1_by_after_is_named_after_one_at_0(member, last):
+    compact = once(0, lambda: client_of(member).compact(1))
+    with pytest.raises(ValueError, match="has compacted more than the history"):
+        check_history([Compact(0), PUT, last], member, after=compact)
 
 
 def test_reset_by_after_is_named(etcd):
