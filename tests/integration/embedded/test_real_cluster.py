@@ -123,6 +123,20 @@ def test_two_rolling_upgrades_end_as_on_plain_etcds(tmp_path, releases, flags, p
             assert cluster.dump() == {"key": "value"}
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_upgrades_from_34_to_36_fail_if_no_key_was_written(tmp_path):
+    """The members of 3.6 reject their peers as removed, also without miniet."""
+    program = tmp_path / "etcd"
+    program.symlink_to(binary_of("3.4"))
+    with miniet.Cluster(3, tmp_path, command=[str(program)]) as cluster:
+        upgrade(cluster, program, "3.5")
+        with pytest.raises(miniet.StartError):
+            upgrade(cluster, program, "3.6")
+        logs = (each.log_path.read_text() for each in cluster.members)
+        assert any("from removed member" in log or "was removed" in log for log in logs)
+
+
 @pytest.mark.parametrize("release", CURRENT)
 @pytest.mark.parametrize(
     ("flag", "reason"),
