@@ -61,6 +61,18 @@ def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
             assert refused.value.compact_revision == run.revision
 
 
+@effort(10)
+@given(ON_LMDB)
+@example(cases.ENDS_IN_A_DELETION)
+def test_store_counts_each_compaction_and_the_tombstones_that_it_keeps(case):
+    run = case.compacting().finished()
+    retained = retained_by_key(run.model, run.revision, run.store.keeps_deletes)
+    changes = (change for each in retained.values() for change in each)
+    kept = [c for c in changes if c.is_deletion and c.revision == run.revision]
+    assert run.store.kept_tombstone_count == len(kept)
+    assert run.store.compactions_total == len(run.model.compactions)
+
+
 @effort(50)
 @given(ON_LMDB)
 @example(cases.ENDS_IN_A_DELETION)
