@@ -1,4 +1,14 @@
-"""What to do about gRPC calls that stay open, for the doctor and the trace."""
+"""The gRPC calls that can stay open, and their remedies; for the doctor and trace."""
+
+OPEN_CALLS = {
+    "/etcdserverpb.Lease/LeaseKeepAlive": "LeaseKeepAlive",
+    "/etcdserverpb.Watch/Watch": "Watch",
+    "/grpc.health.v1.Health/Watch": "Health.Watch",
+    "/v3electionpb.Election/Campaign": "Campaign",
+    "/v3electionpb.Election/Observe": "Observe",
+    "/v3lockpb.Lock/Lock": "Lock",
+}
+"""The methods whose calls can stay open, and the short name of each."""
 
 _WAITS = (
     "These calls wait for a lock or an election, and etcd opens a watch for each. Find "

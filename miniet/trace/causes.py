@@ -9,8 +9,7 @@ from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.memory.open_calls import call_remedy
-from miniet.trace.counters import OPEN_CALLS
+from miniet.memory.open_calls import OPEN_CALLS, call_remedy
 from miniet.trace.etcd_growth import BY_VALUE, FROM_OLD_REVISION, Burst, Read
 from miniet.trace.key_rows import NOTICED_BYTES, Amounts, choose_names, divide
 from miniet.trace.key_table import labels

@@ -9,6 +9,7 @@ from miniet.common.units import KIB, counted, signed_size, size
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
+from miniet.memory.open_calls import OPEN_CALLS
 from miniet.memory.process import read_mapped_bytes
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.transport.clients import Clients
@@ -26,15 +27,6 @@ _RECORD_STEPS = {
     **dict.fromkeys(("connections", "watchers", "leases"), 32),
 }
 """These levels need a sample when they exceed the last such sample by this much."""
-OPEN_CALLS = {
-    "/etcdserverpb.Lease/LeaseKeepAlive": "LeaseKeepAlive",
-    "/etcdserverpb.Watch/Watch": "Watch",
-    "/grpc.health.v1.Health/Watch": "Health.Watch",
-    "/v3electionpb.Election/Campaign": "Campaign",
-    "/v3electionpb.Election/Observe": "Observe",
-    "/v3lockpb.Lock/Lock": "Lock",
-}
-"""The methods whose calls can stay open, and the name of each one's level."""
 
 
 class Counters:

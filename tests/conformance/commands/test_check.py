@@ -456,6 +456,7 @@ def nested(depth):
 
 DEFRAGMENT = {"type": "Defragment"}
 WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
+MANY_PUTS = [{"type": "Put", "key": str(number)} for number in range(4001)]
 
 
 @pytest.mark.parametrize(
@@ -480,12 +481,11 @@ WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
         (with_request({"type": "Grant", "lease_id": 1, "ttl_s": 1}), "at least 600"),
         (with_request(DEFRAGMENT | {"key": "a"}), "cannot have key='a'"),
         (with_request(WATCHER, times=2), "the same id"),
-        (with_request(WATCHER | {"count": 10**9}), "more than 1,000 requests"),
+        (with_request(WATCHER | {"count": 1001}), "more than 1,000 requests"),
+        (with_request(WATCHER | {"count": 10**9}), "OpenWatcher.count takes 0 to"),
         (with_request(DEFRAGMENT, times=1001), "more than 1,000 requests"),
         (
-            with_request(
-                {"type": "Txn", "success": [{"type": "Put", "key": "a"}] * 4001}
-            ),
+            with_request({"type": "Txn", "success": MANY_PUTS}),
             "more than 4,000 puts",
         ),
         (with_request(DEFRAGMENT, histories=101), "more than 100 counterexamples"),

@@ -9,9 +9,9 @@ import pytest
 
 import miniet
 from miniet.common.units import KIB
+from miniet.memory.open_calls import OPEN_CALLS
 from miniet.pb.rpc_pb2 import LeaseKeepAliveRequest, RangeRequest
 from miniet.pb.v3election_pb2 import CampaignRequest, LeaderRequest
-from miniet.trace.counters import OPEN_CALLS
 from tests.integration.memory.key_loads import table_of, value_of
 from tests.integration.memory.trace_clock import measured_peaks
 from tests.support.served import wait_until
