@@ -384,7 +384,8 @@ def mutations() -> list[Mutation]:
                 line = mutation.new.splitlines()[place.node.lineno - 1]
                 line = line.partition("#")[0].strip()
                 if line == "pass":
-                    line = f"without {source[place.node.lineno - 1].strip()}"
+                    removed = source[place.node.lineno - 1].partition("#")[0]
+                    line = f"without {removed.strip()}"
                 breaks = f"{name_at[place.node.lineno]}: {line}"
                 found.append(replace(mutation, breaks=breaks, tests=_TESTS))
     return found
