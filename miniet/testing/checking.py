@@ -249,7 +249,8 @@ class _Check:
     def _issue_in_state(self, played: History, model: Model) -> KnownIssue | None:
         """Return the known bug that explains the server's revision and key count.
 
-        Some bugs change the data at a restart, and are recognized only in a range.
+        Some of etcd's bugs change its data at a restart. `known_issue` cannot match
+        them in a wrong hash or watch, so send a range request and match its response.
         """
         count = Range(b"\0", b"\0", count_only=True)
         expected, actual = model.apply(count), self._subject.target.send(count)

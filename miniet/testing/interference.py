@@ -146,7 +146,8 @@ class Interference:
             )
 
     def _check_leases(self, used: set[int]) -> None:
-        # A lease with keys affects every later request, because its end deletes them.
+        # When a lease ends, the server deletes its keys and increments the revision.
+        # That changes the response even to a request that does not use the lease.
         with_keys = {pair.lease for pair in self.model.pairs(self.model.revision)}
         ended = (with_keys & self.model.leases.keys()) - self._present_leases()
         when = f"before history[{self._completed_count}]"
@@ -170,9 +171,10 @@ class Interference:
         return self._used and self._used & self._list_leases()
 
     def _revision(self, model: Model) -> int | Reason | None:
-        """Read at the model's oldest revision, and return the current revision.
+        """Return the server's current revision, by reading at the compact revision.
 
-        Return a `Reason` if the server lacks that revision, and None if the read fails.
+        The compact revision is that of `model`. If the server rejects it as compacted
+        or in the future, return that `Reason`. Return None for any other error.
         """
         oldest = max(model.compact_revision, 1)
         found = self._target.send(Range(UNUSED_KEY, revision=oldest, count_only=True))

@@ -153,7 +153,7 @@ class Causes:
         if method == "Watch":
             text += ", most of them without a watcher,"
             rows = _sizes(stream_count=count)
-        # A client with a stream or two on its connection has no leak.
+        # Up to two open calls per connection are normal; more suggest a leak.
         is_leak = count > 2 * self._result.highest["connections"]
         remedy = call_remedy(method) if is_leak else "A call is freed when it ends."
         return Cause(

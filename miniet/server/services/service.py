@@ -64,7 +64,7 @@ class Service:
     def _observe(
         self, request: TxnOp, result: OpResult, range_total: int, call: Call
     ) -> None:
-        """Show a result to the engine's observers, such as a trace."""
+        """Pass a request and its result to each observer, such as a memory trace."""
         for observer in self._engine.observers:
             observer.on_result(request, result, range_total, call)
 
