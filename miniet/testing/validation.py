@@ -36,7 +36,7 @@ from miniet.testing.api import (
 )
 from miniet.testing.properties import InvalidRequestError
 
-NESTING_MAX = 48
+NESTING_MAX = 49
 """How deeply txns may nest. Python's protobuf cannot parse a deeper response."""
 WATCHERS_MAX = 100_000
 """The largest `count` of an `OpenWatcher`."""

@@ -179,7 +179,7 @@ MISTAKES = [
         TypeError,
         ".failure[1].success[0]: Range.limit takes an integer, not '1'",
     ),
-    (nested(NESTING_MAX + 1), ValueError, ": txns are nested more than 48 deep"),
+    (nested(NESTING_MAX + 1), ValueError, ": txns are nested more than 49 deep"),
     (Txn(success=(Range(""),)), InvalidRequestError, ".success[0]: Range.key is empty"),
     (Put("a", "1", ignore_value=True), InvalidRequestError, ": Put.value must be"),
     (Put("a", lease=1, ignore_lease=True), InvalidRequestError, ": Put.lease must be"),
