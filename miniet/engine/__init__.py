@@ -57,7 +57,7 @@ from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
 from miniet.engine.statistics import EngineStatistics
 
-__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
+__path__ = PackagePath(__path__)  # so that old module paths work when compiled
 
 __all__ = [
     "VERSION",  # deprecated

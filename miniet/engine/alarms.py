@@ -21,12 +21,12 @@ class Alarms:
         self._backend = backend
         # Invariant: has the keys of the alarm bucket, in the order of activation.
         self._active: dict[tuple[int, int], None] = {}
-        # Invariant: the kinds in `_active`. Kept because every write checks two kinds.
+        # Invariant: the alarm types in `_active`. Cached, since each write checks them.
         self._kinds: frozenset[int] = frozenset()
         self.nospace_total = 0  # NOSPACE alarms raised since startup
 
     def restore(self) -> None:
-        """Load the alarms from the backend at start-up.
+        """Load the alarms from the backend at startup.
 
         Raises:
             DataError: a key in the bucket is not an alarm.
@@ -75,7 +75,7 @@ class Alarms:
         return [alarm for alarm in self._active if kind in (AlarmType.NONE, alarm[1])]
 
     def is_up(self, kind: AlarmType) -> bool:
-        """Say whether any member has an active alarm of this kind."""
+        """Return whether any member has an active alarm of this kind."""
         return kind in self._kinds
 
 

@@ -1,7 +1,7 @@
-"""The calls of etcd's service `Auth` that go through the log, reads included.
+"""The calls of etcd's `Auth` service. All go through the raft log, even the reads.
 
-Each row of `AUTH_CALLS` says how to read the message, and which method of `AuthStore`
-carries it out.
+Each row of `AUTH_CALLS` defines how to decode a request, and which method of
+`AuthStore` executes it.
 """
 
 import re
@@ -38,7 +38,7 @@ class AuthKind(IntEnum):
 
 @dataclass(slots=True)
 class AuthRequest:
-    """A call of the service `Auth`; `arguments` are those of the row's `run`."""
+    """A decoded call of the `Auth` service, with the arguments for `AuthCall.run`."""
 
     kind: AuthKind
     arguments: tuple[Any, ...] = ()
@@ -46,12 +46,12 @@ class AuthRequest:
 
 @dataclass(slots=True, frozen=True)
 class AuthCall:
-    """One row: `read` makes the arguments of `run` from the message."""
+    """How to execute a call: `read` decodes its message into arguments for `run`."""
 
     run: Callable[..., Any]
     read: Callable[[Any], tuple[Any, ...]] = lambda _: ()
     needs_root: bool = True
-    """Whether only users with the role `root` may do it."""
+    """Whether the call requires the `root` role."""
 
 
 def _permission(message: Any) -> Permission | None:
@@ -65,7 +65,7 @@ def _password(message: Any) -> bytes | str | None:
     """Return the bcrypt hash (bytes), else the plaintext (str); None if malformed."""
     if not message.hashedPassword:
         return str(message.password)
-    # Go's decoder is strict, except that it skips line breaks.
+    # Match Go's base64 decoder, which is strict except that it skips line breaks.
     encoded = message.hashedPassword.replace("\r", "").replace("\n", "")
     return a2b_base64(encoded) if _BASE64.fullmatch(encoded) else None
 
@@ -118,5 +118,4 @@ AUTH_CALLS: Final[Mapping[AuthKind, AuthCall]] = {
 
 
 def read_auth_request(kind: AuthKind, message: Any) -> AuthRequest:
-    """Convert the protobuf message of a call."""
     return AuthRequest(kind, AUTH_CALLS[kind].read(message))

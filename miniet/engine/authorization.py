@@ -1,10 +1,11 @@
-"""Which permissions a request needs; checked when it is read or applied.
+"""Checks the permissions of a request, when it is applied or served as a read.
 
 A txn needs the permissions of both branches, whichever will run.
 
-Older releases check less of a txn. A committed entry must have the same outcome on all
-members, so `check` follows the release. For those releases the server runs the full
-`check_operation` before it proposes a txn, so its own clients gain nothing.
+Older releases skip some checks within a txn. A committed entry must have the same
+outcome on all members, so `check` follows the release. For those releases the server
+runs the full `check_operation` before it proposes a txn, so its own clients cannot use
+the gap.
 
 Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go.
 """
@@ -25,7 +26,8 @@ from miniet.lease import Lessor
 from miniet.mvcc import RangeQuery
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
-# A constant, because making the union anew takes longer than the check of a put.
+# A constant, because building the union on each call would take longer than checking a
+# put.
 _KEYED: Final = (PutRequest, DeleteRangeRequest)
 _STRICT: Final = release_of(NEWEST_RELEASE)
 
@@ -46,7 +48,7 @@ class Authorization:
         self._lessor = lessor
 
     def check(self, identity: Identity | None, request: Request) -> None:
-        """Refuse a request from the log that its user may not make.
+        """Reject a committed request if its user lacks the permission.
 
         Requests that have no keys, such as compactions, were checked before they were
         proposed.
@@ -79,12 +81,13 @@ class Authorization:
                 self.check_operation(identity, op)
 
     def check_operation(self, identity: Identity | None, operation: TxnOp) -> None:
-        """Refuse an operation, or a txn with one, on keys without the permission."""
+        """Reject an operation or a txn that touches keys without permission."""
         access = self._access
         if isinstance(operation, PutRequest):
             access.check_write(identity, operation.key)
             if operation.lease:
-                # The user could otherwise not revoke the lease of the own key.
+                # Otherwise the user could attach a key to a lease that they may not
+                # revoke.
                 self.check_lease_writes(identity, operation.lease)
             if operation.prev_kv:
                 access.check_read(identity, operation.key)
@@ -98,17 +101,17 @@ class Authorization:
             self._check_txn(identity, operation, _STRICT)
 
     def check_read(self, identity: Identity | None, operation: TxnOp) -> None:
-        """Refuse a range or a txn that only reads; they do not go through the log."""
+        """Check a range or a read-only txn, which bypasses the raft log."""
         self.check_operation(identity, operation)
         self._access.check_present(identity)
 
     def check_lease_writes(self, identity: Identity | None, lease_id: int) -> None:
-        """Refuse if the user may not write all keys of a lease."""
+        """Require write permission for every key that is attached to a lease."""
         for key in self._keys_to_check(identity, lease_id):
             self._access.check_write(identity, key)
 
     def _keys_to_check(self, identity: Identity | None, lease_id: int) -> list[bytes]:
-        """Return the keys of a lease; none for `root`, who may have very many."""
+        """Return a lease's keys; none for `root`, which skips a possibly long check."""
         lease = self._lessor.lookup(lease_id)
         if lease is None or not lease.key_count or self._access.is_root(identity):
             return []

@@ -16,7 +16,7 @@ from miniet.mvcc import CompactedError, Store
 class Compactions:
     """Runs compactions in batches, and proposes automatic compactions.
 
-    Memory: an entry per physical compaction whose client waits for the end.
+    Memory: one entry per client that waits for a physical compaction.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class Compactions:
         self._waiting: deque[tuple[int, Answer, CompactionResult]] = deque()
 
     def answer_when_done(self, request_id: int, result: CompactionResult) -> None:
-        """Answer a physical compaction only when it is finished.
+        """Delay the response to a physical compaction until it has finished.
 
         There is no timeout: as in etcd, only the client's deadline counts.
         """
@@ -45,16 +45,17 @@ class Compactions:
         self._waiting.append((self._store.compact_revision, answer, result))
 
     def stop(self) -> None:
-        """Answer all waiting clients with an error, because the server stops."""
+        """Fail all waiting compaction requests, because the server is stopping."""
         while self._waiting:
             _, answer, _ = self._waiting.popleft()
             answer(StoppedError())
 
     def step(self) -> bool:
         """Run one step; return True if there is more to do."""
-        # The periodic commit runs on a thread; one per batch would block the loop.
+        # Leave commits to the periodic one, which runs on a thread. A commit per batch
+        # would block the event loop.
         is_more = self._store.step_compaction(self._batch_limit, commit=False)
-        # Do not wait for later compactions: new ones may keep arriving.
+        # Respond as each revision finishes, since new compactions may keep arriving.
         finished, waiting = self._store.finished_compact_revision, self._waiting
         while waiting and (waiting[0][0] <= finished or not is_more):
             self._backend.commit()

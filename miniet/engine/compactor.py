@@ -24,11 +24,11 @@ class Compactor(Protocol):
         ...
 
     def succeeded(self, revision: int) -> None:
-        """Note that the compaction was accepted, or had been done already."""
+        """Record that the compaction was accepted, or had already been done."""
         ...
 
     def record(self, current_revision: int) -> None:
-        """Note the current revision; call this before the clock jumps."""
+        """Sample the current revision; call this before the clock jumps."""
         ...
 
     def reset(self) -> None:
@@ -49,7 +49,8 @@ class PeriodicCompactor:
         self._interval_s = min(period_s, _HOUR_S)
         self._pause_s = self._interval_s / _SAMPLES_PER_INTERVAL
         self._period_s = period_s
-        # (expiry time, revision), oldest first. Only the first may have expired.
+        # (expiry time, revision) samples, oldest first. Only the first may have
+        # expired.
         self._revisions: deque[tuple[float, int]] = deque()
         self._last_s = self._wait_s = self._next_sample_s = 0.0
         self.reset()
@@ -71,7 +72,7 @@ class PeriodicCompactor:
         now_s = self._clock.monotonic_s()
         if now_s < self._next_sample_s:
             return None
-        # Also record revisions if not leader, so that a new leader has them already.
+        # Followers take samples too, so that a new leader already has them.
         self.record(current_revision)
         self._next_sample_s = now_s + self._pause_s
         if not is_leader or now_s - self._last_s < self._wait_s:

@@ -18,7 +18,7 @@ from miniet.raft import ConfChange, ConfChangeType, EntryType
 _ADDITIONS: Final = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
 
 CONF_CHANGE: Final = EntryType.CONF_CHANGE
-"""Compared with every applied entry; a global is found faster than an enum's member."""
+"""Compared with each applied entry's type. A global is faster than an enum lookup."""
 
 
 def addition_of_member(change_id: int, member: Member) -> ConfChange:
@@ -97,13 +97,13 @@ def _is_promotion(change: ConfChange) -> bool:
 
 
 def refused_change(change: ConfChange, membership: Membership) -> ConfChange:
-    """Return what raft must be told instead of a change that is not applied.
+    """Return the change to pass to raft in place of one that was rejected.
 
-    Raft must be told about every change; node id 0 means "no change".
+    Raft must see every change, so this is normally a no-op with node ID 0.
 
-    The log of an etcd 3.4 may have a change that the backend has already, because 3.4
-    saves members before the consistent index. Raft does not have that change yet. If
-    raft has it, it ignores it.
+    The exception is a change that the backend already contains, which is returned as it
+    is. An etcd 3.4 log can have such a change, because 3.4 saves members before the
+    consistent index. Raft still needs it, and ignores it if it has already applied it.
     """
     known = membership.get(change.node_id)
     if change.type == ConfChangeType.REMOVE_NODE:
@@ -115,11 +115,11 @@ def refused_change(change: ConfChange, membership: Membership) -> ConfChange:
 
 
 def replayed_change(change: ConfChange, membership: Membership) -> ConfChange:
-    """Return what raft must be told of a change from before the start.
+    """Return the change to pass to raft when an entry is replayed at startup.
 
-    The backend has its effect. A member that was to be added, and was neither there nor
-    removed at the start, was refused then. So was the addition of a voter that is a
-    learner now.
+    The backend already reflects the change, and so shows whether it was rejected. An
+    addition was rejected if its member is neither present nor removed, or if it added a
+    voter that is now a learner. A rejected change becomes a no-op with node ID 0.
     """
     known = membership.get(change.node_id)
     if known is None:

@@ -22,12 +22,12 @@ class EngineConfig:
     cluster_id: int = field(default_factory=required("cluster_id"))
     member: Member = field(default_factory=required("member"))
     founders: tuple[Member, ...] = ()
-    """The members that a new cluster begins with, and this is one of them; empty: this
-    member alone."""
+    """The initial members of a new cluster, including this one. Empty for a single
+    member."""
     pre_vote: bool = False
     learners_max: int = 1
     strict_reconfig_check: bool = True
-    """Whether to refuse membership changes that could cost the quorum."""
+    """Whether to reject membership changes that could lose quorum."""
     snapshot_count: int = 100_000
     memory_snapshot_count: int = 0
     """Number of entries after which a snapshot is taken in memory only; 0: never."""
@@ -45,15 +45,15 @@ class EngineConfig:
     watch_fragment_bytes: int = 2_097_152
     slow_apply_s: float = 0.1
     on_applied: OnApplied | None = None
-    """Called after each request of the log was applied or refused."""
+    """Called after each committed request is applied or rejected."""
     hash_password: Callable[[str], bytes] | None = None
     """Hashes the plaintext password in an entry that etcd 3.4 proposed."""
     quota_overhead_bytes: int = 0
-    """See `Quota`."""
+    """Bytes of the backend that do not count toward the quota; see `Quota`."""
     raises_cluster_version: bool = True
-    """Whether to upgrade a cluster that has an older version, when leading it."""
+    """Whether this member, as leader, upgrades an older cluster version."""
     log_bytes_max: int = 0
-    """Most bytes of entry data in the raft log; 0: no limit. See `LogSnapshots`."""
+    """Maximum bytes of entry data in the raft log, or 0; see `LogSnapshots`."""
 
 
 keep_old_names(globals())

@@ -36,7 +36,7 @@ class ConsistentIndex:
         self.term = 0
         """Term of the entry at `value`."""
         self.conf_state = ConfState()
-        """The members after that entry."""
+        """The membership after the entry at `value`."""
         self.is_between_steps = False
         """Whether an entry may be partly applied right now, which forbids a commit."""
         self._saved = 0
@@ -58,7 +58,7 @@ class ConsistentIndex:
         self._saved = self.value
 
     def check_log(self, snapshot_index: int, last_index: int) -> None:
-        """Refuse a log that does not fit the backend.
+        """Check that the raft log continues from the backend's consistent index.
 
         Args:
             snapshot_index: index of the snapshot after which the log begins.
@@ -85,7 +85,7 @@ class ConsistentIndex:
     def forbid_commits(self) -> None:
         """Make every further commit fail, because an entry was applied only in part.
 
-        The uncommitted changes must not become durable: the next start applies the
+        The uncommitted changes must not become durable: the next startup applies the
         whole entry again from the log.
         """
         self._backend.before_commit = _refuse_commit

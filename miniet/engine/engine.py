@@ -1,12 +1,12 @@
-"""`Engine`: one member, without network and without waiting for the disk.
+"""`Engine`: one member's state machine, which never waits for network or disk.
 
-The driver does this in a loop:
+The driver repeats this loop, in which one iteration is called a turn:
 
-1. Call `ready()`. It returns what to do, or None.
-2. Write the entries and the hard state to the log store. If `must_sync`, start to make
-   them durable; this may run in another thread.
-3. Meanwhile, call `apply()` for the committed entries, which also answers requests.
-   Wait for the write first if some of them are in it: at the start of a new cluster.
+1. Call `ready()`. It returns the pending work, or None.
+2. Write the entries and the hard state to the log store. If `must_sync`, start an
+   fsync, which may run in another thread.
+3. Meanwhile, call `apply()` for the committed entries, which also sends responses. If
+   that write contains some of them, as in a new cluster, wait for it first.
 4. When the log store is done, call `persisted()`. Then begin again.
 
 Requests that arrive in the meantime share the next write.
@@ -78,7 +78,7 @@ from miniet.raft import (
 
 
 class Engine:
-    """Takes proposals and reads; returns what to persist, and answers the requests.
+    """Accepts proposals and reads, returns entries to persist, and applies them.
 
     Args:
         raft_storage: empty for a new member, else filled from the log store.
@@ -120,10 +120,10 @@ class Engine:
         self._applier = state.applier
         self._consistent_index = state.consistent_index
         self._build_consensus(rng, compactor)
-        # Entries, a snapshot or maintenance that the state machine has not finished.
+        # The unfinished apply, snapshot installation or maintenance operation, if any.
         self._work: Work[None] | None = None
         self._applying_id: int | None = None
-        # The backend had the changes of all entries up to this index before the start.
+        # Entries up to this index were already in the backend at startup.
         self._replayed_index = 0
         self._applied_index = 0
         # Copied from the last Ready, so that reading them costs nothing.
@@ -183,7 +183,7 @@ class Engine:
     # ---- start and stop
 
     def bootstrap(self) -> None:
-        """Create the log of a new cluster; every founder creates the same."""
+        """Create the initial log of a new cluster, which is equal on all members."""
         members = self.config.founders or (self.config.member.founder(),)
         in_order = sorted(members, key=lambda member: member.member_id)
         self._raft.bootstrap([(each.member_id, each.to_json()) for each in in_order])
@@ -203,25 +203,26 @@ class Engine:
         self._consistent_index.check_log(
             self._applied_index, self._raft_storage.last_index()
         )
-        # So the first turn applies them all. Otherwise this member could send a
-        # database with changes of entries after the snapshot's index, and the receiver
-        # would apply these entries again.
+        # Mark the replayed entries as committed, so that the first turn applies them
+        # all. Otherwise this member could send a snapshot whose database is ahead of
+        # its index, and the receiver would apply some entries twice.
         self._raft.restore_commit(self._replayed_index)
 
     def campaign_soon(self) -> None:
         """Start an election as soon as the entries in the log are applied.
 
-        Only a single voter does so: it need not wait for a message of a leader.
+        This takes effect only on a cluster's sole voter, which has no leader to wait
+        for.
         """
         self._campaign_pending = True
 
     def advance_election(self) -> None:
-        """Let most of the election timeout pass, if there is no leader."""
+        """If no leader is known, skip all but two ticks of the election timeout."""
         for _ in range(0 if self.leader_id else self.config.election_ticks - 2):
             self._raft.tick()
 
     def stop(self) -> None:
-        """Answer all waiting requests with an error, and refuse all new requests."""
+        """Fail all waiting requests, and reject new ones."""
         self._proposals.stop()
         self._read_points.stop()
         self._leader_checks.stop()
@@ -252,19 +253,19 @@ class Engine:
 
     @property
     def is_serving(self) -> bool:
-        """Whether it has applied all from before its start, and published its name."""
+        """Whether the member has replayed its log and published its name."""
         return self._publication.is_done and (
             self.lessor.is_primary or not self._leadership.is_leader
         )
 
     @property
     def is_applying(self) -> bool:
-        """Whether `step_apply` has work; the backend may hold part of an entry."""
+        """Whether work is unfinished; the backend may then hold part of an entry."""
         return self._work is not None
 
     @property
     def is_expiring_leases(self) -> bool:
-        """Whether leases that `step_leases` found expired are yet to be revoked."""
+        """Whether expired leases are still waiting to be revoked."""
         return self._lease_expiry.is_busy
 
     @property
@@ -289,7 +290,7 @@ class Engine:
 
     @property
     def latest_leader_id(self) -> int:
-        """Like `leader_id`, but current even while a turn waits for the disk."""
+        """Like `leader_id`, but up to date even while a WAL write is in progress."""
         return self._raft.leader_id
 
     @property
@@ -306,10 +307,11 @@ class Engine:
     # ---- requests
 
     def check_quota(self, cost_bytes: int) -> None:
-        """Refuse a write that would exceed the quota; call this before other checks.
+        """Reject a write that would exceed the quota; call this before other checks.
 
         Raises:
-            NoSpaceError: it does not fit; the NOSPACE alarm is active, or proposed now.
+            NoSpaceError: the write does not fit. The NOSPACE alarm is proposed, unless
+                it is already active.
         """
         self._space.check(cost_bytes)
 
@@ -321,7 +323,7 @@ class Engine:
         request: Request | None = None,
         identity: Identity | None = None,
     ) -> None:
-        """Put a request into the log; `answer` is called once, with the result.
+        """Propose a request; `answer` is called once, with the result.
 
         Args:
             body: the encoded request message of the API; the caller has validated it.
@@ -335,17 +337,17 @@ class Engine:
             self._proposals.propose(kind, body, answer, request, identity)
 
     def propose_conf_change(self, change: ConfChange, answer: Answer) -> None:
-        """Put a membership change into the log; its id is one of `request_ids`."""
+        """Propose a membership change, whose ID must come from `request_ids`."""
         self._proposals.propose_conf_change(change, answer)
 
     def read(self, answer: ReadAnswer) -> None:
-        """Wait for a linearizable read point; then call `answer(None)`."""
+        """Call `answer(None)` once a linearizable read may be served."""
         self._read_points.add(answer)
 
     def renew(self, lease_id: int, answer: RenewAnswer) -> None:
         """Renew a lease; `answer` gets its TTL in seconds, or 0 if it does not exist.
 
-        If the lease has expired, the answer comes after its keys are deleted.
+        If the lease has expired, `answer` is called only after its keys are deleted.
         """
         self._renewals.renew(lease_id, answer)
 
@@ -353,7 +355,7 @@ class Engine:
         """Call `answer(None)` when a quorum has confirmed this member as its leader.
 
         By then, `committed_index` covers every entry that was committed anywhere before
-        this call. Unless it `serves_leases`, the answer is `NotPrimaryError`.
+        this call. If `serves_leases` is false, `answer` gets `NotPrimaryError`.
         """
         if not self.serves_leases:
             answer(NotPrimaryError())
@@ -370,7 +372,7 @@ class Engine:
     # ---- the driver's loop
 
     def ready(self) -> Ready | None:
-        """Return what to do now, or None; see the loop in the module's docstring."""
+        """Return raft's pending work, or None; see the module's docstring."""
         if self._lease_expiry.is_due:
             leads = self._raft.leader_id == self.config.member.member_id
             self._lease_expiry.propose(leads=leads)
@@ -407,7 +409,7 @@ class Engine:
         return ready
 
     def install(self, snapshot: Snapshot) -> None:
-        """Go on from a leader's snapshot; its database is the backend's file now.
+        """Load a leader's snapshot, whose database has replaced the backend's file.
 
         Call this before `apply` if a Ready has a snapshot. Requests whose entries the
         snapshot replaces time out.
@@ -437,7 +439,7 @@ class Engine:
         self.begin_exclusive(loading)
 
     def apply(self, ready: Ready) -> None:
-        """Apply the committed entries, and answer their requests and waiting reads.
+        """Apply the committed entries, and complete their requests and waiting reads.
 
         After an exception, restart the member: it cannot commit anything more.
         """
@@ -454,7 +456,7 @@ class Engine:
             self.step_commit()
 
     def begin_exclusive(self, steps: Steps[None]) -> None:
-        """Run the first step of work during which nothing else may change the state."""
+        """Start work in steps; nothing else may change the state until it ends."""
         if self._work is not None:
             raise InvariantError(
                 "cannot start an exclusive operation while another one is running"
@@ -493,7 +495,7 @@ class Engine:
             work.close()
 
     def persisted(self, ready: Ready) -> None:
-        """Note that the log store has written the entries and hard state of `ready`."""
+        """Record that the WAL has written the entries and hard state of `ready`."""
         self._raft_storage.append(ready.entries)
         self._raft.advance()
         if self._work is None:
@@ -526,7 +528,7 @@ class Engine:
             elif not entry.data:
                 yield from self._begin_term_steps(entry.term)
             elif is_new:
-                yield 1 + self.watch.take_cost()  # of the previous entry
+                yield 1 + self.watch.take_cost()  # pay for the previous entry's events
                 yield from self._apply_request(entry)
             self._applied_index = entry.index
             if is_new:
@@ -540,7 +542,7 @@ class Engine:
         """Start to serve when the empty entry that begins a leader's term is applied.
 
         All entries from earlier terms are applied then. Later empty entries are
-        ignored: raft writes them in place of refused membership changes.
+        ignored: raft writes them in place of rejected membership changes.
         """
         yield from self.lessor.stop_timers_steps()
         if not self.is_leader or term != self.term or self.lessor.is_primary:
@@ -595,13 +597,14 @@ class Engine:
     # ---- regular work; the driver calls each of these at its own interval
 
     def tick(self) -> None:
-        """Advance raft's clock by one heartbeat interval; answer timed-out requests."""
+        """Advance raft's clock by one heartbeat interval, and time out requests."""
         self._raft.tick()
         self._proposals.expire(self._applying_id)
         now_s = self._clock.monotonic_s()
         self._read_points.tick(now_s)
         self._leader_checks.tick(now_s)
-        if not self.serves_leases:  # with a hung disk, no Ready reports that
+        # A hung disk delays the Ready that would report this.
+        if not self.serves_leases:
             self._leader_checks.demoted()
             self._renewals.demoted()
 
@@ -610,7 +613,7 @@ class Engine:
         finish(self.lease_steps())
 
     def lease_steps(self) -> Steps[None]:
-        """Run `step_leases` in steps."""
+        """Do the work of `step_leases`, pausing so that other work can run."""
         yield from self._lease_expiry.collect_steps()
         checkpoints = self.lessor.take_checkpoints()
         if checkpoints:
@@ -621,7 +624,7 @@ class Engine:
         return self._compactions.step()
 
     def step_auto_compaction(self) -> None:
-        """Propose an automatic compaction if one is due; go on with a downgrade."""
+        """Propose an auto-compaction if one is due, and continue any downgrade."""
         self._compactions.step_automatic(is_leader=self.is_leader)
         if self.is_leader and not self.has_peers and self.versions.downgrade_target:
             self.step_versions(())
@@ -631,7 +634,7 @@ class Engine:
         self._publication.step()
 
     def step_versions(self, others: Collection[str]) -> None:
-        """Propose versions that fit all members; see `Publication.step_versions`."""
+        """Propose a cluster version that all members support; see `Publication`."""
         self._publication.step_versions(others)
 
     def step_commit(self) -> None:
@@ -667,21 +670,22 @@ class Engine:
         self._snapshots.enforce_limit()
 
     def snapshot_for(self, request: Message) -> Message:
-        """Return the `SNAP` message that answers raft's request for a member.
+        """Return the `SNAP` message that raft has requested for a follower.
 
-        It has the membership of now; the caller sends the backend's committed state of
-        this moment with it. The log keeps its entries until `report_snapshot`.
+        The message has the current membership, and the caller must send the backend's
+        current committed state with it. The log is not truncated past the snapshot
+        until `report_snapshot` is called.
         """
         kind, to, sender = MessageType.SNAP, request.to, request.sender
         self._snapshots.begin_sending(to, self._applied_index)
         return Message(kind, to, sender, request.term, snapshot=self._snapshot())
 
     def report_snapshot(self, member_id: int, *, is_sent: bool) -> None:
-        """Note how the sending of a snapshot ended."""
+        """Report whether a snapshot reached a follower."""
         self._snapshots.end_sending(member_id, is_sent=is_sent)
         self._raft.report_snapshot(member_id, is_sent=is_sent)
 
-    # ---- looking inside
+    # ---- inspection
 
     @property
     def unstable_entries(self) -> list[Entry]:
@@ -690,7 +694,7 @@ class Engine:
 
     @property
     def log_snapshots(self) -> LogSnapshots:
-        """The rules and the totals of the raft log's truncation; only read them."""
+        """The raft log's truncation rules and counters; do not modify them."""
         return self._snapshots
 
     @property
@@ -703,13 +707,13 @@ class Engine:
         return self._raft.status()
 
     def revision_of(self, index: int) -> int | None:
-        """Return the revision that an applied entry created; None: none, or unknown."""
+        """Return the revision that an applied entry created, if any and if known."""
         return self._entry_revisions.revision_of(
             index, self._applied_index, self.store.current_revision
         )
 
     def hand_over_proposals(self) -> None:
-        """Append the waiting proposals to the unstable log now, not in `ready`."""
+        """Append pending proposals to the unstable log without waiting for `ready`."""
         self._proposals.hand_over()
 
     @property
@@ -726,10 +730,11 @@ class Engine:
     # ---- memory-only servers
 
     def reset(self) -> None:
-        """Delete all data: the store is empty at revision 1, the membership stays.
+        """Delete all data but the membership, leaving an empty store at revision 1.
 
         Use this only without a log on disk, which would restore the data at the next
-        start, and without open watch streams, which would miss the repeated revisions.
+        startup, and without open watch streams, which would miss the repeated
+        revisions.
         """
         is_primary = self.lessor.is_primary
         self._state.reset()

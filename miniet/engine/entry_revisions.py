@@ -18,13 +18,13 @@ class EntryRevisions:
         self._known_after = 0
 
     def skip(self, index: int) -> None:
-        """Note that the entry at `index` created no revision."""
+        """Record that the entry at `index` created no revision."""
         if len(self._skipped) == _REMEMBERED:
             self._known_after = self._skipped.popleft()
         self._skipped.append(index + 0)  # a new int: the entry's belongs to raft
 
     def forget(self, index: int) -> None:
-        """Note that the revisions of the entries up to `index` are unknown."""
+        """Mark the revisions of all entries up to `index` as unknown."""
         self._skipped.clear()
         self._known_after = index
 

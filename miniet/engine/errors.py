@@ -1,12 +1,12 @@
-"""Errors with which the engine refuses a request; store and lessor have their own.
+"""Errors with which the engine rejects a request; mvcc and lease have their own.
 
-A refused request did not change the state, except as `NoSpaceError` and
-`RequestTimeoutError` say. The texts that clients see are in `server/rpc/rpc_errors.py`.
+A rejected request has not changed the state, except as described in `NoSpaceError` and
+`RequestTimeoutError`. The texts that clients see are in `server/rpc/rpc_errors.py`.
 """
 
 from miniet.errors import RequestError
 
-# The request is wrong: if it is sent again, it fails again.
+# Invalid requests, which fail again if they are retried.
 
 
 class EmptyKeyError(RequestError):
@@ -14,10 +14,10 @@ class EmptyKeyError(RequestError):
 
 
 class KeyNotFoundError(RequestError):
-    """The put keeps the value or lease of a key that does not exist. Send both.
+    """A put has `ignore_value` or `ignore_lease`, but its key does not exist.
 
-    As in etcd, this is also the error for a transaction operation without a request;
-    `key` is then empty.
+    Send the value and the lease instead. As in etcd, this is also the error for a
+    transaction operation without a request; `key` is then empty.
     """
 
     def __init__(self, key: bytes) -> None:
@@ -26,11 +26,11 @@ class KeyNotFoundError(RequestError):
 
 
 class ValueProvidedError(RequestError):
-    """The put has a value, but also asks to keep the old value. Leave one out."""
+    """A put has both a value and `ignore_value`. Omit one of them."""
 
 
 class LeaseProvidedError(RequestError):
-    """The put has a lease, but also asks to keep the old lease. Leave one out."""
+    """A put has both a lease and `ignore_lease`. Omit one of them."""
 
 
 class TooManyOperationsError(RequestError):
@@ -73,8 +73,7 @@ class RequestTooLargeError(RequestError):
         self.request_bytes_max = request_bytes_max
 
 
-# The member or the cluster cannot serve the request now: it may succeed later, or at
-# another member.
+# Temporary failures. The request may succeed later, or on another member.
 
 
 class NoSpaceError(RequestError):
@@ -85,7 +84,7 @@ class NoSpaceError(RequestError):
 
 
 class CorruptError(RequestError):
-    """The members' data differ. Writes are refused until the alarm is disarmed."""
+    """The members' data differ. Writes are rejected until the alarm is disarmed."""
 
 
 class TooManyRequestsError(RequestError):
@@ -116,7 +115,7 @@ class ConnectionLostTimeoutError(RequestTimeoutError):
 
 
 class LeaderChangedError(RequestError):
-    """The leader changed while it was asked for a read point. Retry."""
+    """The leader changed during a read index request. Retry."""
 
 
 class NoLeaderError(RequestError):
@@ -124,7 +123,7 @@ class NoLeaderError(RequestError):
 
 
 class NotLeaderError(RequestError):
-    """Only the leader can do this. Ask the leader, which `Status` names."""
+    """The request needs the leader. Send it to the member that `Status` names."""
 
 
 class StoppedError(RequestError):
@@ -136,11 +135,11 @@ class NotCapableError(RequestError):
 
 
 class NotSupportedForLearnerError(RequestError):
-    """A learner does not answer this call. Ask a voting member."""
+    """A learner does not serve this call. Send it to a voting member."""
 
 
 class VersionFormatError(RequestError):
-    """The target of the downgrade is no version. Send one as `3.5`."""
+    """The downgrade's target is not a valid version. Use a form such as `3.5`."""
 
     def __init__(self, version: str) -> None:
         super().__init__(f"{version!r} is not a valid version")
@@ -226,7 +225,7 @@ class UnhealthyError(RequestError):
 
 
 class BadLeaderTransfereeError(RequestError):
-    """The member cannot lead: it is unknown, or a learner. Choose a voting member."""
+    """The new leader is unknown, or is a learner. Choose a voting member."""
 
     def __init__(self, member_id: int) -> None:
         super().__init__(f"member {member_id:x} cannot become leader")

@@ -11,11 +11,12 @@ from miniet.lease import NotPrimaryError
 
 
 class LeaderChecks:
-    """Collects callers, and answers them when a quorum has confirmed the leader.
+    """Queues callbacks until a quorum has confirmed this member's leadership.
 
     A check is raft's ReadIndex request: one round of heartbeats, no log entry. All
-    callers of one turn share it. Unlike a linearizable read, it does not wait until the
-    read index is applied. A leader's regular heartbeats repeat a lost request.
+    callers since the last `Ready` share one check. Unlike a linearizable read, it does
+    not wait until the read index is applied. A leader's regular heartbeats repeat a
+    lost request.
 
     Memory: an entry per waiting caller.
     """
@@ -23,16 +24,16 @@ class LeaderChecks:
     def __init__(self, clock: Clock, timeout_s: float) -> None:
         self._clock = clock
         self._timeout_s = timeout_s
-        # (number, deadline, callback), in ascending order.
+        # (sequence number, deadline, callback) of each caller, oldest first.
         self._waiting: deque[tuple[int, float, ReadAnswer]] = deque()
-        # The number of the last caller that each request to raft covers.
+        # Maps a ReadIndex context to the sequence number of the last caller it covers.
         self._asked: dict[bytes, int] = {}
         self._added_total = 0
         self._stopped = False
         self.is_asking_due = False
 
     def add(self, answer: ReadAnswer) -> None:
-        """Add a caller, which waits for the next request to raft."""
+        """Queue a callback for the next ReadIndex request."""
         if self._stopped:
             answer(StoppedError())
             return
@@ -42,12 +43,12 @@ class LeaderChecks:
         self.is_asking_due = True
 
     def ask(self, context: bytes) -> None:
-        """Note that raft is asked, with `context`, for all callers so far."""
+        """Record that the ReadIndex request with `context` covers all callers."""
         self._asked[context] = self._added_total
         self.is_asking_due = False
 
     def confirm(self, context: bytes) -> None:
-        """Answer the callers that raft's response covers; ignore other contexts."""
+        """Notify the callers that a ReadIndex response covers, if there are any."""
         number = self._asked.pop(context, 0)
         while self._waiting and self._waiting[0][0] <= number:
             self._waiting.popleft()[2](None)

@@ -1,4 +1,4 @@
-"""`Leadership`: who leads, since when, and what that means for a request that waits."""
+"""`Leadership`: tracks the current leader, and chooses the error for a timeout."""
 
 from miniet.clock import Clock
 from miniet.engine.config import EngineConfig
@@ -13,11 +13,11 @@ from miniet.raft import NO_NODE, SoftState, StateType
 
 
 class Leadership:
-    """Follows the soft state of raft.
+    """Tracks raft's soft state.
 
-    leader_id: the leader; 0 = unknown.
-    is_leader: whether this member leads.
-    changes_total: how often this member got to know a new leader.
+    leader_id: the leader's member ID, or 0 if it is unknown.
+    is_leader: whether this member is the leader.
+    changes_total: the number of leader changes that this member has seen.
     """
 
     def __init__(
@@ -34,7 +34,7 @@ class Leadership:
         self._elected_s: float | None = None
 
     def update(self, state: SoftState) -> bool:
-        """Note a new state; return whether there is a new leader."""
+        """Record a new soft state, and return whether the leader is a new one."""
         is_new = state.lead not in (NO_NODE, self.leader_id)
         self.leader_id = state.lead
         leads = state.state == StateType.LEADER
@@ -45,7 +45,7 @@ class Leadership:
         return is_new
 
     def timeout_error(self, begun_s: float) -> RequestError:
-        """Return the error for a request that began then, and was not applied in time.
+        """Return the most specific timeout error for a request sent at `begun_s`.
 
         Source: etcd v3.6.14 server/etcdserver/server.go, parseProposeCtxErr.
         """

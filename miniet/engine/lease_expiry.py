@@ -31,21 +31,21 @@ class LeaseExpiry:
 
     @property
     def is_due(self) -> bool:
-        """Whether expired leases wait for a proposal."""
+        """Whether any expired lease still needs a revoke proposal."""
         return bool(self._waiting)
 
     @property
     def is_busy(self) -> bool:
-        """Whether expired leases wait for a proposal or for its result."""
+        """Whether any expired lease's revocation is not yet proposed or applied."""
         return bool(self._waiting or self._in_flight)
 
     def collect_steps(self) -> Steps[None]:
-        """Note which leases have expired; run this every 500 ms."""
+        """Queue the expired leases for revocation; run this every 500 ms."""
         expired = yield from self._lessor.take_expired_steps()
         self._waiting.extend(each for each in expired if each not in self.deferred)
 
     def end_deferral(self) -> None:
-        """Note the deferred leases that have expired, ahead of the lessor's retry."""
+        """Queue expired deferred leases now, without waiting for the lessor's retry."""
         for lease_id in sorted(self.deferred):
             left_s = self._lessor.expires_in_s(lease_id)
             if left_s is not None and left_s <= 0 and self._lessor.lookup(lease_id):
@@ -53,15 +53,15 @@ class LeaseExpiry:
         self.deferred.clear()
 
     def reset(self) -> None:
-        """Forget the leases that wait for a proposal."""
+        """Drop the expired leases whose revocation is not yet proposed."""
         self._waiting.clear()
 
     def propose(self, *, leads: bool) -> None:
         """Propose to revoke expired leases, just before raft gets the proposals.
 
         Args:
-            leads: whether this member still leads. A leader whose disk is slow learns
-                late that another one has taken over, which may have renewed the leases.
+            leads: whether this member is still the leader. With a slow disk it notices
+                a new leader late, and that leader may have renewed the leases.
         """
         if not leads:
             self._waiting.clear()
@@ -73,6 +73,6 @@ class LeaseExpiry:
     def _done(self, outcome: ApplyResult | RequestError) -> None:
         self._in_flight -= 1
         if not isinstance(outcome, LeaseRevokeResult | LeaseNotFoundError):
-            # The cause (a stop, a full log) would refuse the other revokes, too. The
-            # lessor returns these leases again later.
+            # The cause, such as a shutdown or a full log, would fail the other
+            # revocations too. The lessor returns these leases again later.
             self._waiting.clear()

@@ -46,7 +46,7 @@ class BackendLeaseStore:
                 ) from error
 
     def _records(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yield copies of all records; no cursor is open at a yield."""
+        """Yield copies of all records, with no cursor open across a yield."""
         start = b""
         while True:
             found = self._backend.batch_tx.range(

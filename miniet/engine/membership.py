@@ -83,16 +83,16 @@ class Membership:
     def __init__(self, backend: EngineBackend, cluster_id: int) -> None:
         self._backend = backend
         self.cluster_id = cluster_id
-        # Invariant: the two have the same members as the backend's buckets.
+        # Invariant: `_members` and `removed` match the backend's buckets.
         self._members: dict[int, Member] = {}
         self.removed: set[int] = set()
         """Ids of removed members; such an id is never used again."""
         self.cluster_version = ""
         self.changes_total = 0
-        """Changes so far, to tell cheaply that the members are others now."""
+        """Incremented on each membership change, so callers can detect one cheaply."""
 
     def restore(self) -> None:
-        """Load the members and the cluster version from the backend at start-up.
+        """Load the members and the cluster version from the backend at startup.
 
         Raises:
             DataError: a stored member or the version cannot be decoded.
@@ -156,7 +156,7 @@ class Membership:
             self.save(replace(known, is_learner=False))
 
     def promote(self, voter_ids: Iterable[int]) -> None:
-        """Record raft's voters as voters.
+        """Promote each learner that raft lists as a voter.
 
         etcd 3.5.1 to 3.5.19 do not store a promotion in the backend. A voter never
         becomes a learner again, so older configurations are safe to pass.
@@ -175,7 +175,6 @@ class Membership:
             self.save(replace(member, name=name, client_urls=tuple(client_urls)))
 
     def set_version(self, version: str) -> None:
-        """Set the cluster version."""
         self.cluster_version = version
         self._backend.batch_tx.put(
             CLUSTER_BUCKET, CLUSTER_VERSION_KEY, version.encode()

@@ -1,4 +1,4 @@
-"""`Peers`: what raft on this member and the other members say to each other."""
+"""`Peers`: the raft messages between this member and the other members."""
 
 from contextlib import suppress
 from typing import Final
@@ -15,14 +15,14 @@ from miniet.raft.log_slice import EntryId, LogSlice
 
 SNAPSHOT_REQUESTS_MAX: Final = 16
 _READY_SHARE: Final = 0.9
-"""A learner may vote when it has this share of the leader's log."""
+"""The fraction of the leader's log that a learner needs before it can be promoted."""
 
 
 class Peers:
     """Filters the messages to and from other members.
 
-    snapshot_requests: `SNAP` messages of raft. Each says that a member needs a
-        snapshot; the driver takes them and sends the present state.
+    snapshot_requests: raft's `SNAP` messages, one for each member that needs a
+        snapshot. The driver removes them, and sends the current state instead.
     """
 
     def __init__(self, raft: RawNode, membership: Membership, own_id: int) -> None:
@@ -32,7 +32,9 @@ class Peers:
         self.snapshot_requests: list[Message] = []
 
     def step(self, message: Message) -> None:
-        """Take a message of another member; ignore it if it cannot be meant.
+        """Pass a peer's message to raft, unless it is misaddressed or malformed.
+
+        Messages from removed members are ignored too.
 
         Raises:
             RaftInvariantError: the message contradicts what is committed here.
@@ -43,14 +45,14 @@ class Peers:
             before = EntryId(message.log_term, message.index)
             if not LogSlice(message.term, before, message.entries).is_valid():
                 return
-        # Answers of strangers, and proposals that come while nobody leads here.
+        # Ignore responses from unknown members, and proposals while there is no leader.
         with suppress(RequestError, ValueError):
             self._raft.step(message)
 
     def sort_out(self, messages: list[Message]) -> list[Message]:
-        """Return the messages to send now, and keep the requests for snapshots.
+        """Return the messages to send now, and set snapshot requests aside.
 
-        Of several `APP_RESP` the last is enough. Removed members get nothing.
+        Only the last `APP_RESP` is sent, and messages to removed members are dropped.
         """
         kept: list[Message] = []
         answered = False
@@ -72,19 +74,19 @@ class Peers:
         return kept
 
     def report_unreachable(self, member_id: int) -> None:
-        """Note that a message to a member was probably lost."""
+        """Report to raft that a message to a member was probably lost."""
         self._raft.report_unreachable(member_id)
 
     def match_index(self, member_id: int) -> int:
-        """Return the last index that a member has; 0 unless this member leads."""
+        """Return a member's last replicated index; 0 unless this member leads."""
         progress = self._raft.status().progress.get(member_id)
         return 0 if progress is None else progress.match
 
     def transfer_leader(self, member_id: int) -> None:
-        """Begin to hand over to a voter.
+        """Start to transfer leadership to a voter.
 
         Raises:
-            NotLeaderError: this member does not lead.
+            NotLeaderError: this member is not the leader.
             BadLeaderTransfereeError: the member is unknown, or a learner.
         """
         if self._raft.leader_id != self._own_id:
@@ -98,8 +100,8 @@ class Peers:
         """Check that a learner has nearly all of the log.
 
         Raises:
-            NotLeaderError: only the leader knows.
-            LearnerNotReadyError: it has not, or is unknown.
+            NotLeaderError: only the leader tracks the learner's progress.
+            LearnerNotReadyError: the learner is too far behind, or is unknown.
         """
         progress = self._raft.status().progress
         if self._own_id not in progress:  # a follower, or a leader that was removed

@@ -22,7 +22,7 @@ class EngineBackend(Backend, Protocol):
         ...
 
     def step_commit(self, now_s: float) -> bool:
-        """Commit if enough time or operations have passed; return whether it did."""
+        """Commit if the batch interval or limit is reached; return whether it did."""
         ...
 
     def reset(self) -> None:
@@ -31,22 +31,25 @@ class EngineBackend(Backend, Protocol):
 
 
 class RequestObserver(Protocol):
-    """Sees the requests of a member; it must change no state."""
+    """Receives callbacks for a member's requests, and must not change its state."""
 
     def on_apply(self, request: Request) -> None:
-        """A request of the raft log is about to be applied."""
+        """Called just before a committed request is applied."""
         ...
 
     def on_result(
         self, request: TxnOp, result: OpResult, range_total: int, call: object
     ) -> None:
-        """A request has its result; it arrived at this `range_total` of the store."""
+        """Called with a request's result.
+
+        `range_total` is the store's count of ranges when the request arrived.
+        """
         ...
 
     def on_events(
         self, stream: WatchStream, queued: QueuedEvents, size_bytes: int, call: object
     ) -> None:
-        """A watcher's response has been encoded, with this size."""
+        """Called after a watch response has been encoded into `size_bytes` bytes."""
         ...
 
 
@@ -54,8 +57,5 @@ class Connections(Protocol):
     """The connections to the other members."""
 
     def active_since_s(self, member_id: int) -> float | None:
-        """Return since when a member is connected, by the monotonic clock.
-
-        None: it is not connected now.
-        """
+        """Return the monotonic time at which a member connected; None if it is down."""
         ...

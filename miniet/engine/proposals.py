@@ -22,7 +22,7 @@ from miniet.errors import DataError, RequestError
 from miniet.raft import ConfChange, Entry, RawNode
 
 _Decoded = tuple[int, Request, Identity | None]
-"""Request id, request, user."""
+"""A decoded log entry: its request ID, the request, and the user who sent it."""
 
 
 @dataclass(slots=True)
@@ -56,13 +56,14 @@ class Proposals:
     """Passes requests to raft, and their results to the callers.
 
     Requests that arrive between two calls of `hand_over` go to raft as one batch. While
-    there is no leader, they wait. A follower's raft sends them to the leader; there is
-    no answer but the applied entry, so a request that is lost on the way times out.
+    there is no leader, they wait. A follower forwards them to the leader. Only the
+    applied entry confirms a request, so one that is lost on the way times out.
 
-    timeout_error: returns the error for a request that began at this time.
+    timeout_error: takes the start time of a request that timed out, and returns its
+        error.
 
-    Memory: per request in flight an entry in `Waiters` and the decoded request, with a
-        second copy of the key and value that are in the log.
+    Memory: for each request in flight, an entry in `Waiters` and the decoded request,
+    with a second copy of the key and value that are in the log.
     """
 
     def __init__(
@@ -82,11 +83,11 @@ class Proposals:
         self._access = access
         self._request_bytes_max = request_bytes_max
         self._waiters = Waiters(timeout_s, timeout_error)
-        # Not yet passed to raft.
+        # Proposals and membership changes that have not been passed to raft yet.
         self._batch: list[Proposal] = []
         self._conf_changes: list[ConfChange] = []
-        # By log index, for each decoded request that raft has accepted: the entry's
-        # term, and what `decode` returns for it.
+        # Maps the log index of each of this member's proposals to its term and decoded
+        # request, so that `decode` need not parse the entry.
         self._decoded: dict[int, tuple[int, _Decoded]] = {}
         self._stopped = False
         self.failed_total = 0
@@ -107,7 +108,7 @@ class Proposals:
         *,
         is_own: bool = False,
     ) -> None:
-        """Put a request into the log; see `Engine.propose`.
+        """Queue a request for raft; see `Engine.propose`.
 
         Args:
             is_own: this member created the request, so the size limit for clients'
@@ -156,7 +157,7 @@ class Proposals:
             for proposal in batch:
                 self.resolve(proposal.request_id, error)
             return
-        if not first_index:  # the leader gets the batch, and decides the indexes
+        if not first_index:  # on a follower, the leader assigns the indexes
             return
         term = self._raft.term
         for index, each in enumerate(batch, first_index):
@@ -175,7 +176,8 @@ class Proposals:
         own = self._decoded.pop(entry.index, None)
         if not self._decoded:
             self._decoded.clear()  # frees the table; see `Waiters.take`
-        if own is not None and own[0] == entry.term:  # not that of another leader
+        # A later leader may have replaced the entry.
+        if own is not None and own[0] == entry.term:
             return own[1]
         try:
             return decode(entry.data)
@@ -190,7 +192,7 @@ class Proposals:
         self._decoded.clear()
 
     def propose_own(self, request: OwnRequest, answer: Answer = ignore) -> None:
-        """Put a request into the log that this member created itself."""
+        """Propose a request that the member itself created, rather than a client."""
         kind, body = encode_body(request)
         identity = self._access.server_identity()
         self.propose(kind, body, answer, identity=identity, is_own=True)
@@ -202,10 +204,11 @@ class Proposals:
         *,
         in_v2_form: bool,
     ) -> None:
-        """Put a fact about the cluster into the log, in a form that all members read.
+        """Propose the cluster version or this member's name and client URLs.
 
         Args:
-            in_v2_form: write it as etcd 3.5 and older do; see `v2_requests`.
+            in_v2_form: encode it as etcd 3.5 and older do, so that they can read it;
+                see `v2_requests`.
         """
         if not in_v2_form:
             self.propose_own(request, answer)
@@ -218,7 +221,7 @@ class Proposals:
             self._waiters.add(request_id, answer, self._clock.monotonic_s())
 
     def propose_conf_change(self, change: ConfChange, answer: Answer) -> None:
-        """Put a membership change into the log; its id must be a request id."""
+        """Queue a membership change for raft; its ID must be a request ID."""
         if self._stopped:
             self.refuse(StoppedError(), answer)
         else:
@@ -226,7 +229,7 @@ class Proposals:
             self._waiters.add(change.id, answer, self._clock.monotonic_s())
 
     def refuse(self, error: RequestError, answer: Answer) -> None:
-        """Answer a request with an error, without putting it into the log."""
+        """Fail a request without proposing it."""
         self.failed_total += 1
         answer(error)
 
@@ -239,7 +242,7 @@ class Proposals:
         return self._waiters.take(request_id)
 
     def expire(self, applying_id: int | None = None) -> None:
-        """Answer the requests that have timed out, except the one being applied."""
+        """Fail the requests that have timed out, except the one being applied."""
         expired = self._waiters.expire(self._clock.monotonic_s(), applying_id)
         self.failed_total += expired
         if expired and not self._raft.leader_id:
@@ -250,7 +253,7 @@ class Proposals:
             ]
 
     def stop(self) -> None:
-        """Answer all waiting and all later requests with an error: the server stops."""
+        """Fail all waiting and later requests, because the server is stopping."""
         self._stopped = True
         self._batch.clear()
         self._conf_changes.clear()

@@ -1,7 +1,7 @@
-"""`Publication`: puts this member's name and the cluster's versions into the log.
+"""`Publication`: proposes this member's attributes and the cluster version.
 
-A member serves clients only then: its proposal was applied here, so it has applied all
-that was committed before its start.
+A member serves clients only after it has applied its own attributes. By then, it has
+also applied every entry that was committed before its startup.
 """
 
 from collections.abc import Collection
@@ -17,7 +17,7 @@ from miniet.errors import RequestError
 class Publication:
     """Proposes the attributes of this member until they are applied.
 
-    is_done: whether they were applied since the start.
+    is_done: whether they have been applied since startup.
     """
 
     def __init__(
@@ -35,9 +35,10 @@ class Publication:
         self.is_done = False
 
     def lead(self) -> None:
-        """Publish as leader whose term has begun: only what is not known yet.
+        """As a new leader, propose the attributes only if they have changed.
 
-        All entries from before the start are applied then.
+        No proposal is needed to catch up: a leader has applied all earlier entries when
+        its term begins.
         """
         own = self._member
         known = self._membership.get(own.member_id)
@@ -50,7 +51,7 @@ class Publication:
             self.step()
 
     def step(self) -> None:
-        """Propose the attributes, unless they are applied or on their way."""
+        """Propose this member's attributes, unless they are applied or in flight."""
         if self.is_done or self._is_proposed or self._versions.awaits_peers:
             return
         self._is_proposed = True
@@ -62,10 +63,10 @@ class Publication:
         )
 
     def step_versions(self, others: Collection[str]) -> None:
-        """Propose the versions that fit all members, as leader.
+        """As leader, propose any change of the cluster version or downgrade state.
 
         Args:
-            others: version of each other member; empty: it did not answer.
+            others: each other member's version; empty if it did not respond.
         """
         self._versions.hear(others)
         in_v2_form = self._versions.writes_v2_facts
@@ -78,8 +79,8 @@ class Publication:
     def replaced(self) -> None:
         """Propose again after a leader's snapshot.
 
-        The snapshot may have the entry of the first proposal, which then is never
-        applied here: it would time out after 7 s.
+        The snapshot may contain the first proposal's entry. This member would then
+        never apply that entry, and would wait 7 s for its timeout.
         """
         self._is_proposed = False
         self.step()

@@ -5,12 +5,13 @@ from miniet.raft import NO_LIMIT, EntryType, MemoryStorage
 
 
 class QueuedRevokes:
-    """Searches the log on demand, and each entry at most once."""
+    """Searches the raft log for revocations on demand, reading each entry once."""
 
     def __init__(self, log: MemoryStorage) -> None:
         self._log = log
         self._searched_index = 0
-        self._indexes: dict[int, int] = {}  # of the last revocation, by lease ID
+        # Maps a lease ID to the log index of its latest revocation.
+        self._indexes: dict[int, int] = {}
 
     def has(self, lease_id: int, applied_index: int, committed_index: int) -> bool:
         """Return whether an entry in (applied, committed] revokes the lease."""

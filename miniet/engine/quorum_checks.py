@@ -1,4 +1,4 @@
-"""`QuorumChecks`: refuses membership changes that could cost the cluster its quorum.
+"""`QuorumChecks`: rejects membership changes that could make the cluster lose quorum.
 
 A member is *started* when it has published its name, and *connected* when it was
 reachable for the last five seconds.
@@ -49,7 +49,7 @@ class QuorumChecks:
         """
         voters = self._membership.voters
         started = _started_count(voters)
-        # A single member may always get a second one, or it would stay alone.
+        # A one-member cluster is exempt, or it could never grow.
         is_first = started == len(voters) == 1
         if not is_learner and not is_first and started < _quorum(len(voters) + 1):
             raise NotEnoughStartedMembersError
@@ -91,12 +91,12 @@ class QuorumChecks:
             raise NotEnoughStartedMembersError
 
     def has_quorum_since(self, since_s: float) -> bool:
-        """Say whether a quorum of voters was connected all the time since then."""
+        """Return whether a quorum of voters has stayed connected since `since_s`."""
         voters = self._membership.voters
         return self._connected_count(voters, since_s) >= _quorum(len(voters))
 
     def is_connected_since(self, member_id: int, since_s: float) -> bool:
-        """Say whether a member was connected all the time since then."""
+        """Return whether a member has stayed connected since `since_s`."""
         active_s = self.connections.active_since_s(member_id)
         return active_s is not None and active_s <= since_s
 

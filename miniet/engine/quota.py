@@ -50,6 +50,6 @@ class Quota:
         self.quota_bytes = quota_bytes or DEFAULT_QUOTA_BYTES
 
     def allows(self, size_bytes: int, cost_bytes: int) -> bool:
-        """Say whether a write of `cost_bytes` fits into a file of `size_bytes`."""
+        """Return whether a write of `cost_bytes` fits into a file of `size_bytes`."""
         size_bytes = max(0, size_bytes - self._overhead_bytes)
         return self.quota_bytes < 0 or size_bytes + cost_bytes < self.quota_bytes

@@ -1,4 +1,4 @@
-"""`ReadPoints`: linearizable reads; many readers share one request to raft."""
+"""`ReadPoints`: linearizable reads. Concurrent reads share one read index request."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -11,14 +11,14 @@ ReadAnswer = Callable[[RequestError | None], None]
 """Called once: with None when the state may be read, or with an error."""
 
 ASK_AGAIN_S: Final = 0.5
-"""The request or its answer may be lost on the way: ask again after this time."""
+"""Seconds after which a read index request is repeated, in case it was lost."""
 
 
 class _Question:
-    """Readers that share a request to raft.
+    """The reads that share one read index request.
 
-    The times are those of the first tick afterwards, because no put or read should have
-    to read the clock for them.
+    `begun_s` and `asked_s` are set at the next tick, so that reads and puts do not have
+    to read the clock.
     """
 
     __slots__ = ("asked_s", "begun_s", "readers")
@@ -30,9 +30,9 @@ class _Question:
 
 
 class ReadPoints:
-    """Collects readers, and answers them when they may read the state.
+    """Queues linearizable reads until the state is recent enough to serve them.
 
-    A reader waits for three things: the next request to raft, raft's answer with the
+    A read waits for three things: the next read index request, raft's response with the
     read index, and the applied index to reach the read index.
     """
 
@@ -45,22 +45,22 @@ class ReadPoints:
         self._confirmed: list[tuple[int, list[ReadAnswer]]] = []
         self._stopped = False
         self.failed_total = 0
-        """Questions that got no answer in time."""
+        """The number of read index requests that timed out or lost their leader."""
 
     @property
     def is_asking_due(self) -> bool:
-        """Whether there are readers for whom raft must be asked, maybe again."""
+        """Whether a read index request must be sent or repeated."""
         return bool(self._waiting.readers or self._unanswered)
 
     def add(self, answer: ReadAnswer) -> None:
-        """Add a reader, which waits for the next read point."""
+        """Queue a read for the next read index request."""
         if self._stopped:
             answer(StoppedError())
         else:
             self._waiting.readers.append(answer)
 
     def ask(self, context: bytes) -> bytes:
-        """Return the context to ask raft with: this new one, or one to repeat.
+        """Return the next read index request's context: a retry's, or else `context`.
 
         A repeated request keeps its context, so that a late response to the first one
         still counts. Otherwise no read would succeed while round trips are slow.
@@ -72,13 +72,13 @@ class ReadPoints:
         return context
 
     def confirm(self, read_state: ReadState) -> None:
-        """Note raft's answer: the read index for the readers of one request."""
+        """Record the read index that raft returned for one request."""
         question = self._asked.pop(read_state.context, None)
         if question is not None:
             self._confirmed.append((read_state.index, question.readers))
 
     def release(self, applied_index: int) -> None:
-        """Answer the readers whose read index is applied."""
+        """Let the reads proceed whose read index has been applied."""
         if not self._confirmed:
             return
         ready = [
@@ -94,7 +94,7 @@ class ReadPoints:
                 answer(None)
 
     def tick(self, now_s: float) -> None:
-        """Answer readers that have waited too long; ask again for the others."""
+        """Time out old reads, and mark unanswered read index requests for a retry."""
         if self._waiting.readers and self._is_late(self._waiting, now_s):
             late, self._waiting = self._waiting, _Question([])
             self._fail([late], RequestTimeoutError)
@@ -119,7 +119,7 @@ class ReadPoints:
         return now_s - question.begun_s >= self._timeout_s
 
     def leader_changed(self) -> None:
-        """Refuse the readers for whom the former leader was asked."""
+        """Fail the reads whose read index was requested from the former leader."""
         questions = list(self._asked.values())
         self._asked, self._unanswered = {}, []
         self._fail(questions, LeaderChangedError)
@@ -133,7 +133,7 @@ class ReadPoints:
                 answer(error())
 
     def stop(self) -> None:
-        """Answer all readers with an error, because the server stops."""
+        """Fail all reads, because the server is stopping."""
         self._stopped = True
         confirmed = [_Question(readers) for _, readers in self._confirmed]
         questions = [self._waiting, *self._asked.values(), *confirmed]

@@ -1,4 +1,4 @@
-"""`Renewals`: renews leases, and answers late renewals once the lease is revoked."""
+"""`Renewals`: renews leases; renewing an expired one waits until it is revoked."""
 
 from collections.abc import Callable
 
@@ -54,29 +54,30 @@ class Renewals:
         try:
             answer(self._lessor.renew(lease_id))
         except LeaseExpiredError:
-            # Answer later: when the client gets the answer, the keys must be deleted.
+            # Respond only after the revocation, so that the client finds the keys
+            # deleted.
             self._waiting.setdefault(lease_id, []).append(answer)
 
     def revoked(self, lease_id: int) -> None:
-        """Answer the renewals that wait for this lease, if it no longer exists."""
+        """Return TTL 0 to the renewals that waited for this lease's revocation."""
         if self._lessor.lookup(lease_id) is None:
             for answer in self._waiting.pop(lease_id, ()):
                 answer(0)
 
     def demoted(self) -> None:
-        """Refuse the waiting renewals: the next leader renews or revokes the leases."""
+        """Fail the waiting renewals; the next leader renews or revokes their leases."""
         waiting, self._waiting = self._waiting, {}
         for answers in waiting.values():
             for answer in answers:
                 answer(NotPrimaryError())
 
     def reset(self) -> None:
-        """Answer all waiting renewals, because all leases are deleted."""
+        """Respond to all waiting renewals, because every lease has been deleted."""
         for lease_id in list(self._waiting):
             self.revoked(lease_id)
 
     def stop(self) -> None:
-        """Answer all waiting renewals with an error, because the server stops."""
+        """Fail all waiting renewals, because the server is stopping."""
         self._stopped = True
         waiting, self._waiting = self._waiting, {}
         for answers in waiting.values():

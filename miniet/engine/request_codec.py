@@ -1,4 +1,4 @@
-"""How requests are encoded in log entries, and decoded from there and from clients.
+"""Encodes requests as raft entries, and decodes entries and clients' requests.
 
 The data of a log entry is etcd's `InternalRaftRequest`: the client's request message
 under its field number, and a header with the request id. The bytes of the request stay
@@ -56,8 +56,8 @@ _HEADER_TAG: Final = varint(100 << 3 | 2)
 _KEY_TAG: Final = 1 << 3 | LENGTH_DELIMITED
 _VALUE_TAG: Final = 2 << 3 | LENGTH_DELIMITED
 _VIEWED_BYTES_MIN: Final = 4096
-"""A value of this size or more stays in the message: copying it would take longer than
-to make a view."""
+"""Values of at least this size are not copied out of the request, because a memoryview
+is then faster."""
 
 
 def encode(
@@ -123,7 +123,7 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
 
 
 def revoked_lease(data: bytes) -> int | None:
-    """Return the ID of the lease that an entry revokes; decode no other entry."""
+    """Return the ID of the lease that an entry revokes; None for other entries."""
     if not data.startswith(_TAGS[RequestKind.LEASE_REVOKE]):
         return None
     request = decode(data)[1]
@@ -137,8 +137,8 @@ def _identity(header: raft_internal_pb2.RequestHeader) -> Identity | None:
 def _parse_field_by_field(data: bytes) -> raft_internal_pb2.InternalRaftRequest | None:
     """Parse each field of an entry separately; return None if one is invalid.
 
-    In its entry, a request is one level deeper than the client sent it. So any request
-    that just met protobuf's recursion limit exceeds it there.
+    An entry nests the client's request one level deeper. A request that was exactly at
+    protobuf's recursion limit therefore cannot be parsed as part of the whole entry.
     """
     message = raft_internal_pb2.InternalRaftRequest()
     try:
@@ -257,7 +257,7 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
         InvalidSortOptionError: the sort order or the sort target does not exist.
     """
     key = message.key
-    if key and len(message.ListFields()) == 1:  # reading 12 defaults takes longer
+    if key and len(message.ListFields()) == 1:  # skip reading 12 default fields
         return RangeQuery(key)
     order = _SORT_ORDERS.get(message.sort_order)
     target = _SORT_TARGETS.get(message.sort_target)
@@ -329,9 +329,8 @@ _OPERATIONS: Final[dict[str, Callable[[Any], TxnOp]]] = {
 }
 
 
-# Type of a request -> (kind, message -> request, request -> fields of its message).
-# Only requests that this member itself proposes have the last function. The most
-# frequent kind is first.
+# Maps a request class to its kind, its decoder and its encoder. Only requests that a
+# member creates itself have an encoder. The most frequent kind is first.
 _CODECS: Final[dict[type, tuple[RequestKind, Callable[[Any], Request], Any]]] = {
     PutRequest: (RequestKind.PUT, put_request, None),
     TxnRequest: (RequestKind.TXN, txn_request, None),

@@ -8,7 +8,7 @@ _SUFFIX_MASK: Final = (1 << _SUFFIX_BITS) - 1
 
 
 class RequestIds:
-    """64-bit ids: 16 bits of the member id, then a counter that starts at the time.
+    """64-bit ids: 16 bits of the member id, followed by a 48-bit counter.
 
     The counter starts at the Unix time in milliseconds x 256. After a restart, ids can
     repeat only if the member has used more than 256,000 ids per second on average.
@@ -27,7 +27,7 @@ class RequestIds:
     def next_lease_id(self, is_taken: Callable[[int], object]) -> int:
         """Return the next id that is a positive int64 and not used by a lease.
 
-        An id can be in use if the wall clock was set back; etcd then refuses the grant.
+        An id can be in use if the wall clock was set back; etcd then rejects the grant.
         """
         while True:
             lease_id = self.next() & (1 << 63) - 1

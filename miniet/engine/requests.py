@@ -74,7 +74,7 @@ class CompareResult(IntEnum):
 
 
 class CompareTarget(IntEnum):
-    """The field of a pair that is compared; an unknown number compares as equal."""
+    """The field that is compared; an unknown number compares as equal."""
 
     VERSION = 0
     CREATE = 1
@@ -85,7 +85,7 @@ class CompareTarget(IntEnum):
 
 @dataclass(slots=True)
 class Compare:
-    """One condition of a txn, which every pair in [key, range_end) must meet.
+    """One condition of a txn, which every key in [key, range_end) must meet.
 
     `operand` is bytes for target VALUE and an int for all other targets. It is 0 or
     empty if the client set no operand, or that of another target.
@@ -109,7 +109,7 @@ class TxnRequest:
 
 @dataclass(slots=True)
 class EmptyOp:
-    """An operation without a request; always refused."""
+    """A txn operation that contains no request; it is always rejected."""
 
 
 TxnOp = PutRequest | DeleteRangeRequest | RangeQuery | TxnRequest | EmptyOp
@@ -195,7 +195,7 @@ class MemberAttributesSetRequest:
 
 @dataclass(slots=True)
 class V2Request:
-    """Change user data in the v2 store of an old etcd; miniet does not have that store.
+    """A write to an old etcd's v2 store, which miniet does not implement.
 
     Such requests are only found in the log of an etcd.
     """

@@ -1,6 +1,6 @@
 """Results of applied requests, before they are converted to etcd's messages.
 
-`revision` is the revision for the header of the response. Pairs are encoded
+`revision` is the revision for the header of the response. Key-value pairs are encoded
 `mvccpb.KeyValue`s, as they are stored.
 """
 
@@ -13,7 +13,7 @@ from miniet.mvcc import RangeResult
 
 @dataclass(slots=True)
 class PutResult:
-    """Result of a put; `prev_kv` is the previous pair, if requested and existing."""
+    """Result of a put; `prev_kv` is the old key-value pair, if any and requested."""
 
     revision: int
     prev_kv: bytes | None
@@ -25,7 +25,7 @@ class PutResult:
 
 @dataclass(slots=True)
 class DeleteRangeResult:
-    """Number of deleted keys, and their previous pairs if requested."""
+    """The number of deleted keys, and their old key-value pairs if requested."""
 
     revision: int
     deleted: int
@@ -46,7 +46,7 @@ OpResult = PutResult | DeleteRangeResult | RangeResult | TxnResult
 
 @dataclass(slots=True)
 class CompactionResult:
-    """The compaction is accepted; if it is physical, it is answered when finished."""
+    """An accepted compaction. The response to a physical one waits until it ends."""
 
     revision: int
     is_physical: bool = False
@@ -77,7 +77,7 @@ class AlarmResult:
 
 @dataclass(slots=True)
 class AuthResult:
-    """What the method of `AuthStore` returned for a call of the service `Auth`."""
+    """The return value of the `AuthStore` method that executed an `Auth` call."""
 
     revision: int
     value: Any

@@ -1,4 +1,4 @@
-"""`Space`: refuses writes and activates the alarm when the space quota is reached."""
+"""`Space`: rejects writes and raises the alarm when the space quota is reached."""
 
 from miniet.engine.alarms import Alarms
 from miniet.engine.errors import NoSpaceError
@@ -27,16 +27,16 @@ class Space:
         self._member_id = member_id
 
     def check(self, cost_bytes: int) -> None:
-        """Refuse a write that would exceed the quota; see `Engine.check_quota`."""
+        """Reject a write that would exceed the quota; see `Engine.check_quota`."""
         if cost_bytes and not self._quota.allows(self._backend.size_bytes, cost_bytes):
             # Propose the alarm only once: a full disk should not get a log entry for
-            # each refused write.
+            # each rejected write.
             if not self._alarms.is_up(AlarmType.NOSPACE):
                 self._raise_alarm(ignore)
             raise NoSpaceError
 
     def answer(self, request_id: int, error: NoSpaceError) -> None:
-        """Answer after the alarm is active, so that the next write is refused."""
+        """Fail a request only once the alarm is active, so the next write fails too."""
         if self._alarms.is_up(AlarmType.NOSPACE):
             self._proposals.resolve(request_id, error)
         else:

@@ -1,6 +1,6 @@
-"""`State`: everything that the log decides, over one backend.
+"""`State`: the replicated state of a member, stored in one backend.
 
-Only applied entries change it, and a snapshot of the leader, which replaces it.
+Only applied entries change it, and a leader's snapshot replaces it.
 """
 
 from random import Random
@@ -24,7 +24,7 @@ from miniet.watch import WatchableStore
 
 
 class State:
-    """Keys, leases, watchers, users, alarms, members; and `applier`, to change them.
+    """The keys, leases, watchers, users, alarms and members, and their `applier`.
 
     Args: see `Engine`.
     """
@@ -114,7 +114,7 @@ class State:
         self.auth.restore()
 
     def replaced(self) -> Steps[None]:
-        """Load the data of another member, whose file is now the backend's.
+        """Reload the state after a leader's snapshot has replaced the backend's file.
 
         Watchers resume after the last revision that they received.
 

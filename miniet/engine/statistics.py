@@ -25,8 +25,8 @@ class EngineStatistics:
     proposals_failed_total: int
     """Requests that never reached the log, or timed out."""
     leader_changes_total: int
-    """How often this member got to know a leader after it had none."""
+    """The number of leader changes that this member has seen."""
     slow_applies_total: int
     """Requests that took longer to apply than the configured limit."""
     quota_bytes: int
-    """The space quota; negative = no limit."""
+    """The space quota; a negative value means no limit."""

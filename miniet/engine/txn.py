@@ -53,7 +53,7 @@ class Branch:
 
 
 def is_read_only(request: TxnRequest) -> bool:
-    """Say whether a txn has only ranges, so that it needs no log entry."""
+    """Return whether a txn has only ranges, so that it needs no log entry."""
     for operation in (*request.success, *request.failure):
         if not isinstance(operation, RangeQuery):
             return False
@@ -61,7 +61,7 @@ def is_read_only(request: TxnRequest) -> bool:
 
 
 def is_serializable(request: TxnRequest) -> bool:
-    """Say whether a read-only txn may be answered at once from local state."""
+    """Return whether a read-only txn may be served without a read index."""
     return all(
         operation.serializable
         for operation in (*request.success, *request.failure)
@@ -75,10 +75,10 @@ def execute(
     """Execute a txn. If this raises an error, nothing was written.
 
     Args:
-        release: decides which error is raised if several operations are refused.
+        release: decides which error is raised if several operations are invalid.
     Raises:
-        KeyNotFoundError, LeaseNotFoundError: a put in a chosen branch is refused.
-        CompactedError, FutureRevisionError: a range in a chosen branch is refused.
+        KeyNotFoundError, LeaseNotFoundError: a put in a chosen branch fails.
+        CompactedError, FutureRevisionError: a range in a chosen branch fails.
     """
     return finish(execute_steps(request, store, lessor, release, store.read()))
 
@@ -86,10 +86,13 @@ def execute(
 def execute_steps(
     request: TxnRequest, store: Store, lessor: Lessor, release: Release, view: ReadTxn
 ) -> Steps[TxnResult]:
-    """Run `execute` in steps; `view` reads the state before the txn."""
+    """Execute a txn, pausing so that other work can run; see `execute`.
+
+    `view` reads the state from before the txn.
+    """
     compares = request.compare
     if len(compares) == 1 and not compares[0].range_end:
-        # Most txns create or update one key if it is unchanged. They need no steps.
+        # Fast path: most txns compare one key and put one key, which needs no pauses.
         succeeded = _holds_for_key(view, compares[0])
         operations = request.success if succeeded else request.failure
         if len(operations) == 1 and isinstance(only := operations[0], PutRequest):
@@ -111,7 +114,7 @@ def execute_steps(
     with store.write() as txn:
         result = yield from _run(txn, branch)
         yield from txn.prepare_end_steps()
-    # Only known after the txn: if it changed nothing, there is no new revision.
+    # Set this last, because a txn that changed nothing creates no new revision.
     result.revision = store.current_revision
     return result
 
@@ -199,7 +202,10 @@ def _holds_for_key(view: ReadTxn, compare: Compare) -> bool:
 
 
 def _fields_of(kvs: Sequence[bytes | memoryview], compare: Compare) -> list[Any]:
-    """Return the compared field of each pair; without pairs, a number counts as 0."""
+    """Return the compared field of each key-value pair.
+
+    A missing key has lease 0, and no value.
+    """
     pairs, target = map(KeyValue.decode, kvs), compare.target
     if target == CompareTarget.VALUE:
         # A key that does not exist has no value, not even an empty one.
@@ -218,12 +224,12 @@ class _Checks:
         self._view = view
         self._lessor = lessor
         self._lease_first = lease_first
-        # First keys of earlier deletes without an end. Other deletes cannot cover a key
-        # that the txn puts, because such a txn was refused before.
+        # The start keys of earlier open-ended deletes. Validation has already rejected
+        # a txn in which any other delete covers a put.
         self._deleted_from: list[bytes] = []
 
     def run(self, branch: Branch, *, puts: bool = False, ranges: bool = False) -> None:
-        """Refuse operations that would fail after those before them have run."""
+        """Reject each operation that would fail once the earlier ones have run."""
         for operation in branch.operations:
             if isinstance(operation, Branch):
                 self.run(operation, puts=puts, ranges=ranges)
@@ -241,7 +247,7 @@ class _Checks:
         _check_put(self._view, request, self._lessor, self._lease_first)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and any(key <= request.key for key in self._deleted_from):
-            # etcd accepts such a put, finds no pair whose value to keep, and panics.
+            # etcd accepts such a put, finds no value or lease to keep, and panics.
             raise KeyNotFoundError(request.key)
 
     def _check_revision(self, revision: int) -> None:
@@ -262,7 +268,7 @@ def _check_put(
 
 
 def check_lease(lease: int, lessor: Lessor) -> None:
-    """Refuse a lease that does not exist; 0 means no lease.
+    """Reject a lease that does not exist; 0 means no lease.
 
     Raises:
         LeaseNotFoundError.
@@ -272,10 +278,10 @@ def check_lease(lease: int, lessor: Lessor) -> None:
 
 
 def check_put_applies(view: ReadTxn, request: PutRequest, lessor: Lessor) -> None:
-    """Refuse a put that needs a key or a lease that does not exist.
+    """Reject a put that needs a key or a lease that does not exist.
 
-    Even the lease to keep may not exist: in data from another server, a key can have a
-    lease that is deleted.
+    With `ignore_lease`, the key's current lease is checked too. Data from another
+    server can contain a key whose lease was deleted.
 
     Raises:
         KeyNotFoundError, LeaseNotFoundError.
@@ -321,14 +327,14 @@ def _run(txn: ReadTxn, branch: Branch) -> Steps[TxnResult]:
 def _range_steps(txn: ReadTxn, query: RangeQuery) -> Steps[RangeResult]:
     result = txn.range(query) if query.is_get else (yield from txn.range_steps(query))
     if result.has_views:
-        # Copy the pairs: other writes may happen before the response is sent.
+        # Copy the values out of the backend, which may change before they are sent.
         result.own()
         yield cost(0, sum(map(len, result.kvs)))
     return result
 
 
 def put(txn: WriteTxn, request: PutRequest) -> PutResult:
-    """Write one key; call `check_put_applies` before."""
+    """Write one key; call `check_put_applies` first."""
     value: bytes | memoryview = request.value
     lease = request.lease
     prev_kv = None
@@ -345,7 +351,7 @@ def put(txn: WriteTxn, request: PutRequest) -> PutResult:
 def delete_range_steps(
     txn: WriteTxn, request: DeleteRangeRequest
 ) -> Steps[DeleteRangeResult]:
-    """Delete a range of keys; read the previous pairs first if they are requested."""
+    """Delete a range of keys, first reading their old values if requested."""
     prev_kvs: Sequence[bytes | memoryview] = []
     if request.prev_kv:
         query = RangeQuery(key=request.key, range_end=request.range_end)

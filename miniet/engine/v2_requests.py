@@ -1,15 +1,15 @@
-"""Two facts about the cluster, as etcd 3.5 and older write them into the log.
+"""Raft entries for member attributes and the cluster version, as of etcd 3.5.
 
-They are requests to the v2 store. Such an entry is the bare request, without an
-`InternalRaftRequest` around it:
+etcd 3.5 and older write them as requests to the v2 store. Such an entry is the bare
+request, without an `InternalRaftRequest` around it:
 
     PUT /0/members/<member id>/attributes   {"name":"a","clientURLs":["http://..."]}
     PUT /0/version                          3.5.0
 
 All other v2 requests change data of v2 clients.
 
-etcd 3.4 ends at an entry in the new form, and 3.7 at one in this form, both again at
-every restart. So the form depends on the version of the cluster.
+etcd 3.4 panics on an entry in the newer form, and 3.7 on one in this form. Both panic
+again at every restart. So the form depends on the version of the cluster.
 """
 
 import json
@@ -31,14 +31,14 @@ _ATTRIBUTES: Final = re.compile(r"/0/members/([0-9a-f]{1,16})/attributes")
 
 
 def is_v2_request(data: bytes) -> bool:
-    """Say whether the data of an entry is a v2 request, if it does not parse."""
+    """Return whether an entry that does not parse as a v3 request is a v2 request."""
     return data.startswith(_ID_TAG)
 
 
 def encode_v2_request(
     request_id: int, request: ClusterVersionSetRequest | MemberAttributesSetRequest
 ) -> bytes:
-    """Encode the data of an entry in the old form."""
+    """Encode a request as the data of a raft entry in the v2 format."""
     if isinstance(request, ClusterVersionSetRequest):
         path, value = "/0/version", request.version
     else:

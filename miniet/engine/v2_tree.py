@@ -1,7 +1,7 @@
 """The members in a raft snapshot, as the tree of etcd's v2 store.
 
-etcd 3.6 takes a snapshot every 101 entries, but members change seldom: their part of
-the text is kept, and only the index is new.
+etcd 3.6 takes a snapshot every 101 entries, but members rarely change. Their JSON is
+therefore cached, and only the index is encoded each time.
 
 Source: etcd v3.4.9 etcdserver/api/membership, etcdserver/api/v2store.
 """
@@ -38,7 +38,7 @@ _AROUND: Final = go_json(
 
 
 def encode_members(membership: Membership, applied_index: int) -> bytes:
-    """Encode the members, and the index at which they were these."""
+    """Encode the membership and the applied index as a raft snapshot's data."""
     members, removed = tuple(membership.members), tuple(sorted(membership.removed))
     root = _root(members, removed, membership.cluster_version)
     return f'{{"Root":{root},"CurrentIndex":{applied_index},{_AROUND[1:]}'.encode()

@@ -20,7 +20,7 @@ from miniet.mvcc import RangeQuery
 
 
 def check_put(request: PutRequest) -> None:
-    """Refuse a put without a key, or with contradicting options, as etcd does."""
+    """Reject a put without a key, or with contradicting options, as etcd does."""
     if not request.key:
         raise EmptyKeyError
     if request.ignore_value and request.value:
@@ -30,7 +30,7 @@ def check_put(request: PutRequest) -> None:
 
 
 def check_range(request: RangeQuery | DeleteRangeRequest) -> None:
-    """Refuse a range or delete without a key, as etcd does."""
+    """Reject a range or delete without a key, as etcd does."""
     if not request.key:
         raise EmptyKeyError
 
@@ -72,14 +72,15 @@ def _check_operations(request: TxnRequest, operations_max: int) -> None:
 class _Deletes:
     """The keys that a list of operations deletes.
 
-    As in etcd, a `range_end` of one zero byte counts as an empty range here. So a
-    delete of all keys from a key on never overlaps with a put.
+    As in etcd, a `range_end` of one zero byte counts as an empty range here. So an
+    open-ended delete (`--from-key`) never conflicts with a put.
 
     Cost: O(log n) to look up a key; nested txns can have 100,000 puts and deletes.
     """
 
     def __init__(self) -> None:
-        # Invariant: both ascend, and no interval [start, end) touches another.
+        # Invariant: both lists are sorted, and no interval [start, end) touches
+        # another.
         self._starts: list[bytes] = []
         self._ends: list[bytes] = []
 
@@ -104,7 +105,7 @@ class _Deletes:
 
 
 def _check_overlaps(operations: Sequence[TxnOp]) -> tuple[set[bytes], _Deletes]:
-    """Refuse a branch that writes the same key twice.
+    """Reject a branch that writes the same key twice.
 
     Returns:
         (keys put, intervals deleted) of these operations and all nested ones.

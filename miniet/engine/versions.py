@@ -1,10 +1,10 @@
-"""`Versions`: of the cluster and its storage, and a downgrade that is under way.
+"""`Versions`: the cluster version, the storage version and the downgrade state.
 
-    cluster version    what all members speak: `3.6.0`; the leader sets it
+    cluster version    what all members support: `3.6.0`; the leader sets it
     storage version    the layout of the backend, from 3.6 on; follows the cluster's
 
 A downgrade lowers both by one minor release, so that members of the older release can
-open the data. It ends when the leader is of that release.
+open the data. It ends when the leader runs that release.
 
 Older releases reject data whose cluster version was raised, so a leader raises an
 existing version only with `may_raise`, or to undo a canceled downgrade.
@@ -49,11 +49,11 @@ from miniet.releases import Release, release_of
 logger = logging.getLogger(__name__)
 
 _PARTS: Final = (2, 3)
-"""Numbers in the version of a downgrade: `3.5` or `3.5.0`."""
+"""The valid numbers of parts in a downgrade's target: `3.5` or `3.5.0`."""
 
 
 UNKNOWN_VERSION: Final = "3.0.0"
-"""Cluster version as long as not all members have told theirs."""
+"""The cluster version until all members have reported their own versions."""
 
 
 class DowngradeAction(IntEnum):
@@ -65,7 +65,7 @@ class DowngradeAction(IntEnum):
 
 
 def check_cluster_version(known: str, release: Release) -> None:
-    """Refuse the data of a newer release.
+    """Reject data whose cluster version is newer than this release.
 
     Args:
         known: cluster version in the data; empty if it has none.
@@ -111,9 +111,9 @@ def check_peer_version(version: str, release: Release) -> None:
 
 
 class Versions:
-    """Knows the versions, and which of them the leader must change.
+    """Tracks the cluster's versions, and computes the changes that a leader proposes.
 
-    downgrade_target: version to which the cluster is downgraded; empty: none.
+    downgrade_target: the target version of a downgrade in progress, or empty.
     """
 
     def __init__(
@@ -136,7 +136,7 @@ class Versions:
         self._expects_peers = True
 
     def hear(self, versions: Iterable[str]) -> None:
-        """Note the server and cluster versions that other members report."""
+        """Record the server and cluster versions that other members report."""
         self._expects_peers = False
         for version in versions:
             with suppress(ValueError):  # no response, or no cluster version yet
@@ -194,7 +194,7 @@ class Versions:
 
     @property
     def writes_v2_facts(self) -> bool:
-        """Whether every member can read names and versions only in the old form."""
+        """Whether member attributes and the cluster version must use the v2 format."""
         return self.oldest.writes_v2_facts
 
     @property
@@ -211,7 +211,7 @@ class Versions:
         """Yield the requests that correct the versions; only the leader proposes them.
 
         Args:
-            others: version of each other member; empty: it did not answer.
+            others: each other member's version; empty if it did not respond.
         """
         target = self.downgrade_target
         if target == self._release.cluster_version:
@@ -221,7 +221,7 @@ class Versions:
             yield ClusterVersionSetRequest(wanted)
 
     def _common_version(self, others: Collection[str]) -> str:
-        """Return the cluster version that fits all members; empty: as it is.
+        """Return the version that all members support, or "" to keep the current one.
 
         Source: etcd v3.6.14 server/etcdserver/version/monitor.go; older releases in
         server/etcdserver/server.go, monitorVersions.

@@ -12,7 +12,7 @@ Answer = Callable[[ApplyResult | RequestError], None]
 
 
 def ignore(outcome: ApplyResult | RequestError) -> None:
-    """Do nothing; the callback for requests whose result nobody needs."""
+    """Do nothing; this is the callback for requests whose result is not needed."""
 
 
 class Waiters:
@@ -32,10 +32,10 @@ class Waiters:
         ),
     ) -> None:
         self._timeout_s = timeout_s
-        # Returns the error for a request that began at this time and was not answered.
+        # Takes the start time of a request that timed out, and returns its error.
         self._timeout_error = timeout_error
         self._answers: dict[int, Answer] = {}
-        # Invariant: deadlines ascend; ids already answered are skipped.
+        # Invariant: sorted by deadline. Completed requests may remain, and are skipped.
         self._deadlines: deque[tuple[float, int]] = deque()
 
     def __len__(self) -> int:
@@ -67,7 +67,7 @@ class Waiters:
         return answer
 
     def expire(self, now_s: float, applying_id: int | None = None) -> int:
-        """Answer all requests that have timed out; return their number.
+        """Fail all requests that have timed out, and return their number.
 
         Such a request may still be applied later.
 
@@ -90,7 +90,7 @@ class Waiters:
         return expired
 
     def stop(self) -> None:
-        """Answer all waiting requests with an error, because the server stops."""
+        """Fail all waiting requests, because the server is stopping."""
         answers, self._answers = self._answers, {}
         self._deadlines.clear()
         for answer in answers.values():
