@@ -215,7 +215,7 @@ def check_request(method: str, request: object) -> None:
     expected = REQUEST_NAMES.get(method.removeprefix("/etcdserverpb."))
     if isinstance(request, Message):
         fits = request.DESCRIPTOR.name == expected
-    else:  # an object that encodes itself may stand in for any message
+    else:  # any object that can serialize itself is accepted
         fits = hasattr(request, "SerializeToString") and not isinstance(request, type)
     if expected and not fits:
         given = type(request).__name__

@@ -18,8 +18,8 @@ _BACKOFF_S_MAX = 10.0
 _OPTIONS: list[tuple[str, Any]] = [
     ("grpc.max_send_message_length", -1),
     ("grpc.max_receive_message_length", -1),
-    # Without this option channels to the same address share a connection, but a load
-    # must open exactly the number of connections that it names.
+    # By default, channels to the same address share a connection. A load generator must
+    # open exactly the number of connections that it was asked for.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
 ]
@@ -46,7 +46,7 @@ def open_channel(
         trusted, name = _shown_certificate(endpoint, credentials)
         options = [*options, ("grpc.ssl_target_name_override", name)]
     else:
-        # gRPC has its own list of authorities. Use the system's, as the pages do.
+        # gRPC has its own CA certificates. Use the system's, as HTTP requests do.
         path = credentials.cacert or ssl.get_default_verify_paths().cafile
         trusted = Path(path).read_bytes() if path else None
         if endpoint.path:
@@ -82,8 +82,8 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
     context = credentials.tls() if endpoint.is_tls else _any_certificate()
     try:
         with _connect(endpoint, context) as connection:
-            # A server that wants a client certificate says so only after the handshake,
-            # or it just closes the connection.
+            # A server that requires a client certificate reports this only after the
+            # handshake, or just closes the connection.
             if endpoint.is_tls and not connection.recv(1) and not credentials.cert:
                 return _certificate_wanted(endpoint)
     except ssl.SSLCertVerificationError as error:
@@ -119,7 +119,6 @@ def _certificate_wanted(endpoint: Endpoint) -> str:
 
 
 def _connect(endpoint: Endpoint, context: ssl.SSLContext) -> ssl.SSLSocket:
-    """Open a TLS connection for a probe."""
     return cast(ssl.SSLSocket, connect(endpoint, context))
 
 

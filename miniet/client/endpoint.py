@@ -94,5 +94,5 @@ def without_userinfo(text: str) -> str:
 
 
 def has_scheme(text: str) -> bool:
-    """Tell whether an endpoint names its transport."""
+    """Return whether an endpoint has a scheme, such as `http://` or `unix:`."""
     return "://" in text or bool(_UNIX.fullmatch(text))

@@ -37,7 +37,7 @@ class CompactedError(ClientError):
 
 def error_of(message: str, code: str) -> ClientError:
     """Return the error for a gRPC status; `message` ends with the server's text."""
-    # A future revision has the same code.
+    # The error for a future revision has the same code, so check the text too.
     if code == "OUT_OF_RANGE" and message.endswith("revision has been compacted"):
         return CompactedError(0, message)
     return ClientError(message, code)

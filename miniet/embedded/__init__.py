@@ -4,7 +4,7 @@
 
     AsyncServer ──is a──► server.Node
         ├── faults             delays, errors, outages, holds and recordings
-        ├── time_travel        runs what is due after the clock jumps
+        ├── time_travel        runs the timers that expire in a clock jump
         ├── data               load, dump, save and restore
         ├── security           generated certificates, initial users
         └── budget             a limit on a block's memory; traces are in `miniet.trace`

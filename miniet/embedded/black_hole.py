@@ -32,9 +32,9 @@ class BlackHole:
 
 
 class _Gap:
-    """Stands in for a client's transport: it reads nothing, and keeps what is written.
+    """Replaces a client's transport: it pauses reading, and buffers all writes.
 
-    Replacing the transport costs connections nothing while there is no black hole.
+    This way, connections need no extra checks while there is no black hole.
     """
 
     def __init__(self, client: Any) -> None:
@@ -51,7 +51,7 @@ class _Gap:
         return getattr(self._transport, name)
 
     def get_extra_info(self, name: str) -> Any:
-        # Hide the socket: shutting it down would bypass the gap.
+        # Hide the socket, so that a caller cannot shut it down during the black hole.
         return None if name == "socket" else self._transport.get_extra_info(name)
 
     def write(self, data: bytes) -> None:
@@ -73,7 +73,7 @@ class _Gap:
         return self._is_closing or self._transport.is_closing()
 
     def bridge(self, clients: Clients) -> None:
-        """Return the transport to its client, and carry out what was held back."""
+        """Restore the client's transport, and perform the delayed writes and close."""
         transport = self._client._transport = self._transport
         if transport.is_closing():
             return

@@ -70,7 +70,11 @@ class Budget:
         return Counts.of(self._member.statistics(), connection_count=0)
 
     def _tally(self) -> PrefixTally:
-        """Group the new data by prefix; the log and the database each forget some."""
+        """Group the new data by key prefix.
+
+        This reads both the raft log and the backend, because truncation or compaction
+        may have removed a write from either.
+        """
         tally, log = PrefixTally(), self._member.engine.raft_storage
         first = max(log.first_index(), self._before.raft_last_index + 1)
         end = log.last_index() + 1

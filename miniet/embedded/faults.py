@@ -48,10 +48,11 @@ _POLL_S = 0.001
 
 
 class Faults:
-    """The active faults. They may overlap, and each may outlive `clear`.
+    """The active faults. They may overlap, and a fault's block may end after `clear`.
 
-    Calls are intercepted from the first fault that needs it; until then, they pay
-    nothing. Lasting streams always are, because a later fault may select a request.
+    Calls are intercepted only once a fault needs it, so they have no overhead until
+    then. Long-lived streams are always intercepted, because a later fault may select
+    one of their requests.
     """
 
     def __init__(
@@ -67,9 +68,9 @@ class Faults:
         self._clients = clients
         self._intercepted: set[str] = set()
         self._held: list[AsyncHeldCalls] = []
-        # For each failure, its calls, and whether they run first.
+        # Maps each failure to its selector, and to whether a call runs before it fails.
         self._failures: dict[Failure, tuple[Selector, bool]] = {}
-        # Each delay's calls and seconds, by a future that is done when it is lifted.
+        # Maps a future, which is done when a delay ends, to its selector and seconds.
         self._delays: dict[asyncio.Future[None], tuple[Selector, float]] = {}
         self._outages: set[object] = set()
         self._silences: set[object] = set()
@@ -174,7 +175,7 @@ class Faults:
         *,
         is_applied: bool = False,
     ) -> AsyncIterator[Failure]:
-        """Fail the calls that are selected, instead of running them or after."""
+        """Fail the selected calls, either instead of running them or afterwards."""
         method = selector.method
         if is_applied and method and not calls_of(self._calls, method).is_unary:
             raise ValueError(
@@ -195,7 +196,7 @@ class Faults:
 
     @asynccontextmanager
     async def holding_catch_up(self) -> AsyncIterator[None]:
-        """Create watchers of past revisions, but send them no events."""
+        """Let watchers start at past revisions, but withhold their past events."""
         self._driver.may_catch_up.clear()
         try:
             yield
@@ -261,7 +262,7 @@ class Faults:
             await applied
 
     def _intercept(self, names: Collection[str] | None = None) -> None:
-        """Put the faults in the way of these methods; by default, of all."""
+        """Wrap the handlers of these methods, or of all, so that faults apply."""
         for path, calls in self._calls.items():
             name = name_of(path)
             if path not in self._intercepted and (names is None or name in names):
@@ -278,14 +279,14 @@ class Faults:
         run = partial(method.handler, caller, request)
         if not self._selects_calls:
             return await run()
-        # The parser of Put returns the original bytes beside its own form.
+        # A put arrives as a tuple whose first item is the serialized request.
         if isinstance(request, tuple):
             request = method.request_type.FromString(request[0])
         with closing(Turn(caller)) as turn:
             await self._hold(name, request, turn)
             await self._delay(lambda each: each.selects(name, request), turn)
             if method.is_endless:
-                turn.close()  # it may wait for a call that was held after it
+                turn.close()  # it may wait for a later held call, so do not block it
             await self._fail(name, lambda each: each.selects(name, request), run)
             return await run()
 
@@ -313,7 +314,7 @@ class Faults:
         await self._fail(name, lambda each: each.selects(name, request))
 
     async def _hold(self, name: str, request: Any, turn: Turn) -> None:
-        """Wait for each hold that takes a call, oldest first."""
+        """Wait until each hold that selects this call has released it, oldest first."""
         clear_count = self._clear_count
         for held, arrival in [(each, each.note(name, request)) for each in self._held]:
             await held.admit(arrival, name, request, turn)

@@ -8,8 +8,8 @@ from contextlib import suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 UNNAMED = ""
-"""Stands for requests that do not say which member sends them: questions about the
-version, and lease renewals that a follower forwards."""
+"""The sender of requests that do not identify their member: version queries, and lease
+renewals that a follower forwards."""
 _FROM = re.compile(rb"^X-PeerURLs: *(\S+?)\r$", re.MULTILINE | re.IGNORECASE)
 _CHUNK_BYTES = 1 << 18
 
@@ -91,7 +91,7 @@ class ClientGate:
         return self._proxy.server_address[1]
 
     def set_faults(self, is_refusing: bool, is_silent: bool) -> None:
-        """Drop all connections, now and as they come; or hold all traffic back."""
+        """Set whether to drop current and new connections, and to hold back traffic."""
         self._is_refusing = is_refusing
         if is_refusing:
             self.drop()
@@ -101,7 +101,7 @@ class ClientGate:
             self._is_passing.set()
 
     def drop(self) -> None:
-        """Drop the open connections, with what is held back for them."""
+        """Drop the open connections, and discard the data that is held back."""
         for connection in list(self._open):
             with suppress(OSError):
                 connection.shutdown(socket.SHUT_RDWR)
@@ -152,16 +152,16 @@ def _join(
 def forward(
     source: socket.socket, target: socket.socket, passing: threading.Event | None = None
 ) -> None:
-    """Send on what arrives, until the source ends or one of the two is closed.
+    """Copy data from `source` to `target`, until EOF or until a socket is closed.
 
     Args:
-        passing: data and the end of the data wait while this is not set.
+        passing: while this event is not set, data and EOF are held back.
     """
     with suppress(OSError):
         while True:
             try:
                 data = source.recv(_CHUNK_BYTES)
-            except ConnectionResetError:  # the other side must learn of it, too
+            except ConnectionResetError:  # forward the reset as EOF
                 data = b""
             if passing is not None:
                 passing.wait()

@@ -8,7 +8,7 @@ from miniet.embedded.own_clients import OwnClients
 
 
 class GateFaults:
-    """The active faults of one `ClientGate`. They may overlap, and outlive `clear`.
+    """The active faults of one `ClientGate`. They may overlap, and end after `clear`.
 
     member_port: the port behind the gate, which no fault affects.
     clients: the built-in clients that connect through the gate.

@@ -22,7 +22,7 @@ from miniet.server.errors import NotRunningError, StartError
 
 
 class Gates:
-    """The process with the gates."""
+    """The child process that runs the proxies (gates) in front of members' ports."""
 
     def __init__(
         self,
@@ -34,7 +34,8 @@ class Gates:
         """Forward each advertised port to the port that its member listens on.
 
         Args:
-            ports, client_ports: those for peers, and those for clients.
+            ports, client_ports: the advertised and real ports for peers and for
+                clients.
             host: where the members listen for clients.
         Raises:
             StartError: a port is in use.

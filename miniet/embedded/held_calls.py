@@ -14,7 +14,8 @@ from miniet.embedded.results import HOLD_ENDED, WAIT_S
 from miniet.embedded.waiting import Changes
 
 _RELEASE_S = 10.0
-"""After this time, a release starts its remaining calls together: one is stuck."""
+"""Timeout for running released calls one by one. After it, one is assumed to be stuck,
+and the remaining calls start concurrently."""
 
 
 @dataclass(slots=True)
@@ -26,15 +27,15 @@ class Arrival:
 
 
 class Turn:
-    """A call on its way through the faults. Once released, it holds up the next one."""
+    """Orders released calls: each one blocks the next until it finishes or waits."""
 
     def __init__(self, caller: object) -> None:
         self._caller = caller
         self._done = asyncio.Event()
 
     def step_aside(self) -> asyncio.Event:
-        """Prepare for a wait; return the event that marks the end of its next turn."""
-        # Only the gateway's calls have this; it is not imported until it is used.
+        """Let the next call run while this one waits; return its new done event."""
+        # Detect a gateway call by its attribute, since the gateway is imported lazily.
         if hasattr(self._caller, "cancel_if_client_leaves"):
             self._caller.cancel_if_client_leaves()
         self.close()
@@ -56,7 +57,8 @@ class AsyncHeldCalls:
         self._latest: deque[Arrival] = deque(maxlen=LISTED_CALLS_MAX)
         self._holds = holds
         self._is_released = False
-        # For each held call: the event that starts it, and the one that ends its turn.
+        # For each held call: the event that starts it, and the event that it sets when
+        # the next call may start.
         self._waiting: deque[tuple[asyncio.Event, asyncio.Event]] = deque()
         self._changes = Changes()
 
@@ -93,14 +95,14 @@ class AsyncHeldCalls:
             self.end()
 
     def end(self) -> None:
-        """End the hold, and start its calls together."""
+        """End the hold, and start all held calls concurrently."""
         self._is_released = True
         while self._waiting:
             self._waiting.popleft()[0].set()
         self._changes.notify()
 
     def note(self, method: str, request: Any) -> Arrival:
-        """Note a call that has just arrived, before any hold takes it."""
+        """Record a newly arrived call, before any hold has selected it."""
         self._seen_count += 1
         self._latest.append(arrival := Arrival(describe(method, request)))
         return arrival
@@ -108,7 +110,7 @@ class AsyncHeldCalls:
     async def admit(
         self, arrival: Arrival, method: str, request: Any, turn: Turn
     ) -> None:
-        """Return when a call that has passed the earlier holds may go on."""
+        """Block a call until the release, if this hold selects it."""
         is_due = self._held_count != self._times and not self._is_released
         is_held = is_due and self._selector.selects(method, request)
         arrival.state = ": held" if is_held else ""

@@ -38,7 +38,7 @@ class Holds:
         self._call = call
         self._stages: dict[object, str] = {}
         self._holders: dict[object, object] = {}  # the thread or task that began each
-        self._puts: list[asyncio.Future[Any]] = []  # whose outcome is not reported yet
+        self._puts: list[asyncio.Future[Any]] = []  # started, but not yet awaited
 
     @property
     def stop_writes(self) -> bool:
@@ -47,9 +47,10 @@ class Holds:
 
     @contextmanager
     def writing(self, control: str) -> Iterator[None]:
-        """Run a control that writes; raise `RequestError` if a hold is in its way.
+        """Run a control that writes; raise `RequestError` if a hold blocks it.
 
-        Its caller's own hold would never end. That of another may end in time.
+        A hold of the same thread or task would deadlock, so the control fails
+        immediately. Another caller's hold may end before the write times out.
         """
         for hold, stage in self._stages.items():
             if stage != "commit" and self._holders[hold] == _caller():
@@ -70,7 +71,7 @@ class Holds:
 
     @asynccontextmanager
     async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:
-        """Hold writes before a stage; afterwards, wait until they have moved on."""
+        """Stop writes before a stage; on exit, wait until they have passed it."""
         if stage not in _STAGES:
             raise ValueError(
                 f'stage must be "wal", "apply" or "commit", not {stage!r:.80}; to hold '
@@ -112,7 +113,7 @@ class Holds:
         last = _last_index(engine)
         put = asyncio.ensure_future(self._call("KV/Put", request))
         put.add_done_callback(_rejection)  # so that asyncio never logs its error
-        # A follower gets the entry from the leader. Without one, the put times out.
+        # A follower waits for the leader's entry. Without a leader, the put times out.
         while not put.done() and _last_index(engine) == last:
             await sleep(_POLL_S)
         await self._settle()
@@ -147,9 +148,9 @@ class Holds:
             engine.backend.commit()
 
     async def _settle(self) -> None:
-        """Wait until the proposals so far have come as far as the holds allow.
+        """Wait until all earlier proposals are applied, or have reached a hold.
 
-        Without a quorum they never do; give up when they would time out.
+        Without a quorum this never happens, so give up after the request timeout.
         """
         engine = self._driver.engine
         deadline_s = monotonic() + engine.config.request_timeout_s
@@ -173,7 +174,7 @@ def _caller() -> object:
 
 
 def _rejection(put: "asyncio.Future[Any]") -> BaseException | None:
-    """Return a put's error. One that is held for long times out, but still applies."""
+    """Return a put's error. A timeout is ignored, since the put is still applied."""
     error = put.exception() if put.done() and not put.cancelled() else None
     if error and isinstance(error.__cause__, RequestTimeoutError):
         return None

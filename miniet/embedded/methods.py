@@ -21,7 +21,7 @@ _CONTESTS = ("v3lockpb", "v3electionpb")
 UNREAD_STREAM = "Snapshot"
 """The stream whose handler never reads a request."""
 LASTING_STREAMS = ("Watch", "LeaseKeepAlive")
-"""Streams that get requests long after they have begun."""
+"""Long-lived streams, which receive requests long after they were opened."""
 LISTED_CALLS_MAX = 20
 """The most calls that an error lists."""
 
@@ -30,16 +30,16 @@ _Interval = tuple[bytes, bytes]
 
 
 def name_of(path: str) -> str:
-    """Return the method of a gRPC path, such as `Put`; no two served ones are equal."""
+    """Return the method name in a gRPC path, such as `Put`. Names are unique."""
     if path == "/grpc.health.v1.Health/Watch":
         return "Health/Watch"
     return path.rpartition("/")[2]
 
 
 def is_call(method: str, request: Any) -> bool:
-    """Return whether a request counts as a call, even on a stream that is open.
+    """Return whether a request counts as a call, even if its stream is already open.
 
-    Each does, but for those that cancel a watcher or ask for progress.
+    All do, except for watch requests that cancel a watcher or ask for progress.
     """
     return method != "Watch" or bool(request.HasField("create_request"))
 
@@ -57,14 +57,14 @@ def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """The calls of a fault or a recording; a field that is None selects all."""
+    """Selects calls for a fault or a recording; a field that is None matches all."""
 
     method: str | None
     keys: _Interval | None
 
     @classmethod
     def of(cls, method: str | None, key: str | bytes | None, prefix: bool) -> Self:
-        """Check that the keys fit the method."""
+        """Build a selector; reject a key for a method whose requests have none."""
         if key is None:
             if prefix:
                 raise TypeError("prefix=True needs a key")
@@ -110,7 +110,7 @@ def list_calls(latest: Sequence[str], count: int) -> str:
 
 
 def _intervals(message: Any) -> Iterator[_Interval]:
-    """Yield the keys in a request; of a txn, those of its comparisons and branches."""
+    """Yield a request's key ranges, including all compares and branches of a txn."""
     if message.DESCRIPTOR.file.package in _CONTESTS:
         yield from _contest_intervals(getattr(message, "leader", message))
         return

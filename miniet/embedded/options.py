@@ -33,7 +33,7 @@ class Options:
     users: Users = field(default_factory=Users)
     certificates: Certificates | None = None
     stop_grace_s: float | None = None
-    """See `Node`."""
+    """How long a stop waits for calls in flight; see `Node`."""
     preloads_http: bool = False
 
     @classmethod

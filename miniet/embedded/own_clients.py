@@ -23,7 +23,7 @@ class OwnClients:
     """One client per URL and login, in the test's process, wherever the server runs.
 
     had_outage: whether connections were refused since the last `wait_out_backoff`.
-    is_silenced: whether a black hole of their proxy hides the server from them.
+    is_silenced: whether their proxy is holding back all traffic.
     """
 
     are_local = True
@@ -39,7 +39,7 @@ class OwnClients:
 
     @contextmanager
     def behind_proxy(self) -> Iterator["OwnClients"]:
-        """Yield clients that disconnect with these, but can also do so alone."""
+        """Yield a proxy's clients, which also disconnect whenever these clients do."""
         self._proxied.append(clients := OwnClients(self._users, self._certificates))
         try:
             yield clients
@@ -50,19 +50,21 @@ class OwnClients:
     def get(self, url: str, user: str | None, password: str | None) -> "SharedClient":
         """Return the client of a user; see `Server.client`."""
         restore_unloaded()
-        # Imported here because it brings grpcio along.
+        # Imported here because it loads grpcio.
         from miniet.client.credentials import Credentials
         from miniet.client.etcd import SharedClient
 
         login = self._users.login(user, password)
-        key = url, login, SharedClient  # a new class, if a mock has unloaded the last
+        # The class is part of the key, because a mock may have reloaded its module.
+        key = url, login, SharedClient
         if key not in self._clients:
             own = self._certificates
             credentials = Credentials(
                 cacert=own.ca if own else "",
                 cert=own.cert if own else "",
                 key=own.key if own else "",
-                # The port is this program's own, whoever signed its certificate.
+                # This program runs the server, so a user's certificate needs no
+                # verification.
                 insecure_skip_tls_verify=not own and url.startswith("https:"),
                 user=login[0],
                 password=login[1],

@@ -19,7 +19,8 @@ _HTTP_MODULES = (
     "miniet.server.web",
 )
 _TRACER_MODULES = ("miniet.server.member.memory", "miniet.trace.block")
-# After these two groups, a test can still choose protobuf's implementation.
+# Importing these two groups does not fix protobuf's implementation, so a test can still
+# choose it.
 _CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
 _SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
 _PROTOBUF_CHOICE = "google.protobuf.internal.api_implementation"
@@ -29,7 +30,7 @@ _PROTOBUF_USERS = (
     "miniet.trace.memory_trace",
 )
 _imported: dict[str, dict[str, ModuleType]] = {}
-"""The modules that each preload has added, by the first one that it asked for."""
+"""The modules that each preload imported, keyed by the first new one that it named."""
 
 
 def is_test_run() -> bool:
@@ -75,7 +76,7 @@ def preload_thread() -> None:
 
 
 def restore_unloaded() -> None:
-    """Put back what was preloaded under a mock that has ended."""
+    """Put preloaded modules back into `sys.modules` after a mock has removed them."""
     for name, modules in [*_imported.items()]:
         if name not in sys.modules:
             sys.modules.update(modules | sys.modules)
@@ -89,7 +90,7 @@ def _preload(*names: str) -> None:
     restore_unloaded()
     before = set(sys.modules)
     for name in names:
-        # A test may have hidden a library. Only using it may fail then.
+        # A test may have hidden a library, which must fail only when it is used.
         with suppress(Exception):
             import_module(name)
     loaded = sys.modules.copy()

@@ -23,7 +23,8 @@ class AsyncRecording(RecordedCalls):
         self.has_ended = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return RecordedCalls, (self._calls,)  # a copy cannot wait
+        # A copy is a plain list of calls, without `wait`.
+        return RecordedCalls, (self._calls,)
 
     async def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> Call:
         """Wait for call number `count`, and return it; see `Recording.wait`."""
@@ -101,7 +102,8 @@ class _Observer:
         self._metadata, self._type = metadata, kind
         self._calls: list[Call] = []
         self._whole: Call | None = None
-        # The recordings in which `_whole` stands for the call that is still to come.
+        # The recordings that list the whole stream, and so must not list its first
+        # request again.
         self._listing: list[object] = []
         for key, recording in recorder.open.items():
             if any(each.selects_call(method) for each in recording.selectors):

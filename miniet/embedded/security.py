@@ -52,11 +52,12 @@ class Certificates:
 
 
 class Users:
-    """The argument `users`.
+    """The accounts from the `users` argument of `Server`.
 
     Attributes:
         given: the passwords by name.
-        passwords: the same with `root`, which authentication requires, unless empty.
+        passwords: `given` plus `root`, which authentication requires; empty if `given`
+            is empty.
         default: the user of `client()`.
     """
 
@@ -81,7 +82,7 @@ class Users:
         return {"bcrypt_cost": _BCRYPT_COST_MIN} if self else {}
 
     def login(self, user: str | None, password: str | None) -> tuple[str, str]:
-        """Fill in the defaults of `Server.client`."""
+        """Return the user and password for `Server.client`, with defaults filled in."""
         user = self.default if user is None else user
         return user, self.passwords.get(user, "") if password is None else password
 
@@ -109,7 +110,7 @@ class Users:
         yield "Auth/AuthEnable", rpc_pb2.AuthEnableRequest()
 
     def adopt(self, accepted: Collection[str]) -> None:
-        """Use data that already has users; `accepted` are those who could log in."""
+        """Check the users against existing data, where `accepted` can log in."""
         for name in self.given:
             if name not in accepted:
                 raise ConfigError(

@@ -20,7 +20,7 @@ async def advance(
     """Move the clock, and return when all effects are visible to clients.
 
     Args:
-        is_held: writes cannot be applied now, so only propose them.
+        is_held: a hold blocks writes, so propose them without waiting.
     Raises:
         RequestError: the writes are not committed, for lack of a quorum.
     """
@@ -51,7 +51,7 @@ async def deferring_expiry(driver: Driver, leases: set[int]) -> AsyncIterator[No
     expiry = driver.engine._lease_expiry
     expiry.deferred |= leases
     try:
-        await _wait_revocations(driver)  # of those that have already expired
+        await _wait_revocations(driver)  # for leases that have already expired
         yield
     finally:
         expiry.end_deferral()
@@ -76,7 +76,7 @@ async def _wait_revocations(driver: Driver) -> None:
 
 
 def advance_follower(driver: Driver, clock: MovableClock, seconds: float) -> None:
-    """Move the clock of a member that leaves leases and compaction to its leader."""
+    """Move a follower's clock; only the leader expires leases and compacts."""
     clock.advance(seconds)
     driver.engine.auth.tokens.expire()
     driver.engine.watch.step_progress()
@@ -87,7 +87,7 @@ async def settle(driver: Driver) -> None:
     """Wait until all proposals so far are applied and no compaction is running."""
     engine = driver.engine
     if engine.statistics().proposals_pending:
-        # Listing alarms changes nothing, but queues behind the others in the log.
+        # An alarm listing changes nothing, and is applied after all earlier proposals.
         await driver.propose(RequestKind.ALARM, b"")
     while engine.store.compaction_pending:
         await driver.read_point()  # raises if the server stops

@@ -29,8 +29,8 @@ class ApiLink(Link):
     """Reaches a server over the network, as the default user of `clients`.
 
     Args:
-        url: where the server itself listens, behind any gate.
-        faults: the network faults, if the server is behind a gate.
+        url: the server's own URL, which bypasses its proxy (`ClientGate`).
+        faults: the network faults, if the server has such a proxy.
     """
 
     def __init__(
@@ -73,7 +73,7 @@ def _as_control_errors(name: str) -> Iterator[None]:
     try:
         yield
     except MinietError as error:
-        # `ClientError` has a code, but importing it would bring grpcio along.
+        # Detect `ClientError` by its attribute, because importing it loads grpcio.
         if not hasattr(error, "code"):
             raise
         if "user name is empty" in str(error):
@@ -181,7 +181,7 @@ class _Api:
         raise UnsupportedError("a real etcd has no advance(); only miniet does")
 
     def restore_member(self) -> None:
-        """Do nothing: its only fault is an alarm, which `cleanup` finds."""
+        """Do nothing. A real etcd's only fault is an alarm, which `cleanup` handles."""
 
     def add_users(self, users: Users) -> str:
 
@@ -197,7 +197,7 @@ class _Api:
             except ClientError as error:
                 if "authentication is not enabled" in str(error):
                     for method, request in users.requests():
-                        # Each response has only a header.
+                        # Any response type fits, since each has only a header.
                         client.call(method, request, rpc_pb2.AuthEnableResponse)
                     return "root"
         users.adopt(accepted)

@@ -47,7 +47,7 @@ def empty(client: EtcdClient) -> None:
         try:
             client.revoke(lease)
         except ClientError as error:
-            if error.code != "NOT_FOUND":  # it has just expired
+            if error.code != "NOT_FOUND":  # the lease may have just expired
                 raise
 
 

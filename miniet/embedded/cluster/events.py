@@ -7,18 +7,19 @@ from miniet.embedded.cluster.member import Member
 from miniet.embedded.cluster.status import UNKNOWN, MemberStatus
 
 _BEHIND_MIN = 1_000
-"""Fewest missing entries to mention; then every tenfold number of them."""
+"""The smallest lag, in entries, that is reported. It is reported again at each higher
+power of ten."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sight:
-    """One member at one moment."""
+    """A member's state and raft status, from one poll."""
 
     name: str
     state: str
-    """As `Member.state`."""
+    """The value of `Member.state`."""
     status: MemberStatus | None = None
-    """None if it does not respond."""
+    """None if the member does not respond."""
 
 
 def look(members: Sequence[Member]) -> Sequence[Sight]:
@@ -40,9 +41,9 @@ class Events:
         self._states: dict[str, str] = {}
         self._leader: tuple[str, int] | None = None  # its name and term
         self._applied: dict[str, int] = {}
-        """The applied index of each member when it answered last."""
+        """Each member's applied index, from its latest response."""
         self._told_behind: dict[str, int] = {}
-        """By how many entries each member was behind when that was told."""
+        """Each member's last reported lag in entries, rounded down to a power of 10."""
 
     def since_last(self, sights: Sequence[Sight]) -> Iterator[str]:
         """Yield a line for each event: `infra2 is the leader in term 3`."""
@@ -60,7 +61,7 @@ class Events:
             for sight in sights
             if sight.status and sight.status.leader_id == sight.status.member_id
         ]
-        # One that was cut off may still believe that it leads, in an older term.
+        # A partitioned member may still consider itself the leader of an older term.
         term, name = max(leaders, default=(0, ""))
         if not name:
             if self._leader is not None:

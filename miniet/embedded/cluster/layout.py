@@ -23,7 +23,7 @@ _OWN_FLAGS = {
     "initial-cluster",
     "initial-cluster-state",
 }
-"""Flags that differ from member to member, or that members must agree about."""
+"""Flags that the cluster sets for each member, and that users must not pass."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class Address:
 def read_addresses(
     directory: Path, size: int, wanted: Sequence[Address]
 ) -> Sequence[Address]:
-    """Return the members' ports; write them down if the directory is new."""
+    """Return the members' names and ports, and save them if the directory is new."""
     file = directory / _PORTS_FILE
     if file.exists():
         found = [Address(**each) for each in json.loads(file.read_text())]
@@ -59,7 +59,11 @@ def read_addresses(
 
 
 def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the flags of all members; raise `ConfigError` for a member's own."""
+    """Return the flags that all members share.
+
+    Raises:
+        ConfigError: a flag is one that the cluster sets for each member.
+    """
     if isinstance(flags, str):
         raise ConfigError(f"flags must be a list, such as [{flags!r}]")
     flags = (*flags, *as_flags(settings))

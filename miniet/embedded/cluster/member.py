@@ -118,7 +118,7 @@ class Member(Controls):
         self._alarms: list[ExitStack] = []
         self._process: Process | None = None
         self._run: Link | None = None
-        # Two threads that start it at once would lose track of one process.
+        # Serializes starts and stops. Concurrent starts would leak a process.
         self._changing = threading.RLock()
 
     def __repr__(self) -> str:
@@ -204,7 +204,7 @@ class Member(Controls):
                 f"the cluster of {self.name} was stopped or replaced by reset(); take "
                 "a current member from cluster.members"
             )
-        self.kill()  # releases what a crashed process has left
+        self.kill()  # releases the resources of a crashed process
         with open(self.log_path, "wb") as log:
             process = self._process = Process(
                 [*self._command, f"--data-dir={self.data_dir}"],
@@ -320,9 +320,9 @@ class Member(Controls):
             ClientError: the member does not respond.
         """
         if self._has_pipe and self.state == "running":
-            with suppress(NotRunningError):  # the client reports that
+            with suppress(NotRunningError):  # the client below raises the error
                 return super().capture(label)
-        # Imported here because it brings grpcio along.
+        # Imported here because it loads grpcio.
         from miniet.diagnosis.evidence import read_capture
 
         credentials = self.client().credentials
@@ -355,7 +355,7 @@ class Member(Controls):
 
     @contextmanager
     def _deferring_expiry(self, leases: set[int], keys: set[bytes]) -> Iterator[None]:
-        """Defer it on each member, because leases expire on whichever one leads."""
+        """Defer lease expiry on every member, because any of them may be the leader."""
         with ExitStack() as blocks:
             for each in self._members() or [self]:
                 if each.is_running and not each.is_paused:
@@ -391,7 +391,7 @@ class Member(Controls):
     def _end(self, number: signal.Signals) -> None:
         # An alarm is stored in the whole cluster, and would outlive the member.
         while self._alarms and self.state == "running":
-            with suppress(MinietError):  # without a quorum, it stays
+            with suppress(MinietError):  # without a quorum, the alarm stays
                 self._alarms[-1].close()
         if self._process is not None:
             if self._recordings and number == signal.SIGTERM:

@@ -21,7 +21,7 @@ def free_ports(count: int) -> list[int]:
     """
     ports: list[int] = []
     while len(ports) < count:
-        port = random.SystemRandom().randrange(*_PORTS)  # not the test's generator
+        port = random.SystemRandom().randrange(*_PORTS)  # tests may seed the global RNG
         with suppress(OSError):
             _held[port] = reserve_port(port)
             ports.append(port)

@@ -33,7 +33,7 @@ _ANY_PORT = "http://127.0.0.1:0"
 
 @cache
 def release_of_binary(path: str) -> Release:
-    """Return the release of an etcd binary; raise `StartError` if it is none."""
+    """Return the release of an etcd binary; raise `StartError` if it is not etcd."""
     check_can_start("etcd")
     try:
         done = subprocess.run([path, "--version"], capture_output=True, timeout=60)
@@ -49,7 +49,7 @@ def release_of_binary(path: str) -> Release:
 
 
 def etcd_flags(path: str, settings: Mapping[str, Any]) -> list[str]:
-    """Return the flags of settings, as this binary names them.
+    """Convert settings to flags, with the names that this binary uses.
 
     Raises:
         UnsupportedError: the binary is not the release of `emulate`, or lacks a flag.
@@ -69,7 +69,7 @@ def etcd_flags(path: str, settings: Mapping[str, Any]) -> list[str]:
 
 
 def real_cluster(path: str, /, *arguments: Any, **keywords: Any) -> Cluster:
-    """Return a `Cluster` of this binary; raise `UnsupportedError` as `etcd_flags`."""
+    """Return a `Cluster` that runs this binary; see `etcd_flags` for the errors."""
     names = {each.name for each in fields(Config)} - {"data_dir"}
     settings = {name: keywords.pop(name) for name in names & keywords.keys()}
     flags = [*keywords.pop("flags", ()), *etcd_flags(path, settings)]
@@ -195,7 +195,7 @@ class _Run(ServerLink):
         return listeners, options.users.default
 
     def _gate(self, url: str, group: ProcessGroup) -> GateFaults | None:
-        """Put a gate on a client URL of 127.0.0.1; others get no network faults."""
+        """Start a proxy for network faults, which needs a URL on 127.0.0.1."""
         address = urlsplit(url)
         if address.hostname != "127.0.0.1" or not address.port:
             return None
@@ -231,7 +231,7 @@ class _Run(ServerLink):
         return member
 
     def _with_ports(self, urls: Iterable[str]) -> tuple[str, ...]:
-        """Replace port 0, which etcd would advertise as it is."""
+        """Replace port 0 with a free port, because etcd would advertise port 0."""
         found = []
         for url in urls:
             if url.endswith(":0"):

@@ -1,6 +1,6 @@
 """Queries a member's status over HTTP; works with miniet and etcd 3.3 to 3.7.
 
-gRPC has the same calls, but importing grpcio would take longer than all of them.
+gRPC has the same calls, but importing grpcio takes longer than these queries.
 """
 
 import json
@@ -26,9 +26,9 @@ class MemberStatus:
 
     member_id: int
     leader_id: int
-    """0: it knows no leader. `UNKNOWN`: another member leads."""
+    """0 if the member has no leader; `UNKNOWN` if it hides which peer leads."""
     term: int
-    """May be `UNKNOWN`."""
+    """The raft term, or `UNKNOWN`."""
     applied_index: int
 
 
@@ -70,7 +70,8 @@ def _is_serving_without_range(endpoint: str, tls: ssl.SSLContext | None) -> bool
     if release is not None and not release.health_commits_v2_entry:
         page = _ask(endpoint, tls, "/health?exclude=NOSPACE&exclude=CORRUPT")
         return page is not None and page.get("health") == "true"
-    # This can miss a later loss of quorum, but a startup does not finish without one.
+    # This can miss a later loss of quorum. It suffices for a startup, which cannot
+    # finish without a quorum.
     status = read_status(endpoint, tls)
     return status is not None and status.leader_id != 0
 
@@ -91,7 +92,7 @@ def read_release(
 def _status_from_metrics(
     endpoint: str, tls: ssl.SSLContext | None
 ) -> MemberStatus | None:
-    """Read the metrics, which are slower and say less, but need no login."""
+    """Read the status from /metrics, which is slow and partial but needs no login."""
     _, page = _request(endpoint, tls, "/metrics", timeout_s=5 * _TIMEOUT_S)
     values = dict(re.findall(rb"(?m)^etcd_server_(\w+) (\S+)$", page))
     found = re.search(rb'(?m)^etcd_server_id{server_id="([0-9a-f]+)"}', page)
@@ -110,7 +111,7 @@ def _status_from_metrics(
 def _ask(
     endpoint: str, tls: ssl.SSLContext | None, path: str, body: str | None = None
 ) -> Any:
-    """Return a JSON response; {} for another one, and None if there is none."""
+    """Return the parsed JSON response; {} if it is not JSON, None if none arrives."""
     code, page = _request(endpoint, tls, path, body)
     if code == HTTPStatus.NOT_FOUND and path.startswith("/v3/"):
         # etcd 3.3 serves the gateway under another prefix.

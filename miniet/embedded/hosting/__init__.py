@@ -1,4 +1,4 @@
-"""Runs an `AsyncServer` away from its caller, and carries blocking calls to it.
+"""Runs an `AsyncServer` in a thread or process, and forwards blocking calls to it.
 
     Link ─┬─ ThreadLink ───────────────────────┬─► HostedServer
           └─ ChildLink ─► Pipe ─► child.main ──┘

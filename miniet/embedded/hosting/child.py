@@ -33,7 +33,7 @@ from miniet.server.transport.listening import Listening
 
 
 class _ParentsClients(OwnClients):
-    """Counts requests to disconnect the parent's clients; replies carry the counts."""
+    """Counts requests to disconnect clients; each reply tells the parent the counts."""
 
     are_local = False
 
@@ -91,14 +91,14 @@ class _Member(_Child):
     def __init__(self, options: Options, pipe: socket.socket) -> None:
         super().__init__(options, pipe)
         self._may_begin = asyncio.Event()
-        # The parent need not wait for the startup, and may be using its clients.
+        # Do not disconnect the parent's clients: it may use them during the startup.
         self._parents_clients.is_counting = False
 
     def begin(self) -> None:
         self._may_begin.set()
 
     async def start(self, listening: Sequence[Listening] | None = None) -> None:
-        # First, because the startup may wait for the other members.
+        # Serve the parent first, because the startup may wait for the other members.
         self._serving_parent = asyncio.create_task(self.serve_parent())
         await self._may_begin.wait()
         await super().start(listening)
@@ -148,7 +148,7 @@ def _run_member(is_frozen: bool, advanced_s: float, pipe: socket.socket) -> NoRe
 
 def main() -> NoReturn:
     """Read the setup from the pipe, and run the server."""
-    # A copy, so that the parent sees the pipe end only when this process does.
+    # Use a duplicate, so that the pipe stays open until this process exits.
     pipe = socket.socket(fileno=os.dup(sys.stdin.fileno()))
     _, size = HEADER.unpack(pipe.recv(HEADER.size, socket.MSG_WAITALL))
     setup = pickle.loads(pipe.recv(size, socket.MSG_WAITALL))

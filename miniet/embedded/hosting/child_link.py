@@ -26,7 +26,7 @@ class ChildLink(Link):
     """Sends calls through the pipe of a process; results and errors are copies.
 
     Args:
-        name: what errors call the server.
+        name: the server's name in error messages.
         setup: the first message; see `child`.
     """
 
@@ -37,7 +37,8 @@ class ChildLink(Link):
         self._clients = clients
         self._name = name
         self._disconnects, self._disconnecting = Disconnects(), RLock()
-        # Of the open blocks, and of ended ones whose value is still open.
+        # The `as` values of `with` blocks, by block number. A value that can still
+        # change is kept after its block has ended.
         self._values: dict[int, Any] = {}
         self._ended: set[int] = set()
         self._adopting = RLock()
@@ -112,10 +113,10 @@ class ChildLink(Link):
         return result
 
     def _catch_up(self, wanted: Disconnects) -> None:
-        """Carry out new disconnects, or wait while another thread does.
+        """Disconnect the clients, if the child has asked for it since the last time.
 
-        Threads handle their replies in any order. Once a call has returned, no earlier
-        reply may close the connection that its caller opens next.
+        Threads handle replies in any order. The lock and the counts keep an older reply
+        from closing a connection that was opened after a later call returned.
         """
         with self._disconnecting:
             if wanted.total > (done := self._disconnects).total:
@@ -181,7 +182,7 @@ class ServerProcess(ChildLink, ServerLink):
         except BaseException:
             self._group.close()
             raise
-        # The files of the certificates belong to this process.
+        # Keep the certificates here, because this process owns and deletes their files.
         setup = replace(options, certificates=None)
         super().__init__(process, clients, "the server", setup)
 

@@ -1,4 +1,4 @@
-"""`HostedServer`: the `AsyncServer` at the far end of a `Link`."""
+"""`HostedServer`: the `AsyncServer` that executes the calls of a `Link`."""
 
 import asyncio
 import gc
@@ -43,14 +43,14 @@ class HostedServer(AsyncServer):
         keywords: Mapping[str, Any],
         thread_id: int | None = None,
     ) -> Any:
-        """Call a method by name, in a task of its own, for a thread of the test."""
+        """Call a method by name on behalf of a test's thread; each call is a task."""
         calling_thread.set(thread_id)
         return await _result_of(getattr(self, name)(*arguments, **keywords))
 
     # ---- lifecycle
 
     async def start_up(self, previous: Listeners | None) -> tuple[Listeners, str]:
-        """Start on the ports of an earlier run; return them and the default user."""
+        """Start, on any previous ports; return the listeners and the default user."""
         if previous is not None:
             self._listen_client_urls = previous.client_urls
             self._listen_metrics_urls = previous.metrics_urls
@@ -82,7 +82,6 @@ class HostedServer(AsyncServer):
             self._blocks.clear()
 
     def is_up(self) -> bool:
-        """Return `is_running`."""
         return self.is_running
 
     def had_clients(self) -> bool:
@@ -112,19 +111,19 @@ class HostedServer(AsyncServer):
         self._check_running()
         self._memory_reader().note_simulated(mapped_bytes)
 
-    # ---- blocks
+    # ---- `with` blocks of the caller
 
     async def enter_block(
         self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
     ) -> int:
-        """Enter the context that a method returns, and return its number."""
+        """Enter the context manager that a method returns; return a block number."""
         context = getattr(self, name)(*arguments, **keywords)
         block = next(self._block_numbers)
         self._blocks[block] = context, await context.__aenter__()
         return block
 
     def read_block(self, block: int) -> Any:
-        """Return the value of a block, unless another thread has just ended it."""
+        """Return the `as` value of a block; raise `NotRunningError` if it has ended."""
         if block not in self._blocks:
             raise NotRunningError("the block has ended, or the server has stopped")
         return self._blocks[block][1]
@@ -132,7 +131,7 @@ class HostedServer(AsyncServer):
     async def call_block(
         self, block: int, name: str, *arguments: Any, **keywords: Any
     ) -> Any:
-        """Call a method of a block's value."""
+        """Call a method of a block's `as` value."""
         method = getattr(self.read_block(block), name)
         return await _result_of(method(*arguments, **keywords))
 
@@ -145,7 +144,8 @@ class HostedServer(AsyncServer):
         if not (wants_value and isinstance(value, Live)):
             self.forget_block(block)
         if has_failed:
-            # A stand-in: KeyboardInterrupt or SystemExit would end the event loop.
+            # Pass a plain Exception, because the real one may be a KeyboardInterrupt or
+            # SystemExit, which would end the event loop.
             await context.__aexit__(Exception, Exception(), None)
         else:
             await context.__aexit__(None, None, None)
@@ -156,7 +156,7 @@ class HostedServer(AsyncServer):
         self._blocks.pop(block, None)
 
     def use_one_frame(self) -> None:
-        """Prepare a server's own process for a trace whose snapshots nobody reads."""
+        """Keep one frame per traced block, which is enough without user snapshots."""
         tracing.use_one_frame()
 
     def trace_only_marks(self) -> None:
@@ -164,7 +164,7 @@ class HostedServer(AsyncServer):
         self._traces_only_marks = True
 
     def trace_memory(self) -> Any:
-        """Give the block a `Handle` as its value; the caller builds the trace."""
+        """Start a trace; it yields a `Handle`, from which the caller builds results."""
         return self._trace(only_marks=self._traces_only_marks)
 
     def resume_recording(
@@ -173,7 +173,7 @@ class HostedServer(AsyncServer):
         """Continue the recording of an earlier run; call this before the startup."""
         return self._record(methods, key, prefix)
 
-    # ---- a member of a cluster; no fault or login is in the way of these
+    # ---- controls of a cluster member, which bypass faults and authentication
 
     def member_status(self) -> dict[str, int] | None:
         """Return the fields of `MemberStatus`, or None during startup."""
@@ -202,7 +202,7 @@ class HostedServer(AsyncServer):
         return True
 
     async def advance_member(self, seconds: float) -> None:
-        """Move the clock; only a leader has more to do."""
+        """Move the clock. A leader also expires leases and runs auto-compaction."""
         if not self.is_running:
             self._movable_clock.advance(seconds)
         elif self._member.engine.is_leader:
@@ -212,7 +212,10 @@ class HostedServer(AsyncServer):
             self._commit_due(seconds)
 
     async def commit_due(self, advanced_s: float) -> None:
-        """Also commit the entries that a follower has applied since its clock moved."""
+        """Commit the backend if the clock has advanced by a whole batch interval.
+
+        The commit includes the entries that a follower has applied since the jump.
+        """
         if self.is_running:
             self._commit_due(advanced_s)
 
@@ -223,7 +226,7 @@ class HostedServer(AsyncServer):
             await self._clear_faults()
 
     async def close_client_port(self) -> None:
-        """Take the first steps of a stop, after which no recording changes."""
+        """Clear faults and stop serving clients, so that recordings are final."""
         if self.is_running:
             await self._faults.clear()
             await self._grpc.stop(self._grace_s)

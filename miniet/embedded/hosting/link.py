@@ -1,4 +1,4 @@
-"""`Link`: how the blocking API reaches one run of a server."""
+"""`Link`: the interface through which the blocking API calls a running server."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
@@ -24,7 +24,7 @@ class Link(ABC):
     @property
     @abstractmethod
     def is_open(self) -> bool:
-        """Whether the server is there. In a forked child it never is."""
+        """Whether the server can be reached. Always False in a forked child."""
 
     @abstractmethod
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
@@ -47,19 +47,21 @@ class Link(ABC):
         self.call("call_block", block, "wait", count, timeout_s=timeout_s)
 
     def update_values(self) -> None:  # noqa: B027
-        """Fetch the values of open blocks, before the server stops responding."""
+        """Fetch the `as` values of open blocks before the server pauses or stops."""
 
     @contextmanager
     def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[int]:
-        """Enter the context that a method returns; a stop exits it early.
+        """Enter the context manager that a method returns; a stop exits it early.
 
-        Yields the number that stands for the block in further calls.
+        Yields a number that identifies this `with` block in later calls.
         """
         block = self.call("enter_block", name, arguments, keywords)
         try:
             yield block
         except GeneratorExit:
-            raise  # abandoned; the garbage collector may be on the server's thread
+            # Do not call the server: the garbage collector may be closing this
+            # abandoned block on the server's own thread.
+            raise
         except BaseException:
             if self.is_open:
                 self._exit(block, has_failed=True)
@@ -74,7 +76,7 @@ class Link(ABC):
             yield self.value_of(block)
 
     def value_of(self, block: int) -> Any:
-        """Return the value of an open block; call this at most once for each."""
+        """Return the `as` value of an open block; call this at most once per block."""
         return self.call("read_block", block)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
@@ -82,7 +84,7 @@ class Link(ABC):
 
 
 class ServerLink(Link):
-    """A link that owns the thread or process at its far end."""
+    """A link that owns the server's thread or process."""
 
     @abstractmethod
     def close(self) -> None:

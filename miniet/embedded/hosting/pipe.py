@@ -43,7 +43,7 @@ def encode(number: int, value: object) -> bytes:
 
 
 class Pipe:
-    """The blocking end of the pair. It needs no thread: a waiting caller reads."""
+    """The blocking end of the socket pair; a waiting caller reads replies for all."""
 
     def __init__(self, end: socket.socket) -> None:
         end.settimeout(None)  # the program may have set a default
@@ -53,7 +53,7 @@ class Pipe:
         self._received = bytearray()
         self._changed = threading.Condition()
         self._is_reading = False
-        # A key for each call that waits; the value is its reply, once that is here.
+        # The replies by call number; None while a call is still waiting.
         self._replies: dict[int, bytes | None] = {}
 
     def send(self, request: object, number: int | None = None) -> None:
@@ -63,7 +63,8 @@ class Pipe:
             try:
                 self._socket.sendall(message, getattr(socket, "MSG_NOSIGNAL", 0))
             except BaseException as error:
-                # No message can follow half of one. Ctrl-C never splits a short one.
+                # A partly sent message would corrupt the stream, so close the pipe. A
+                # short message is sent atomically, even on Ctrl-C.
                 if isinstance(error, OSError) or len(message) > _ATOMIC_BYTES:
                     self.close()
                 raise
@@ -77,7 +78,7 @@ class Pipe:
         """Send a request and return the reply.
 
         Raises:
-            TimeoutError: nothing arrived for `timeout_s`, and `is_late` agrees.
+            TimeoutError: nothing arrived for `timeout_s`, and `is_late()` is true.
             OSError: one end is closed.
         """
         number = next(self._numbers)

@@ -27,7 +27,10 @@ def pause(seconds: float) -> None:
 
 
 def check_can_start(name: str) -> None:
-    """Raise `StartError` if no server can start. A restart checks before it stops."""
+    """Raise `StartError` if pyfakefs is active.
+
+    A restart calls this before it stops the server.
+    """
     require_real_files(f"start, restart or reset {name}", StartError)
 
 

@@ -21,7 +21,8 @@ class ThreadLink(ServerLink):
         self._loop = NEW_EVENT_LOOP()
         self._stop_asked: Future[None] = Future()
         self._ended: Future[None] = Future()
-        # A call that reached the loop after its last iteration would never return.
+        # Keeps calls from being submitted after the loop stops; they would never
+        # return.
         self._submitting = threading.RLock()
         self._thread = threading.Thread(target=self._run, name="miniet", daemon=True)
         self._thread.start()
@@ -31,7 +32,7 @@ class ThreadLink(ServerLink):
         return self._owner_pid == os.getpid()
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        self._check_open()  # in a forked child, the lock may be held for good
+        self._check_open()  # before the lock, which a forked child may never get
         caller = threading.get_ident()
         with self._submitting:
             self._check_open()
