@@ -1,8 +1,8 @@
 """How a server finds the other members of its cluster, and opens its peer port.
 
 A single member has no peer port, so that many can run on a machine with the default
-settings. The port is opened at the start of a member of a larger cluster, or when a
-single member gets a second one.
+settings. The port opens at startup if the cluster has several members, or later, when a
+second member is added.
 
 Source: etcd v3.6.14 server/etcdserver/bootstrap.go, api/membership/cluster.go
 (ValidateClusterAndAssignIDs).
@@ -53,10 +53,10 @@ class Joined:
 
 
 class ClusterPort:
-    """The peer port of a member, and its connections to the others.
+    """A member's peer port, and its connections to the other members.
 
     Args:
-        certificates: directory for a certificate that the member makes for itself.
+        certificates: directory for the member's self-signed certificate.
     """
 
     def __init__(
@@ -89,11 +89,11 @@ class ClusterPort:
         self._checks = DataChecks(driver, self._network, self._member.others)
 
     def introduce(self, peers: Mapping[int, tuple[str, ...]]) -> None:
-        """Name the peers of a new member, whose log is empty; call before `open`."""
+        """Set the peers of a new member, whose log is empty; call before `open`."""
         self._member.first_peers = peers
 
     async def compare_data(self) -> None:
-        """Compare the data with that of the other members; call this before `open`.
+        """Compare this member's data with its peers' data; call before `open`.
 
         A new member has no data yet, so nothing is compared.
 
@@ -104,14 +104,14 @@ class ClusterPort:
         try:
             await self._checks.at_start()
         except BaseException:
-            await self.close()  # the connections of the comparison
+            await self.close()  # the comparison opened peer connections
             raise
 
     def open(self) -> None:
-        """Listen on the peer URLs, and connect.
+        """Listen on the peer URLs, and connect to the other members.
 
         Raises:
-            StartError: a peer port is taken, or its address is not of this machine.
+            StartError: a peer port is in use, or its address is not local.
         """
         self._network.take(listen(self._config.listen_peer_urls))
         hurries = self._config.initial_election_tick_advance
@@ -125,17 +125,17 @@ class ClusterPort:
             self._member.spawn(checks.repeat(period_s, checks.of_compactions))
 
     async def hand_over(self) -> None:
-        """Transfer the leadership, if this member has it, before a stop."""
+        """Transfer leadership before shutdown, if this member is the leader."""
         await self._member.hand_over(self._config.heartbeat_interval_ms / 1000)
 
     async def close(self) -> None:
-        """End the connections."""
+        """Close the peer connections."""
         await self._member.stop()
         await self._network.stop()
 
 
 def check_peer_port(config: Config, certificates: Path) -> None:
-    """Fail now, before any data is written, if the peer port could not open later.
+    """Check that the peer port can be opened, before any data is written.
 
     Raises:
         StartError, OSError: a peer URL or a certificate cannot be used.
@@ -147,15 +147,17 @@ def check_peer_port(config: Config, certificates: Path) -> None:
 
 
 async def find_cluster(config: Config, certificates: Path) -> Joined | None:
-    """Ask the other members about the cluster that a new member joins.
+    """Query the other members about the cluster that a new member joins.
 
     Args:
-        certificates: see `ClusterPort`.
+        certificates: directory for the member's self-signed certificate.
+
     Returns:
-        None if the member begins a new cluster, and computes its ids.
+        None if the member bootstraps a new cluster, and so computes its own IDs.
+
     Raises:
-        ConfigError: the initial cluster is not that of the others.
-        StartError: no other member answers, or this member has started before.
+        ConfigError: `--initial-cluster` does not match the existing cluster.
+        StartError: no other member responds, or this member was already bootstrapped.
     """
     founders = config.founders.values()
     others = [url for name, urls in founders if name != config.name for url in urls]
@@ -188,7 +190,11 @@ async def find_cluster(config: Config, certificates: Path) -> Joined | None:
 
 
 def _check_joinable(release: Release, versions: MemberVersions) -> None:
-    """Refuse a newer cluster, whose version this member would lower or not reopen."""
+    """Reject a cluster whose version is newer than this member's release.
+
+    Joining would lower the cluster version, or leave data that this member cannot
+    reopen.
+    """
     try:
         check_cluster_version(versions.cluster, release)
     except DataError:
@@ -199,7 +205,7 @@ def _check_joinable(release: Release, versions: MemberVersions) -> None:
 
 
 def _find_own(config: Config, existing: ExistingCluster) -> Joined:
-    """Find this member in the list of an existing cluster."""
+    """Find this member in an existing cluster's member list, by its peer URLs."""
     named = {tuple(sorted(urls)): name for name, urls in config.founders.values()}
     if len(named) != len(existing.members):
         raise ConfigError(

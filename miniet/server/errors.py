@@ -20,20 +20,20 @@ class StartError(MinietError):
 
 
 class UnsupportedError(MinietError):
-    """A real etcd was asked for something that only miniet can do."""
+    """A feature that only miniet has was requested from a real etcd."""
 
 
 class RemovedError(MinietError):
-    """The member was removed from the cluster. Add a new one, without old data."""
+    """The member was removed from the cluster. Add a new member with no old data."""
 
     def __init__(self) -> None:
         super().__init__("the member has been permanently removed from the cluster")
 
 
 class LostEntriesError(DataError):
-    """The leader knows entries of this member that are not in its log.
+    """This member's log lacks entries that it acknowledged to the leader.
 
-    The data directory is an older one. Remove the member, and add a new one.
+    The data directory is an outdated copy. Remove the member, and add a new one.
     """
 
     def __init__(self, reason: str) -> None:

@@ -23,11 +23,11 @@ class TextLines(logging.Formatter):
     """Writes each record as one line of text, followed by its traceback."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """Return the line and the traceback."""
+        """Return the escaped log line, followed by any traceback."""
         return escape_lines(super().format(record))
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        """Return the line."""
+        """Return the escaped log line, without a traceback."""
         return escape(super().formatMessage(record))
 
 

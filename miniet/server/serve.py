@@ -1,7 +1,6 @@
-"""`miniet serve`: run a member as a process until a signal comes.
+"""`miniet serve`: run a member as a process until it receives a signal.
 
-`run` imports the server late: it first opens the client ports, because the import
-takes long.
+Importing the server is slow, so `run` opens the client ports first.
 """
 
 import asyncio
@@ -28,11 +27,14 @@ if TYPE_CHECKING:
 logger = get_logger(__name__)
 
 GC_THRESHOLDS = (50_000, 2, 100)
-"""A full garbage collection visits every object, and the index alone may have millions
-that are all in use, so full collections are rare. An open call has about 25 objects,
-and 1,000 open calls must not start a collection of young objects: with a threshold of
-10,000 instead of 50,000, 1,000 calls ran at three quarters of the rate.
-`benchmarks/run.py collecting` compares the pauses with those of Python's defaults."""
+"""Garbage collector thresholds that make collections rare.
+
+A full collection visits every object, and the index alone may have millions, all of
+them live. The first threshold keeps 1,000 open calls, of about 25 objects each, from
+triggering a young collection. At 10,000 instead of 50,000, such a load reached only
+three quarters of the throughput. `benchmarks/run.py collecting` compares the pauses
+with those of Python's defaults.
+"""
 
 
 _LOG_LEVELS = {
@@ -77,7 +79,7 @@ def run(config: Config, new_node: "Callable[..., Node] | None" = None) -> int:
 
 
 def _begin_log(config: Config) -> None:
-    """Send log lines where `--log-outputs` says.
+    """Configure logging to write to the targets of `--log-outputs`.
 
     Raises:
         StartError: a file cannot be opened.
@@ -105,7 +107,8 @@ async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     if not server.data_dir and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
-        loop.add_signal_handler(signal.SIGHUP, stop.set)  # deletes the temporary data
+        # A clean stop on SIGHUP deletes the temporary data.
+        loop.add_signal_handler(signal.SIGHUP, stop.set)
     stopping = loop.create_task(stop.wait())
     trimming = loop.create_task(keep_freed_memory())
     starting = loop.create_task(server.start(listening))
@@ -117,10 +120,10 @@ async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
         return 0
     try:
         await starting
-    except RemovedError:  # as in etcd, it ends without an error
+    except RemovedError:  # as in etcd, a removed member exits successfully
         return 0
-    gc.freeze()  # modules and the loaded data stay, so collections can skip them
-    # Scripts wait for the words of these lines, which are etcd's.
+    gc.freeze()  # modules and loaded data are long-lived, so collections can skip them
+    # These lines use etcd's wording, because scripts wait for it.
     version, name = server.cluster_version, server.config.name
     logger.info("enabled capabilities for version cluster-version=%s", version)
     logger.info("published local member to cluster through raft name=%s", name)
@@ -144,7 +147,7 @@ async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
 
 
 def _notify_systemd() -> None:
-    """Tell systemd that the server is ready, if it waits for that (`Type=notify`).
+    """Notify systemd that the server is ready, if the unit has `Type=notify`.
 
     Source: systemd's sd_notify(3).
     """

@@ -1,7 +1,7 @@
-"""`Web`: what HTTP/1.1 clients can ask for, which is status pages and the JSON gateway.
+"""`Web`: the HTTP/1.1 side of a member: status pages and the JSON gateway.
 
-Most servers never have such a client, so `Node` imports this module only when
-the first one connects.
+Most servers never have an HTTP/1.1 client, so `Node` imports this module only when the
+first one connects.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,7 @@ from miniet.server.transport.http_protocol import HttpProtocol
 
 
 class Web:
-    """The routes of a member, and the protocol objects of clients that use them.
+    """Holds a member's HTTP routes, and creates a protocol object for each client.
 
     Args:
         calls: the calls of each method, by gRPC path; shared with the gRPC transport.
@@ -48,7 +48,10 @@ class Web:
         )
 
         def rejects_names(path: str) -> bool:
-            """The gateway cannot pass on the user that a certificate names."""
+            """Return whether `path` rejects certificates with a common name.
+
+            The gateway cannot pass a certificate's user on to the handlers.
+            """
             return (
                 config.client_cert_auth
                 and config.enable_grpc_gateway
@@ -63,10 +66,10 @@ class Web:
             self._client_routes = {**self._status_routes, **gateway.routes()}
 
     def serve(self, clients: Clients, *, only_status: bool) -> HttpProtocol:
-        """Make the protocol object of a client.
+        """Create the protocol object for a new client.
 
         Args:
-            only_status: serve only status pages, and to everybody.
+            only_status: serve only the status pages, without the CORS and host checks.
         """
         if only_status:
             return HttpProtocol(clients, self._status_routes)

@@ -12,11 +12,11 @@ The gateway calls the same handlers as the gRPC transport, with the same limits 
 counters, so no handler deals with JSON. A method that is listed in `paths` is served if
 a service implements it. Imports `rpc` and `http`.
 
-A streaming method returns one JSON object for each message, `{"result": ...}` and
-a newline, in a chunk of its own, because some clients parse chunk by chunk. The request
-ends when its client disconnects.
+A streaming method returns each message as `{"result": ...}` and a newline. Each message
+has its own HTTP chunk, because some clients parse chunk by chunk. The request ends when
+its client disconnects.
 
-Memory: per open stream a `LocalStream` and its handler's task.
+Memory: a `LocalStream` and a handler task for each open stream.
 
 docs/compatibility.md lists the differences from etcd.
 """

@@ -1,4 +1,4 @@
-"""`Gateway`: makes a call of each HTTP request, and JSON of its responses."""
+"""`Gateway`: turns HTTP requests into calls, and their responses into JSON."""
 
 import asyncio
 from collections.abc import (
@@ -41,21 +41,22 @@ _HEADERS: Final = (("Grpc-Metadata-Content-Type", "application/grpc"),)
 _METADATA_PREFIX: Final = "grpc-metadata-"
 _EXPIRED: Final = (Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 
-# JSON of a message takes up to 4/3 of its bytes, plus names and spaces.
+# A message's JSON is up to 4/3 of its encoded size, plus field names and spaces.
 _JSON_FACTOR: Final = 2
 
-# A thread parses larger request bodies, so that other clients are served
-# meanwhile: 4 MiB of `{}` in nested txns take 15 seconds, and 116 MiB.
+# Larger request bodies are parsed on a thread, so that other clients are still served.
+# Parsing 4 MiB of `{}` in nested txns takes 15 seconds and 116 MiB.
 _LARGE_BYTES: Final = 32 * 1024
 
 BACKUP_UNREAD_S_MAX: Final = 300.0
-"""Longest pause in the download of a backup, for which a defragmentation waits."""
+"""Seconds for which a client may stall a backup download, which blocks
+defragmentation."""
 
 HTTP_STATUSES: Mapping[Code, HTTPStatus] = MappingProxyType(
     {
         Code.OK: HTTPStatus.OK,
-        # etcd 3.6 has 499, which is no official status; nobody reads it, because the
-        # client has left.
+        # etcd 3.6 uses 499, which is not a standard status. The difference is harmless,
+        # because the client has already disconnected.
         Code.CANCELED: HTTPStatus.REQUEST_TIMEOUT,
         Code.UNKNOWN: HTTPStatus.INTERNAL_SERVER_ERROR,
         Code.INVALID_ARGUMENT: HTTPStatus.BAD_REQUEST,
@@ -78,10 +79,10 @@ HTTP_STATUSES: Mapping[Code, HTTPStatus] = MappingProxyType(
 
 
 class GatewayCall:
-    """A call of the gateway; the handler gets it as a `method.Call`.
+    """A call through the gateway, passed to the handler as a `method.Call`.
 
-    Its metadata are the headers `Authorization` and `Grpc-Metadata-...`, the latter
-    without this prefix. As in etcd, it has no name from a certificate.
+    Its metadata comes from the headers `Authorization` and `Grpc-Metadata-...` (with
+    that prefix removed). As in etcd, the client certificate's name is not used.
 
     Raises:
         CallError: the header `Grpc-Timeout` is malformed.
@@ -117,7 +118,7 @@ class GatewayCall:
             self.deadline_s = asyncio.get_running_loop().time() + seconds
 
     def cancel_if_client_leaves(self) -> None:
-        """From now on, end the call when its client does, as gRPC always does."""
+        """From now on, cancel the call if the client disconnects, as gRPC does."""
         if self._request.cancel_if_client_leaves is not None:
             self._request.cancel_if_client_leaves()
 
@@ -128,7 +129,7 @@ class Gateway:
     Args:
         calls: the calls of each method, by gRPC path; shared with the gRPC transport.
         receive_bytes_max: largest message accepted from a client.
-        txn_ops_max: as for `read_all`.
+        txn_ops_max: most operations allowed in a txn; see `read_all`.
     """
 
     def __init__(
@@ -182,7 +183,7 @@ class Gateway:
 
 
 async def _respond(handler: Any, request: Request) -> Response:
-    """Answer a request by a handler that takes the call, too; answer its errors."""
+    """Run `handler` with a new call, and turn a `CallError` into an error response."""
     try:
         return cast(Response, await handler(GatewayCall(request), request))
     except CallError as error:
@@ -206,12 +207,12 @@ async def _unary(
     message = await _only_message(calls, workers, call, request, txn_ops_max)
     with _Counted(calls, call) as observer:
         handling = method.handler(call, calls.parse(message, observer))
-        if call.deadline_s is None:  # even a timeout that never ends takes its time
+        if call.deadline_s is None:  # even `timeout_at(None)` costs CPU time
             result = await handling
         else:
             async with asyncio.timeout_at(call.deadline_s):
                 result = await handling
-        # No await before this: the result may refer to memory of the backend.
+        # Encode before any await, because the result may refer to the backend's memory.
         encoded = calls.encode(result)
         is_large = len(encoded) >= LARGE_RESPONSE_BYTES
         with calls.holding(encoded) if is_large else nullcontext():
@@ -226,10 +227,10 @@ async def _only_message(
     request: Request,
     txn_ops_max: int | None = None,
 ) -> bytes:
-    """Return the request of a method that takes one.
+    """Return the encoded request of a method that takes a single request message.
 
     Raises:
-        CallError: it is malformed.
+        CallError: the JSON is malformed.
     """
     if request.arriving is not None:
         request.body = await anext(request.arriving)
@@ -251,7 +252,7 @@ async def _only_message(
 async def _convert(
     workers: Workers, size_bytes: int, convert: Callable[[], Any]
 ) -> Any:
-    """Return the result of `convert`, which has `size_bytes` to read."""
+    """Call `convert`, on a thread if its input of `size_bytes` is large."""
     return convert() if size_bytes < _LARGE_BYTES else await workers.do(convert)
 
 
@@ -262,7 +263,7 @@ async def _stream(
     call: GatewayCall,
     request: Request,
 ) -> Response:
-    """Begin to answer with the first message, whose error decides the status."""
+    """Start a streaming response; an error before the first message sets the status."""
     _check_method(request)
     only = None
     if calls.method.kind is Kind.SERVER_STREAM:
@@ -278,7 +279,7 @@ async def _stream(
 async def _from(
     line: bytes, lines: AsyncGenerator[bytes, None], call: GatewayCall
 ) -> AsyncGenerator[bytes, None]:
-    """Yield `line` and all that follow it; after some lines, an error is a line."""
+    """Yield `line`, then the remaining `lines`; an error becomes the last line."""
     async with aclosing(lines):
         try:
             while line:
@@ -289,7 +290,7 @@ async def _from(
 
 
 async def _next(lines: AsyncGenerator[bytes, None], call: GatewayCall) -> bytes:
-    """Return the next line, or nothing after the last one."""
+    """Return the next line, or empty bytes at the end of the stream."""
     try:
         async with asyncio.timeout_at(call.deadline_s):
             return await anext(lines, b"")
@@ -324,9 +325,9 @@ def _receiver(
     only: bytes | None,
     observer: CallObserver | None,
 ) -> Callable[[], Awaitable[Any | None]]:
-    """Return a function that returns the next request of a stream, or None.
+    """Return a function that returns a stream's next request, or None at the end.
 
-    As in etcd 3.6, a malformed request ends them.
+    As in etcd 3.6, a malformed request ends the stream of requests.
 
     Args:
         only: the request, if the method takes only one.
@@ -359,7 +360,7 @@ def _receiver(
 
 
 class _Counted:
-    """A block that counts a call, and turns each error into a `CallError`."""
+    """A context manager that counts a call and turns any error into a `CallError`."""
 
     __slots__ = ("_begun_s", "_calls", "_observer")
 
@@ -412,7 +413,7 @@ def _stream_error_response(status: Status) -> Response:
 
 
 def _stopped_response(calls: MethodCalls) -> Response | None:
-    """Return what a call gets if the server ends it; None: it is left to finish."""
+    """Return the response to a call ended by shutdown, or None to let it finish."""
     status = calls.status_of(StoppedError())
     if not calls.is_unary:
         return _stream_error_response(status)
@@ -420,7 +421,7 @@ def _stopped_response(calls: MethodCalls) -> Response | None:
 
 
 def _error_line(status: Status) -> bytes:
-    """Make the last line of a stream, with the members of all releases."""
+    """Build a stream's final error line, with the JSON fields of every etcd release."""
     http_status = HTTP_STATUSES[status.code]
     error = {
         "grpc_code": status.code,

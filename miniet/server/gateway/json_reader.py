@@ -1,7 +1,7 @@
-"""Read protobuf messages from JSON, by protobuf's own `json_format`.
+"""Read protobuf messages from JSON, using protobuf's `json_format`.
 
-Fields may have their names of the proto files, or these in lowerCamelCase. Bytes are
-base64, and numbers may be strings.
+Field names may be spelled as in the proto files or in lowerCamelCase. Bytes are base64,
+and numbers may be strings.
 """
 
 import json
@@ -24,7 +24,7 @@ _URL_SAFE_DIGITS: Final = re.compile(r"[A-Za-z0-9_-]*")
 
 
 class MalformedJsonError(Exception):
-    """The body is not JSON, or not the JSON of the message."""
+    """The body is not valid JSON, or does not match the message type."""
 
 
 def read_first(
@@ -33,12 +33,13 @@ def read_first(
     is_protojson: bool = True,
     txn_ops_max: int | None = None,
 ) -> bytes:
-    """Encode the message that a body begins with; an empty body is an empty message.
+    """Return the first message of a JSON body in protobuf encoding.
 
-    As in etcd, what follows the first JSON value is ignored.
+    An empty body is an empty message. As in etcd, anything after the first JSON value
+    is ignored.
 
     Raises:
-        MalformedJsonError: the body does not begin with such a message.
+        MalformedJsonError: the body does not begin with a valid `message_type`.
     """
     return next(read_all(body, message_type, is_protojson, txn_ops_max), b"")
 
@@ -49,13 +50,16 @@ def read_all(
     is_protojson: bool = True,
     txn_ops_max: int | None = None,
 ) -> Iterator[bytes]:
-    """Encode each message of a body with any number of them, one after another.
+    """Yield each message of a JSON body in protobuf encoding.
 
     Args:
-        is_protojson: see `Release.reads_protojson`. Its forms are always accepted.
-        txn_ops_max: a longer list in a txn keeps only enough parts to be rejected.
+        is_protojson: see `Release.reads_protojson`. The forms that protojson reads are
+            accepted either way.
+        txn_ops_max: a txn's lists are truncated to one more item than this limit, which
+            is enough for the txn to be rejected.
+
     Raises:
-        MalformedJsonError: at the first that is malformed.
+        MalformedJsonError: on reaching a malformed message.
     """
     try:
         text = body.decode().rstrip(_SPACES)
@@ -77,9 +81,9 @@ def read_all(
 
 
 def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
-    """Remove the fields in standard base64 from `document`; return them decoded.
+    """Remove the standard base64 fields from `document` and return them decoded.
 
-    Most requests have no other fields, and then need not wait for `json_format`.
+    Most requests have no other fields, so they skip the slow `json_format`.
     """
     taken = {}
     for name in _bytes_fields(descriptor):
@@ -89,7 +93,7 @@ def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
             try:
                 taken[name] = a2b_base64(text, strict_mode=True)
             except ValueError:
-                continue  # another form, or malformed: `json_format` decides
+                continue  # another base64 variant, or malformed: left to `json_format`
             del document[name]
     return taken
 
@@ -128,7 +132,7 @@ def _prepare(
         ParseError: the value of a `bytes` field is not base64.
     """
     if not isinstance(document, dict):
-        return  # `json_format` will refuse it, unless it is null
+        return  # `json_format` will reject it, unless it is null
     for name, value in document.items():
         field = descriptor.fields_by_name.get(name)
         if field is None:
@@ -148,7 +152,7 @@ def _prepare(
 
 
 def _base64_digits(text: str, is_protojson: bool) -> str | None:
-    """Return base64 without line breaks and padding; None: it is malformed."""
+    """Return base64 text without line breaks and padding, or None if malformed."""
     joined = text.replace("\r", "").replace("\n", "")
     digits = joined.rstrip("=")
     padding, full_padding = len(joined) - len(digits), -len(digits) % 4

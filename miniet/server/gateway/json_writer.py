@@ -1,8 +1,8 @@
 """Write protobuf messages as JSON.
 
-The rules are those of protobuf's `json_format`, with the fields' names of the proto
-files. It takes 30 us for a response with one key, and this 6 us: a fifth of the whole
-request, or 25 ms of a range of 1,000 keys.
+The output follows protobuf's `json_format`, with field names as in the proto files. For
+a response with one key, `json_format` takes 30 us and this module 6 us. That saves a
+fifth of the whole request, or 25 ms on a range of 1,000 keys.
 """
 
 from binascii import b2a_base64
@@ -23,12 +23,13 @@ from miniet.common.steps import Steps, step_items
 from miniet.pb._pool import class_of, is_repeated
 
 _BYTES_PER_ITEM: Final = 32
-"""Converting this much of a message with short keys is one item of a step."""
+"""Encoded bytes that count as one work item of a step, for a message with short
+keys."""
 
 
 def to_json(message: Message) -> str:
-    """Return a message as JSON without spaces; zero values are left out."""
-    message_type: Any = type(message)  # mypy takes no type for hashable here
+    """Return a message as compact JSON, omitting fields with zero values."""
+    message_type: Any = type(message)  # mypy does not treat the type as hashable here
     fields = _fields(message_type)
     written = [fields[field.number](value) for field, value in message.ListFields()]
     return f"{{{','.join(written)}}}"
@@ -37,7 +38,7 @@ def to_json(message: Message) -> str:
 def json_steps(
     message_type: type[Message], encoded: bytes, before: bytes = b"", after: bytes = b""
 ) -> Steps[bytes]:
-    """Convert an encoded message of any size; its fields must be in order."""
+    """Convert an encoded message to JSON in steps; its fields must be in order."""
     out = BytesIO()
     out.write(before)
     yield from _write_steps(out, message_type, memoryview(encoded))
@@ -46,7 +47,11 @@ def json_steps(
 
 
 def _write_steps(out: BytesIO, message_type: Any, encoded: memoryview) -> Steps[None]:
-    """Write a large message field by field, because even parsing it takes too long."""
+    """Write a message as JSON.
+
+    A large message is converted field by field, because even parsing it whole takes too
+    long.
+    """
     if len(encoded) <= step_items() * _BYTES_PER_ITEM:
         out.write(to_json(message_type.FromString(encoded)).encode())
         return
@@ -101,7 +106,7 @@ _WRITERS: Final[dict[int, Callable[[Any], str]]] = {
 
 @cache
 def _fields(message_type: type[Message]) -> dict[int, Callable[[Any], str]]:
-    """Return the writer of each field of a type, with its name, by number."""
+    """Map each field number of a type to a function that writes `"name":value`."""
     return {field.number: _field(field) for field in message_type.DESCRIPTOR.fields}
 
 

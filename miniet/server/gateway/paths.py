@@ -9,7 +9,7 @@ from types import MappingProxyType
 PREFIX = "/v3/"
 """All paths of the gateway begin with this."""
 OLD_PREFIX = "/v3beta/"
-"""The same paths for clients of etcd 3.3; every release up to 3.7 has them."""
+"""The alternative prefix for etcd 3.3 clients; every release up to 3.7 serves it."""
 
 PATHS: Mapping[str, tuple[str, ...]] = MappingProxyType(
     {

@@ -1,9 +1,10 @@
 """`Access`: which hosts and web pages may use the HTTP routes of the client port.
 
-`--host-whitelist` stops a web page whose host name suddenly means this server (DNS
-rebinding, CVE-2018-5702). `--cors` tells browsers whose pages may read responses.
+`--host-whitelist` blocks a web page whose host name was changed to resolve to this
+server (DNS rebinding, CVE-2018-5702). `--cors` lists the origins whose pages may read
+responses.
 
-Source: etcd v3.6.14 server/embed/serve.go, accessController; tried.
+Source: etcd v3.6.14 server/embed/serve.go, accessController; tested against etcd.
 """
 
 from collections.abc import Callable, Collection
@@ -32,10 +33,11 @@ Headers = tuple[tuple[str, str], ...]
 
 
 class Access:
-    """The rules of `--cors` and `--host-whitelist`; `*` in one of them allows all.
+    """The rules of `--cors` and `--host-whitelist`; in either, `*` allows everything.
 
     Args:
-        rejects_names: whether a path now rejects certificates with a common name.
+        rejects_names: returns whether a path currently rejects client certificates
+            that have a common name.
     """
 
     def __init__(
@@ -75,7 +77,7 @@ class Access:
         return self.early_response(request, is_secure=is_secure) is None
 
     def headers(self, request: Request) -> Headers:
-        """Return what allows a browser's page to read the response; empty: nothing."""
+        """Return the CORS response headers; empty if the origin is not allowed."""
         origin = request.headers.get("origin", "")
         if "*" in self._origins:
             origin = "*"
@@ -89,7 +91,7 @@ class Access:
 
 
 def _name_of(host: str) -> str:
-    """Return a host without its port; without one, unchanged, as in Go."""
+    """Strip the port from a host; as in Go, a host without a port is unchanged."""
     name, colon, _ = host.rpartition(":")
     if not colon or (":" in name and not name.startswith("[")) or host.endswith("]"):
         return host

@@ -3,7 +3,8 @@
     /livez     serializable_read
     /readyz    data_corruption, serializable_read, linearizable_read, non_learner
 
-A NOSPACE alarm makes `/health` fail, but no probe: the member still serves reads.
+A NOSPACE alarm fails `/health` but neither probe, because the member still serves
+reads.
 
 Source: etcd v3.6.14 server/etcdserver/api/etcdhttp/health.go.
 """
@@ -24,15 +25,15 @@ from miniet.server.rpc.rpc_errors import text_of
 _OLD_READ_TIMEOUT_S = 1.0
 
 Check = Callable[[], Awaitable[str]]
-"""Looks at one thing; returns what is wrong, or an empty text."""
+"""A health check: returns a description of the problem, or an empty string."""
 
 
 class HealthPages:
     """The health pages of one member.
 
-    successes_total, failures_total: answers of `/health`.
-    last_results: for each (probe, check), whether it succeeded the last time.
-    results_total: for each (probe, check, `success` or `error`), how often.
+    successes_total, failures_total: counts of `/health` responses.
+    last_results: for each (probe, check), whether its last run succeeded.
+    results_total: the number of runs for each (probe, check, `success` or `error`).
     """
 
     def __init__(self, driver: Driver) -> None:
@@ -62,10 +63,10 @@ class HealthPages:
     # ---- /health
 
     async def _health(self, request: Request) -> Response:
-        """Say whether the member is healthy, with the same two parameters as etcd.
+        """Report whether the member is healthy, with etcd's two query parameters.
 
-        `exclude=NOSPACE` ignores an alarm and may be repeated; `serializable=true` asks
-        about this member alone, not about the cluster.
+        `exclude=NOSPACE` ignores an alarm and may be repeated. `serializable=true`
+        checks only this member, not the cluster.
         """
         excluded = request.query.get("exclude", ())
         is_local = request.query.get("serializable", ("",))[0] == "true"
@@ -79,7 +80,7 @@ class HealthPages:
         return error_response(HTTPStatus.SERVICE_UNAVAILABLE, text)
 
     async def _sickness(self, excluded: Sequence[str], is_local: bool) -> str:
-        """Return why the member is not healthy, in etcd's words; empty if it is."""
+        """Return etcd's text for why the member is unhealthy; empty if healthy."""
         for _, kind in self._engine.alarms.matching(AlarmType.NONE):
             if alarm_name(kind) not in excluded:
                 return f"ALARM {alarm_name(kind)}"
@@ -113,7 +114,7 @@ class HealthPages:
     async def _run_checks(
         self, probe: str, checks: Mapping[str, Check], request: Request
     ) -> Response:
-        """Run the checks that are not excluded; list them if asked, or if one fails."""
+        """Run all checks not excluded; list the results if verbose or on failure."""
         excluded = request.query.get("exclude", ())
         lines, is_well = [], True
         for name, check in checks.items():

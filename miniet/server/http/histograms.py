@@ -1,9 +1,9 @@
-"""The histograms of `/metrics`, from what `recorders` has counted.
+"""The histograms of `/metrics`, built from the counts in `recorders`.
 
-A call is counted once. Three metrics show its duration, each with its own bounds:
+Each call is recorded once. Three metrics show its duration, each with its own buckets:
 `grpc_server_handling_seconds`, `etcd_server_range_duration_seconds` and
-`etcd_server_request_duration_seconds`. etcd measures the last two inside of the server,
-so they leave out requests that are malformed.
+`etcd_server_request_duration_seconds`. etcd measures the last two inside the server, so
+there they exclude malformed requests.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -37,7 +37,7 @@ _TYPES: Mapping[str, str] = MappingProxyType(
         "/etcdserverpb.Maintenance/Alarm": "Alarm",
     }
 )
-"""Methods, and what `etcd_server_request_duration_seconds` calls them."""
+"""gRPC method path -> its `type` label in `etcd_server_request_duration_seconds`."""
 
 _OPERATIONS: Mapping[object, str] = MappingProxyType(
     {
@@ -46,13 +46,13 @@ _OPERATIONS: Mapping[object, str] = MappingProxyType(
         AuthKind.AUTHENTICATE: "Authenticate",
     }
 )
-"""The label `op` of requests for which `_operation` does not find it."""
+"""The `op` label of the requests whose label `_operation` cannot derive from a name."""
 
 _SUCCESS = ("false", "true")
 
 
 def duration_families(durations: Durations) -> Iterator[Metric]:
-    """Yield the histograms of the member's own work."""
+    """Yield the duration histograms of the member's internal operations."""
     for field in fields(durations):
         histogram = getattr(durations, field.name)
         if isinstance(histogram, Histogram):
@@ -104,7 +104,10 @@ def request_families(call_metrics: CallMetrics) -> Iterator[Metric]:
 
 
 def handling_family(call_metrics: CallMetrics, labels: tuple[str, ...]) -> Metric:
-    """Return the durations of all calls; `labels` are type, service and method."""
+    """Return the duration histogram of all gRPC calls.
+
+    `labels` are the names of the type, service and method labels.
+    """
     family = HistogramMetricFamily(
         "grpc_server_handling_seconds", "Latency of gRPC calls.", labels=labels
     )
@@ -120,7 +123,7 @@ def _add(
     histograms: Iterable[Histogram],
     bounds: tuple[float, ...],
 ) -> None:
-    """Add the sum of histograms; in Prometheus, a bucket includes all lower ones."""
+    """Add the sum of `histograms` to `family`, as cumulative Prometheus buckets."""
     histograms = list(histograms)
     counts = map(sum, zip(*(each.below(bounds) for each in histograms), strict=True))
     names = map(go_number, (*bounds, inf))
@@ -129,9 +132,9 @@ def _add(
 
 
 def go_number(value: float) -> str:
-    """Write a number as Go does: with the fewest digits, and an exponent from 1e+06 on.
+    """Format a number as Go does: fewest digits, with an exponent from 1e+06 on.
 
-    Python writes `1.0` and `1048576.0`, which programs that expect integers refuse.
+    Python writes `1.0` and `1048576.0`, which programs that expect integers reject.
     Source: prometheus/common v0.4 expfmt/text_create.go, writeFloat.
     """
     if isinf(value) or isnan(value):

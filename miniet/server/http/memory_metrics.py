@@ -1,11 +1,11 @@
 """Memory gauges by component for `/metrics`; etcd does not have them.
 
-Their names are `miniet_memory_*`, and their labels name the components as captures do.
-The counts of the components are exact at each scrape. The bytes that tracemalloc books
-are those of the last capture, because booking takes seconds; they are shown only while
-tracing is on.
+They are named `miniet_memory_*`, and their labels use the same component names as
+captures. The counts are exact at each scrape. The tracemalloc bytes come from the last
+capture, because attributing them takes seconds. They are shown only while tracing is
+on.
 
-Cost: 15 ms on a thread, to ask the system about the process and its connections.
+Cost: 15 ms on a thread, to query the OS about the process and its connections.
 """
 
 from collections.abc import Iterator
@@ -41,11 +41,11 @@ ITEMS: tuple[tuple[Component, str, str], ...] = (
 
 
 class MemoryCollector(Collector):
-    """Makes metrics from the gauges that the server read before the scrape."""
+    """Builds metrics from the gauges that the server read before the scrape."""
 
     def __init__(self) -> None:
         self.gauges: MemoryGauges | None = None
-        """None before the first scrape: the page then has no memory gauges."""
+        """None before the first scrape, in which case the page has no memory gauges."""
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metrics with their current values."""

@@ -16,32 +16,34 @@ TEXT = "text/plain; charset=utf-8"
 """Content type of plain text."""
 
 
-# Requests and responses are not frozen, because frozen records are slow to make.
+# Requests and responses are not frozen, because frozen dataclasses are slow to create.
 @dataclass(slots=True)
 class Request:
-    """An HTTP request; it is complete unless its body is `arriving`."""
+    """An HTTP request. The body is in `body`, or is streamed through `arriving`."""
 
     method: str
     path: str
     query: Mapping[str, Sequence[str]]
     """The decoded values of each parameter, in the order of the URL."""
     headers: Mapping[str, str]
-    """Values by name in lower case; if a name repeats, the first value."""
+    """Header values by lowercase name. A repeated header keeps its first value."""
     body: bytes = b""
     peer: str = ""
     """The client's address, `host:port`."""
     arriving: AsyncIterator[bytes] | None = None
-    """The body, if the route takes it while it arrives; `body` is empty then."""
+    """The body as a stream, if the route reads it as it arrives; `body` is then
+    empty."""
     cancel_if_client_leaves: Callable[[], None] | None = None
-    """Call it before a long wait. Otherwise, a client that closes its side of the
-    connection is taken to await the response. None: the handler is cancelled anyway."""
+    """A handler calls this before a long wait, to be cancelled if the client
+    disconnects. Otherwise a client that closes its side of the connection is assumed to
+    await the response. None if the handler is cancelled anyway."""
 
 
 @dataclass(slots=True)
 class Response:
     """The response to one request.
 
-    body: the whole body, or a generator that makes it while the client reads.
+    body: the whole body, or a generator that produces it as the client reads.
     headers: added to the headers that every response has.
     """
 
@@ -57,19 +59,20 @@ class Route:
 
     methods: the allowed HTTP methods; None: the handler decides.
     seconds_max: time for the handler to return a response; None: no limit.
-    unread_s_max: time for the client to read a part of a streamed response; None: no
+    unread_s_max: time for the client to read each part of a streamed response; None: no
         limit.
-    is_endless: the response may take for ever, so the request ends when its client
-        leaves or when the server stops.
-    stopped: the response to a request that the server ends; its body is the last line
-        of a stream that has begun. None: only an endless request is ended, by closing
-        its connection.
-    body_bytes_max: longest body of a request. With 0, the handler gets no body, and the
-        connection of a request that has one closes after the response.
-    too_large: the response to a longer body, which is read and discarded first, because
-        most clients read nothing until they have sent it. None: 413, immediately.
-    streams_body: the handler runs while the body arrives, however long that is; the
-        connection closes after the response.
+    is_endless: the response may never finish, so the request ends when its client
+        disconnects or the server stops.
+    stopped: the response to a request that is ended by shutdown. If a stream has
+        already begun, the body becomes its last line. None: only an endless request is
+        ended, by closing its connection.
+    body_bytes_max: largest request body. With 0, the handler gets no body, and if a
+        request has one, its connection closes after the response.
+    too_large: the response to a larger body. The body is read and discarded first,
+        because most clients read nothing until they have sent it. None: respond with
+        413 immediately.
+    streams_body: the handler runs while the body arrives, and the body may have any
+        length. The connection closes after the response.
     accepts_websocket: a client may upgrade; its messages are then `Request.arriving`.
     """
 
@@ -86,7 +89,8 @@ class Route:
 
 
 Routes = Mapping[str, Route]
-"""Routes by path, without the query. `/v3/` has all other paths that begin with it."""
+"""Routes by path, without the query. A directory such as `/v3/` also matches every path
+under it that has no route of its own."""
 
 
 def find_route(routes: Routes, path: str) -> Route | None:
@@ -106,6 +110,6 @@ def error_response(
 
 
 def json_response(document: object, status: HTTPStatus = HTTPStatus.OK) -> Response:
-    """Make a JSON response without spaces, as etcd does."""
+    """Build a compact JSON response, as etcd does."""
     body = json.dumps(document, separators=(",", ":")).encode()
     return Response(body, "application/json", status)

@@ -1,13 +1,14 @@
 """`/metrics`: miniet's statistics under etcd's metric names.
 
-Nothing is counted twice: at each scrape the collector reads all statistics once, and
-`metric_table.ROWS` names the field for each metric. Each member has its own registry,
-so members in one process do not mix.
+There are no separate counters for metrics. At each scrape the collector reads all
+statistics once, and `metric_table.ROWS` names the field for each metric. Each member
+has its own registry, so the metrics of members in one process stay separate.
 
 Some of etcd's metrics are missing, because miniet has nothing that they could measure;
 `tests/conformance/api/test_metrics.py` lists them with the reasons.
 
-Cost: a scrape with the 46 methods of the API takes about 15 ms, most of it text.
+Cost: a scrape with the 46 methods of the API takes about 15 ms, mostly to format the
+text.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -44,7 +45,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class EtcdCollector(Collector):
-    """Makes etcd's metrics at each scrape.
+    """Builds etcd's metrics at each scrape.
 
     Args:
         statistics: called once per scrape.
@@ -157,7 +158,8 @@ class Metrics:
 
 def _scalar(name: str, kind: str, text: str, value: float) -> Metric:
     if kind == COUNTER and not name.endswith("_total"):
-        # For a counter, the library would add `_total` to the name.
+        # The library would append `_total` to a counter's name, so use the type
+        # "unknown".
         metric = Metric(name, text, "unknown")
         metric.add_sample(name, {}, value)
         return metric
@@ -167,7 +169,7 @@ def _scalar(name: str, kind: str, text: str, value: float) -> Metric:
 
 
 def _identity(member: MemberStatistics) -> Iterator[Metric]:
-    """Yield gauges that are always 1 and carry a fact in their label."""
+    """Yield the info gauges: each is always 1, with a version or ID as its label."""
     for name, label, value, text in (
         (
             "etcd_server_version",
@@ -189,7 +191,7 @@ def _identity(member: MemberStatistics) -> Iterator[Metric]:
 
 
 def _newer(member: MemberStatistics, network: Any) -> Iterator[Metric]:
-    """Yield metrics with labels that etcd 3.4 does not have."""
+    """Yield the labeled metrics that were added after etcd 3.4."""
     own = f"{member.member_id:x}"
     peers = GaugeMetricFamily(
         "etcd_network_known_peers", "Known cluster members.", labels=("Local", "Remote")
@@ -230,7 +232,8 @@ def _newer(member: MemberStatistics, network: Any) -> Iterator[Metric]:
 def _as_go(line: str) -> str:
     """Rewrite the value at the end of a metrics line as Go writes it."""
     if not line or line.startswith("#"):
-        # `_scalar` knows which counters the library does not call so.
+        # The only untyped metrics are counters whose names do not end in `_total`; see
+        # `_scalar`.
         return line.replace(" untyped", " counter")
     series, space, value = line.rpartition(" ")
     return f"{series}{space}{go_number(float(value))}"

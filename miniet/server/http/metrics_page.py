@@ -15,7 +15,7 @@ from miniet.server.rpc.recorders import CallMetrics, Durations
 
 
 class MetricsPage:
-    """Makes the page; the arguments are those of `EtcdCollector`."""
+    """Renders `/metrics`; the arguments are those of `EtcdCollector`."""
 
     def __init__(
         self,
@@ -32,6 +32,6 @@ class MetricsPage:
         )
 
     def make(self, gauges: MemoryGauges) -> Response:
-        """Return the page; the caller reads `gauges`, because that needs a thread."""
+        """Render the page. The caller reads `gauges`, since that needs a thread."""
         self._memory.gauges = gauges
         return Response(self._metrics.render(), CONTENT_TYPE)

@@ -1,12 +1,12 @@
-"""etcd's metrics of the connections to other members, with a sample for each member."""
+"""etcd's peer network metrics, with one sample for each other member."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from prometheus_client.metrics_core import Metric
 
-# (name without `etcd_network_`, kind, label of the other member, value, help). The
-# value is a field of `PeerStatistics`, or made from them.
+# (name without `etcd_network_`, kind, label for the peer's ID, value, help). The value
+# is the name of a `PeerStatistics` field, or a function of a `PeerStatistics`.
 _ROWS: tuple[tuple[str, str, str, str | Callable[[Any], int], str], ...] = (
     (
         "active_peers",
@@ -66,7 +66,8 @@ _ROWS: tuple[tuple[str, str, str, str | Callable[[Any], int], str], ...] = (
     ),
 )
 _FROM_ZERO = {"active_peers", "peer_sent_bytes_total", "peer_received_bytes_total"}
-"""Metrics that etcd shows from the start, not from the first event on."""
+"""Metrics that etcd shows even while they are zero; the others appear at their first
+event."""
 
 
 def network_families(member_id: int, network: Any) -> Iterator[Metric]:

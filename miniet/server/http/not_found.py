@@ -1,7 +1,7 @@
-"""`not_found`: the response for a path without a route, with what is missing.
+"""`not_found`: the 404 response, with a hint about why the path is missing.
 
-The first line is etcd's. etcd says no more, and people look for a typing error where a
-part of the server is switched off, or was never there.
+The first line is etcd's whole response. Without the hint, users look for a typo when a
+feature is in fact disabled or not implemented.
 """
 
 from http import HTTPStatus
@@ -19,13 +19,13 @@ _REASONS = {
     "/livez/": "The emulated etcd release lacks this health check; use /health.",
     "/readyz/": "The emulated etcd release lacks this health check; use /health.",
 }
-"""By the first directory of the path."""
+"""The hint for a missing path, by the path's first directory."""
 
 _OTHERS = "Try /health, /metrics, /version, or the JSON API under /v3/."
 
 
 def not_found(path: str) -> Response:
-    """Say that a path does not exist, and why if it is one of etcd's."""
+    """Return a 404 response, with the reason if etcd serves the path."""
     directory = f"/{path[1:].partition('/')[0]}/"
     reason = _REASONS.get(directory, _OTHERS)
     return error_response(HTTPStatus.NOT_FOUND, f"404 page not found\n{reason}\n")

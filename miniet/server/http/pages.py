@@ -30,8 +30,8 @@ from miniet.server.rpc.recorders import CallMetrics, Durations
 if TYPE_CHECKING:
     from miniet.server.http.metrics_page import MetricsPage
 
-# Reading the traced blocks of a large server takes long. `miniet.memory` stops such a
-# reading after a shorter time.
+# A capture of a large traced server is slow. `miniet.memory` has its own, shorter
+# timeout for reading the traced blocks.
 _CAPTURE_S_MAX = 150.0
 
 
@@ -50,7 +50,7 @@ class StatusPages:
         gates: Mapping[str, bool],
         keeps_removed_metrics: bool = False,
     ) -> None:
-        """Begin to count health checks.
+        """Create the pages, with the health check counters at zero.
 
         Args:
             gates: state of each feature gate of the release.
@@ -75,9 +75,10 @@ class StatusPages:
         ]
         self._health = HealthPages(driver)
         self._metrics: MetricsPage | None = None
-        # One scrape at a time, so that many at once do not block the event loop.
+        # Run one scrape at a time, so that concurrent scrapes do not block the event
+        # loop.
         self._scraping = asyncio.Lock()
-        # Queued scrapes share one /metrics response, which the first stores here.
+        # Queued scrapes share one /metrics response. The first to run stores it here.
         self._next_page: list[Response] = []
 
     def routes(self) -> Routes:
@@ -102,7 +103,8 @@ class StatusPages:
         page = self._next_page
         async with self._scraping:
             if not page:
-                self._next_page = []  # a later scrape needs a later reading
+                # Scrapes that arrive from now on need fresh values.
+                self._next_page = []
                 page.append(self._metrics.make(await self._memory.gauges()))
             return page[0]
 

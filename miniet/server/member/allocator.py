@@ -1,4 +1,4 @@
-"""When glibc's allocator gives freed memory back; other allocators are left alone."""
+"""Controls when glibc returns freed memory to the OS; ignores other allocators."""
 
 import asyncio
 from asyncio.tasks import sleep
@@ -9,14 +9,14 @@ _LIBC = glibc()
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _MALLOC_OPTIONS = {_M_TRIM_THRESHOLD: 16 << 20, _M_MMAP_THRESHOLD: 2 << 20}
-"""Keep up to 16 MiB of freed memory for the next requests and responses; blocks above
-2 MiB go back to the kernel. Memory that was given back returns page by page, each page
-zeroed: without these options, a put of 1 MiB takes a third more processor time."""
+"""Keep up to 16 MiB of freed memory for later requests and responses, and return blocks
+above 2 MiB to the kernel. Returned memory must be faulted in and zeroed again page by
+page, so without these options a 1 MiB put takes a third more CPU time."""
 _TRIM_PERIOD_S = 1.0
 
 
 async def keep_freed_memory() -> None:
-    """Let the allocator keep freed memory for reuse; give it back every second."""
+    """Let glibc keep freed memory for reuse, and return it to the OS every second."""
     if _LIBC is None:
         return
     for option, size_bytes in _MALLOC_OPTIONS.items():
@@ -27,6 +27,6 @@ async def keep_freed_memory() -> None:
 
 
 def trim() -> None:
-    """Give freed memory back to the kernel; this can be slow, so use a thread."""
+    """Return freed memory to the OS. This can be slow, so call it on a thread."""
     if _LIBC is not None:
         _LIBC.malloc_trim(0)

@@ -1,7 +1,7 @@
 """Build a member from its settings and the files on disk.
 
-The log files come first: they have the entries. The backend is next: it holds the
-effects of the entries up to its consistent index. Then the engine replays the other
+The WAL is opened first, for the raft entries. The backend is opened next; it holds the
+effects of the entries up to its consistent index. The engine then replays the later
 entries. The log of a new member starts with one membership change.
 
     <data-dir>/member/wal/*.wal       log segments
@@ -76,14 +76,14 @@ class BuiltMember:
     backend: Backend
     log: LogStore
     temporary_directory: TemporaryDirectory | None
-    """Files of a memory-only member; removed when the process ends, or earlier."""
+    """Holds a memory-only member's files; removed at process exit at the latest."""
     call_metrics: CallMetrics
     """Counts of client calls; the transport writes them."""
     network: Network | None = None
     """The connections to other members; None for a single member."""
 
     def statistics(self) -> ServerStatistics:
-        """Return the present counts of every component."""
+        """Return the current statistics of every component."""
         engine = self.engine.statistics()
         return ServerStatistics(
             raft=engine.raft,
@@ -100,9 +100,10 @@ class BuiltMember:
         """Close all files, and delete the data of a memory-only member.
 
         Args:
-            commit: False after a failure, when a change may be incomplete: the log has
-                the whole change, and the next start replays it.
-            keep: keep the data of a memory-only member, for `build_member`.
+            commit: False after a failure, when a change may be half applied. The log
+                has the whole change, and the next startup replays it.
+            keep: keep a memory-only member's data, so that `build_member` can restart
+                it.
         """
         try:
             self.backend.close(commit=commit)
@@ -139,18 +140,19 @@ def build_member(
         data_dir: None: keep the data in a temporary directory, in memory if possible.
         client_urls: URLs that the member advertises to clients.
         call_metrics: counts of client calls; None: the member serves no clients.
-        joined: ids of a new member that joins a cluster, and gets its log from there.
+        joined: the IDs of a new member that joins an existing cluster, which sends it
+            the log.
         check_peer_port: see `take_over`.
         timer_clock: replaces `clock` for leases, tokens, automatic compaction and watch
             progress.
         seed: writes the initial database of a memory-only member to the given path.
-        previous: a closed memory-only member to continue; its raft log stands in for
-            the WAL.
+        previous: a closed memory-only member to restart; its raft log is used instead
+            of a WAL.
     Raises:
         ConfigError: a new member cannot start with this initial cluster, or the options
             of `--auth-token` are invalid.
-        DataError: the data is damaged or mixed from several members; the error says
-            what to do.
+        DataError: the data is corrupt or comes from several members; the error includes
+            a remedy.
         OSError: a file or directory cannot be used.
     """
     timer_clock = timer_clock or clock
@@ -206,7 +208,8 @@ def _restore(
             preload(backend.path)
         member.engine.restore()
         _check_membership(member.engine, storage, backend)
-        # Last, because it cannot be undone. Raft must then read the new log.
+        # Removing the other members cannot be undone, so it comes after the checks. It
+        # changes the log, so a new engine must load it.
         if config.force_new_cluster and storage.last_index():
             leave_others(identity.NodeID, storage, log, backend)
             member.engine = new_engine()
@@ -226,7 +229,7 @@ def _restore(
 def _continue_log(
     previous: BuiltMember, storage: MemoryStorage, log: LogStore
 ) -> etcdserver_pb2.Metadata:
-    """Load what a WAL of a memory-only member would hold; return the member's ids."""
+    """Copy a memory-only member's raft state as if from a WAL; return its IDs."""
     assert isinstance(previous.log, MemoryLog)
     engine, state = previous.engine, previous.log.hard_state
     snapshot, last = engine.raft_storage.snapshot(), engine.raft_storage.last_index()
@@ -251,13 +254,13 @@ def _make_directories(root: Path, *, is_durable: bool) -> None:
 
 
 def _founds(config: Config, identity: etcdserver_pb2.Metadata) -> bool:
-    """Say whether a member without entries begins its cluster, or joins one."""
+    """Return whether a member with an empty log bootstraps a new cluster."""
     is_new = config.initial_cluster_state == "new"
     return is_new and identity.NodeID == config.member_id
 
 
 def has_log(config: Config, data_dir: str | os.PathLike[str] | None) -> bool:
-    """Say whether the member has started before: then its log has its ids."""
+    """Return whether the member has a WAL, and so its IDs, from an earlier run."""
     return data_dir is not None and _is_filled(wal_directory_of(config, Path(data_dir)))
 
 
@@ -284,10 +287,11 @@ def _backend(
 
 
 def _check_membership(engine: Engine, log: MemoryStorage, backend: Backend) -> None:
-    """Refuse to start if the log and the backend come from different members.
+    """Fail startup if the log and the backend come from different members.
 
-    A removed member may start: it ends when it has said so. A new member may have been
-    stopped before its own addition was in the backend.
+    A removed member may start; it reports its removal and then stops. A new member may
+    also start, since it may have been stopped before its own addition reached the
+    backend.
     """
     membership, own_id = engine.membership, engine.config.member.member_id
     is_known = membership.get(own_id) is not None or own_id in membership.removed
@@ -296,7 +300,7 @@ def _check_membership(engine: Engine, log: MemoryStorage, backend: Backend) -> N
 
 
 def _was_added(member_id: int, log: MemoryStorage, backend: Backend) -> bool:
-    """Say whether a log has a member's addition among what the backend has applied."""
+    """Return whether the backend has applied the entry that added this member."""
     conf_state = log.snapshot().conf_state
     if member_id in (*conf_state.all_voters, *conf_state.learners):
         return True
@@ -310,7 +314,7 @@ def _was_added(member_id: int, log: MemoryStorage, backend: Backend) -> bool:
 
 
 def _new_identity(config: Config) -> etcdserver_pb2.Metadata:
-    """Make the ids of a new member; its log keeps them forever."""
+    """Compute a new member's member and cluster IDs, which its WAL then keeps."""
     config.check_initial_cluster()
     return etcdserver_pb2.Metadata(NodeID=config.member_id, ClusterID=config.cluster_id)
 
@@ -373,7 +377,7 @@ def _engine(
 
 
 def _founders(config: Config, storage: MemoryStorage) -> tuple[Member, ...]:
-    """Return the members that a new cluster begins with; none for an older member."""
+    """Return a new cluster's initial members; empty if the log has entries."""
     if storage.last_index():
         return ()
     return tuple(
@@ -400,8 +404,8 @@ def _open_log(
     """Open or create the log, and load its entries into `storage`.
 
     Returns:
-        The log, and the ids of its member and cluster. As in etcd, the settings decide
-        the ids only at the first start, so a member can move to other peer URLs.
+        The log, and its member and cluster IDs. As in etcd, the settings determine the
+        IDs only at the first startup, so a member can change its peer URLs.
     """
     directory = wal_directory_of(config, root.parent)
     database = root / "snap" / "db"
@@ -432,8 +436,8 @@ def _open_log(
         if snapshot is not None:
             storage.apply_snapshot(snapshot)
         storage.set_hard_state(contents.hard_state)
-        # Entries without a hard state come from a first start that was interrupted
-        # before it acknowledged anything: drop them and start again.
+        # Entries without a hard state come from a first startup that was interrupted
+        # before it acknowledged anything. Drop them and bootstrap again.
         if not contents.hard_state.is_empty:
             storage.append(contents.entries)
     else:
@@ -476,7 +480,7 @@ def _identity_in(directory: Path, contents: WalContents) -> etcdserver_pb2.Metad
 def _read_repaired_log(
     directory: Path, snapshots: SnapshotFiles, open_wal: OpenWal
 ) -> tuple[Wal, WalContents, Snapshot | None]:
-    """Open the log; if its last write is torn, cut that off first."""
+    """Open the log, first truncating its last write if that is torn."""
     try:
         return _read_log(directory, snapshots, open_wal)
     except TornWriteError as error:

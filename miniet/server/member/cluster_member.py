@@ -45,7 +45,7 @@ _VERSION_TIMEOUT_S: Final = 7.0
 
 
 class DatabaseSource:
-    """Implements `ports.SnapshotSource`: a read transaction as a bbolt file."""
+    """Implements `ports.SnapshotSource`: streams a read transaction as a bbolt file."""
 
     def __init__(self, read_tx: ReadTx) -> None:
         self._read_tx = read_tx
@@ -66,7 +66,7 @@ class DatabaseSource:
 
 
 class ClusterMember(PeerAnswers):
-    """Implements `ports.Member`, and does the driver's duties to other members."""
+    """Connects the driver to the other members; implements `ports.Member`."""
 
     def __init__(
         self,
@@ -81,19 +81,21 @@ class ClusterMember(PeerAnswers):
         self._received = ReceivedDatabases(backend, is_durable=is_durable)
         self._own_id = self._engine.config.member.member_id
         self.first_peers: Mapping[int, tuple[str, ...]] = {}
-        """Whom a new member dials until it has applied its own addition. The leader
-        then sends over these streams, even if it cannot dial the new member."""
-        # `Membership.changes_total` when the network last heard of the members.
+        """Peer URLs, by member ID, that a new member dials until it has applied its own
+        addition. The leader sends over these streams, even if it cannot dial the new
+        member."""
+        # `Membership.changes_total` when the network's member list was last updated.
         self._told_changes = -1
         self._was_primary = self._is_stopped = False
         self._leads_now = asyncio.Event()
         self._has_leader = asyncio.Event()
         self._checked_versions: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._kept_proposals: list[Message] | None = None  # during `hand_over`
+        # Buffers proposals during `hand_over`.
+        self._kept_proposals: list[Message] | None = None
 
     def start(self, network: Network, *, hurries: bool) -> None:
-        """Begin to talk to the other members.
+        """Start communicating with the other members.
 
         Args:
             hurries: whether to shorten the first election timeout.
@@ -122,7 +124,8 @@ class ClusterMember(PeerAnswers):
             engine.peers.transfer_leader(target)
         except NotLeaderError:
             return  # raft has stepped down; the engine learns that from the next Ready
-        # Raft drops proposals during a transfer, and their clients would time out.
+        # Buffer forwarded proposals. Raft drops them during a transfer, and their
+        # clients would time out.
         kept = self._kept_proposals = []
         driver.wake()
         deadline_s = monotonic() + engine.config.election_timeout_s
@@ -138,10 +141,11 @@ class ClusterMember(PeerAnswers):
         logger.info("leadership transfer finished leader=%x", engine.leader_id)
         for proposal in kept:
             self._step(proposal)
-        await sleep(heartbeat_s)  # to forward them, and those that are still in transit
+        # Time to forward these proposals, and any still in transit.
+        await sleep(heartbeat_s)
 
     def _successors(self) -> dict[int, float]:
-        """Return since when each other voter is connected; empty without a quorum."""
+        """Map each connected voter to its connect time; empty without a quorum."""
         if not self._engine.quorum_checks.has_quorum_since(math.inf):
             return {}
         return {
@@ -151,7 +155,7 @@ class ClusterMember(PeerAnswers):
         }
 
     async def stop(self) -> None:
-        """End the work for other members."""
+        """Cancel the background tasks, and send no more snapshots."""
         self._is_stopped = True
         tasks = list(self._tasks)
         for task in tasks:
@@ -159,27 +163,31 @@ class ClusterMember(PeerAnswers):
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run `work` until it ends, or until `stop`."""
+        """Run `work` in a background task that `stop` cancels."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
-    # ---- what the driver calls
+    # ---- called by the driver
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send raft messages."""
         self._network.send(messages)
 
     async def install(self, snapshot: Snapshot) -> None:
-        """Replace the state by the database that came with a snapshot."""
+        """Replace the member's state with the database received for a snapshot."""
         await self._received.install(snapshot.index)
         self.spawn(in_thread(partial(preload, self._backend.path)))
         self._engine.begin_install(snapshot)
         logger.info("applied snapshot index=%d", snapshot.index)
 
     def end_turn(self) -> None:
-        """Do what the applied entries and the messages of a turn ask for."""
+        """React to the changes from the entries and messages of a driver turn.
+
+        This updates the peer list, sends requested snapshots, and signals leader
+        changes.
+        """
         engine = self._engine
         if engine.membership.changes_total != self._told_changes:
             self._tell_members()
@@ -207,7 +215,7 @@ class ClusterMember(PeerAnswers):
         self._network.set_members({**self.others(), **self.first_peers})
 
     def others(self) -> dict[int, tuple[str, ...]]:
-        """Return the other members: id, and peer URLs."""
+        """Return the peer URLs of the other members, by member ID."""
         return {
             member.member_id: member.peer_urls
             for member in self._engine.membership.members
@@ -220,7 +228,8 @@ class ClusterMember(PeerAnswers):
         message = self._engine.snapshot_for(request)
         read_tx = self._backend.read_tx()
 
-        # Not in the task itself: if it is cancelled before it begins, none of it runs.
+        # A task that is cancelled before it starts runs none of its code, so the
+        # transaction is closed in a callback.
         def close_if_cancelled(task: asyncio.Task[None]) -> None:
             if task.cancelled():
                 read_tx.close()
@@ -237,17 +246,18 @@ class ClusterMember(PeerAnswers):
             raise
         self._network.send_snapshot(message, database)
 
-    # ---- what the peer port calls
+    # ---- called by the peer port
 
     def step(self, message: Message) -> None:
-        """Take a raft message; ignore it if it is not acceptable.
+        """Pass a peer's raft message to the engine; ignore an unacceptable one.
 
         Raises:
             RaftInvariantError: see `ports.Member`.
         """
         if self._kept_proposals is not None and message.type == MessageType.PROP:
             self._kept_proposals.append(message)
-        # Raft would replace the log by a snapshot that has no database.
+        # Ignore a `SNAP` here: raft would replace the log with a snapshot whose
+        # database is missing.
         elif message.type != MessageType.SNAP:
             self._step(message)
 
@@ -256,34 +266,34 @@ class ClusterMember(PeerAnswers):
         self._driver.wake()
 
     def report_unreachable(self, member_id: int) -> None:
-        """Note that a message to a member was probably lost."""
+        """Report to raft that a message to a member was probably lost."""
         self._engine.peers.report_unreachable(member_id)
 
     def report_snapshot(self, member_id: int, succeeded: bool) -> None:
-        """Note how the sending of a snapshot ended."""
+        """Report to raft whether a snapshot was sent successfully."""
         self._engine.report_snapshot(member_id, is_sent=succeeded)
         self._driver.wake()
 
     async def receive_snapshot(self, message: Message, database: Path) -> None:
-        """Take a `SNAP` message whose database has arrived; see `ports.Member`."""
+        """Handle a `SNAP` message whose database has arrived; see `ports.Member`."""
         assert message.snapshot is not None
         await self._received.add(message.snapshot.index, database)
         self._step(message)
 
     def is_removed(self, member_id: int) -> bool:
-        """Say whether a member was removed from the cluster."""
+        """Return whether a member was removed from the cluster."""
         return member_id in self._engine.membership.removed
 
     def removed(self) -> None:
-        """Stop: this member was removed from the cluster."""
+        """Stop the driver, because this member was removed from the cluster."""
         self._driver.removed()
 
     def failed(self, reason: str) -> None:
-        """Stop: this member's log lacks entries that it has acknowledged."""
+        """Fail the driver, because the log lacks entries it has acknowledged."""
         self._driver.fail(LostEntriesError(reason))
 
     async def _hurry_election(self) -> None:
-        """Skip most of the first election timeout once two others are connected."""
+        """Skip most of the first election timeout once two peers are connected."""
         others = self._network.active_since_s
         for _ in range(_HURRY_TRIES):
             members = self._engine.membership.members or self._engine.config.founders
@@ -293,7 +303,7 @@ class ClusterMember(PeerAnswers):
                 return
             await sleep(_HURRY_PAUSE_S)
 
-    # ---- the versions of the members
+    # ---- member versions
 
     async def _run_versions(self) -> None:
         try:
@@ -303,7 +313,7 @@ class ClusterMember(PeerAnswers):
             self._driver.fail(error)
 
     async def _watch_versions(self) -> None:
-        """As leader, keep the cluster version at what all members support."""
+        """As leader, keep the cluster version at one that all members support."""
         while True:
             try:
                 async with asyncio.timeout(_VERSIONS_PERIOD_S):
@@ -320,7 +330,10 @@ class ClusterMember(PeerAnswers):
                 self._driver.wake()
 
     async def _learn_versions(self) -> None:
-        """Find out which entries the others can read, then publish this member."""
+        """Fetch the peers' versions, then publish this member's attributes.
+
+        The versions determine which entry formats the peers can read.
+        """
         engine = self._engine
         if not engine.versions.awaits_peers:
             return

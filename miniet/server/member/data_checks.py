@@ -1,12 +1,12 @@
-"""`DataChecks`: compares the data of this member with that of the others.
+"""`DataChecks`: detects corruption by comparing the members' data hashes.
 
-All members should have the same history of changes, so the hash of it should be equal,
-too. If one hash differs, a disk or a bug has changed the data of that member. Then the
-leader activates the CORRUPT alarm, and no member takes writes until a person has
-replaced the member and cleared the alarm.
+All members apply the same changes, so their hashes should be equal. If one differs, a
+disk fault or a bug has changed that member's data. The leader then activates the
+CORRUPT alarm, and no member accepts writes until an operator has replaced the member
+and cleared the alarm.
 
-Hashes are comparable only if both members have compacted up to the same revision. A
-compaction takes its time, so two members may differ in that for a moment.
+Hashes are comparable only if both members have compacted up to the same revision.
+Compaction takes time, so their compact revisions may differ briefly.
 
 Source: etcd v3.6.14 server/etcdserver/corrupt.go.
 """
@@ -29,17 +29,18 @@ from miniet.server.member.ports import Network
 logger = get_logger(__name__)
 
 Hashes = Mapping[int, KvHash | None]
-"""The hash of each other member by its id; None: it does not answer, or is behind."""
+"""Each peer's hash, by member ID; None if the peer does not respond, or is behind."""
 
 WHOLE_CLUSTER = 0
-"""Stands for a member if nobody knows which one has the wrong data."""
+"""The member ID of an alarm when the corrupt member is unknown."""
 
 _MAJORITY_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
-"""Waits for the members that could break a tie between two hashes."""
+"""Delays between retries, while waiting for members that could break a tie between
+hashes."""
 
 
 class DataChecks:
-    """Compares the hash of this member's data with the hashes of the others.
+    """Compares the hash of this member's data with its peers' hashes.
 
     Args:
         others: returns the ids of the other members.
@@ -52,14 +53,14 @@ class DataChecks:
         self._network = network
         self._others = others
         self._own_id = driver.engine.config.member.member_id
-        # The last compaction at which all members had the same data.
+        # The last compact revision at which all members had the same hash.
         self._checked_revision = 0
 
     async def at_start(self) -> None:
-        """Compare the data before this member serves anybody.
+        """Compare the hashes at startup, before this member serves requests.
 
         Raises:
-            StartError: another member has other data.
+            StartError: another member's data differs.
         """
         own = await self._driver.hash_kv(0)
         others = await self._ask(own.revision)
@@ -69,7 +70,7 @@ class DataChecks:
     async def repeat(
         self, period_s: float, check: Callable[[], Awaitable[None]]
     ) -> None:
-        """Run a check every `period_s` seconds while this member leads."""
+        """Run `check` every `period_s` seconds while this member is the leader."""
         while True:
             await sleep(period_s)
             if self._driver.engine.is_leader:
@@ -79,17 +80,19 @@ class DataChecks:
                     logger.warning("corruption check failed to run error=%s", error)
 
     async def of_now(self) -> None:
-        """Compare what the members have now."""
+        """Compare the members' hashes at the current revision."""
         own = await self._driver.hash_kv(0)
         others = await self._ask(own.revision)
-        # After this, a member that is ahead of the leader has made up its changes.
+        # After this wait the leader has applied every committed change, so a member
+        # that is still ahead of it is corrupt.
         await self._driver.read_point()
         later = await self._driver.hash_kv(0)
-        # As in etcd, only one: if the leader is wrong itself, all others differ.
+        # As in etcd, report only one member: if the leader itself is corrupt, all its
+        # peers differ from it.
         await self._accuse(wrong_now(own, later, others, self._own_id)[:1])
 
     async def of_compactions(self) -> None:
-        """Compare what the members had at the newest compaction that all remember."""
+        """Compare the hashes at the newest compaction for which all have one."""
         for revision in self._driver.engine.store.hashed_revisions:
             if revision <= self._checked_revision:
                 return
@@ -104,10 +107,10 @@ class DataChecks:
                 return
 
     async def _ask_for_majority(self, own: KvHash) -> Hashes:
-        """Ask for the hashes at a compaction; ask again while a tie may be broken.
+        """Fetch the peers' hashes at a compaction; retry while a tie may be broken.
 
-        A member that is still compacting has no comparable hash. Without it, the alarm
-        would name the whole cluster instead of the member with the wrong data.
+        A member that is still compacting has no comparable hash. Without its hash, the
+        alarm would name the whole cluster instead of the corrupt member.
         """
         others = await self._ask(own.revision)
         for pause_s in _MAJORITY_PAUSES_S:
@@ -152,11 +155,11 @@ class DataChecks:
 
 
 def wrong_now(own: KvHash, later: KvHash, others: Hashes, own_id: int) -> list[int]:
-    """Return the members whose present data is wrong, as the leader sees it.
+    """Return the members whose current data is corrupt, as judged by the leader.
 
     Args:
-        own: of the leader, before the others were asked.
-        later: of the leader, after all that the others had was applied.
+        own: the leader's hash from before the peers were queried.
+        later: the leader's hash after it applied everything that the peers had applied.
     """
 
     def differs(other: KvHash) -> bool:
@@ -177,10 +180,10 @@ def wrong_now(own: KvHash, later: KvHash, others: Hashes, own_id: int) -> list[i
 
 
 def wrong_at_compaction(own: KvHash, others: Hashes, own_id: int) -> list[int]:
-    """Return the members whose data at a compaction is not that of the majority.
+    """Return the members whose hash at a compaction differs from the majority's.
 
     Returns:
-        `WHOLE_CLUSTER` alone, if there is a difference and no majority.
+        `[WHOLE_CLUSTER]` if the hashes differ and none has a majority.
     """
     members_by_hash = {own.hash: [own_id]}
     for member_id, other in _comparable(own, others).items():
@@ -195,7 +198,7 @@ def wrong_at_compaction(own: KvHash, others: Hashes, own_id: int) -> list[int]:
 
 
 def _comparable(own: KvHash, others: Hashes) -> dict[int, KvHash]:
-    """Return the hashes of the members that have compacted as far as this one."""
+    """Return the peers' hashes that have the same compact revision as `own`."""
     return {
         member_id: other
         for member_id, other in others.items()

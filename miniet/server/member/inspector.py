@@ -63,7 +63,7 @@ async def _wait_quiet(member: BuiltMember, driver: Driver) -> None:
     """Wait until no entry is half applied, and reading the backend would not block."""
     await driver.wait_idle()
     commit_count = member.backend.statistics().commit_count
-    # Under load one commit follows another, so wait only for the running one.
+    # Under load, commits run back to back, so wait only for the current one.
     while (
         member.backend.is_committing
         and member.backend.statistics().commit_count == commit_count

@@ -1,7 +1,8 @@
-"""`LeaderCalls`: what only the leader can answer, asked at any member.
+"""`LeaderCalls`: requests that any member accepts but only the leader can serve.
 
-Lease renewals and promotions do not go through the log, so a follower sends them to the
-leader's peer port, again and again until the request times out.
+Lease renewals and learner promotions need the leader's state, so a follower cannot just
+propose them. It forwards them to the leader's peer port, and retries until the request
+times out.
 
 A leader may have been replaced without knowing it, for example while its disk hangs. So
 every response about a lease, including "not found", waits until a quorum has confirmed
@@ -37,7 +38,7 @@ Result = TypeVar("Result")
 
 _PAUSE_S: Final = 0.05
 
-# Not `http.HTTPStatus`: a single member need not import that.
+# Plain numbers, so that a single member need not import `http.HTTPStatus`.
 _OK, _NOT_FOUND, _REFUSED = 200, 404, 412
 
 PROMOTION_ERRORS: Final = {
@@ -51,17 +52,18 @@ PROMOTION_ERRORS: Final = {
         "etcdserver: can only promote a learner member which is in sync with leader",
     ),
 }
-"""How the leader tells another member why it does not promote a learner."""
+"""The HTTP status and text with which the leader reports each promotion error to a
+peer."""
 
 
 class _AskAgain(Exception):
-    """There is no leader now, or the answer is not final."""
+    """Retry the request: there is no leader, or its response was not final."""
 
 
 class LeaderCalls:
-    """Answers as leader, or asks the leader.
+    """Serves a request locally on the leader, or forwards it to the leader.
 
-    network: None for a member without peers, which leads as soon as it serves.
+    network: None for a member without peers, which is always the leader once it serves.
     """
 
     def __init__(self, driver: Driver) -> None:
@@ -88,11 +90,12 @@ class LeaderCalls:
     async def renew_here(self, lease_id: int) -> int:
         """Renew a lease as the leader of a cluster.
 
-        A later leader is elected after the quorum's confirmation, and so after the
-        request arrived. It gives every lease its full TTL, which covers this renewal.
+        Any later leader is elected after the quorum confirms this one, and so after the
+        request arrived. A new leader resets every lease to its full TTL, so the renewal
+        is not lost.
 
         Raises:
-            NotPrimaryError: this member is not the leader, or no longer.
+            NotPrimaryError: this member is not, or is no longer, the leader.
         """
         engine = self._engine
         lease = engine.lessor.lookup(lease_id)
@@ -104,8 +107,9 @@ class LeaderCalls:
             or lease is not engine.lessor.lookup(lease_id)
             or engine.is_revoke_queued(lease_id)
         ):
-            # A faster follower may have acknowledged the grant or the revocation.
-            # Other leases must not wait, or they could expire.
+            # A faster follower may already have acknowledged the grant or the
+            # revocation, so apply the committed entries first. Renewals of other leases
+            # skip this wait, because they could expire during it.
             await self._driver.wait_applied()
             return await self._renew_locally(lease_id)
         return ttl_s
@@ -116,7 +120,7 @@ class LeaderCalls:
     async def time_to_live(
         self, lease_id: int, with_keys: bool
     ) -> tuple[int, int, list[bytes]] | None:
-        """Return a lease's remaining and granted TTL and unsorted keys, or None."""
+        """Return a lease's remaining TTL, granted TTL and unsorted keys, or None."""
         if self.network is None:
             return await self.time_to_live_here(lease_id, with_keys)
 
@@ -141,7 +145,7 @@ class LeaderCalls:
         """Return the result of `time_to_live` as leader.
 
         Raises:
-            NotPrimaryError: this member is not the leader, or no longer.
+            NotPrimaryError: this member is not, or is no longer, the leader.
         """
         await self._driver.call(self._engine.confirm_leadership)
         await self._driver.wait_applied()
@@ -157,7 +161,8 @@ class LeaderCalls:
         """Make a learner a voter.
 
         Args:
-            token: of the user, for the leader; empty: authentication is off.
+            token: the user's auth token, forwarded to the leader; empty if auth is
+                disabled.
         Raises:
             MemberNotFoundError, MemberNotLearnerError, LearnerNotReadyError,
             NotEnoughStartedMembersError
@@ -181,7 +186,7 @@ class LeaderCalls:
         """Promote a learner as leader; see `promote`.
 
         Raises:
-            NotLeaderError: this member does not lead.
+            NotLeaderError: this member is not the leader.
         """
         engine = self._engine
         if engine.leader_id != engine.config.member.member_id:
@@ -204,7 +209,7 @@ class LeaderCalls:
         headers: Mapping[str, str] = NO_HEADERS,
         finals: tuple[int, ...] = (_NOT_FOUND,),
     ) -> Answer:
-        """Post to the leader; return status OK or one of `finals`, and the body."""
+        """POST to the leader; return the status (OK or in `finals`) and the body."""
         leader_id = self._engine.latest_leader_id
         if self.network is None or leader_id in (
             0,
@@ -212,10 +217,11 @@ class LeaderCalls:
         ):
             raise _AskAgain
         fetching = self.network.fetch(leader_id, "POST", path, body, headers)
-        # In a task, because the handler of a call is none, and timeouts need one.
+        # Timeouts need a task, and a call's handler does not run in one.
         task = asyncio.get_running_loop().create_task(fetching)
         try:
-            # A leader that hangs would use up the time for asking its successor.
+            # Poll for a leader change. Waiting on a hung leader would leave no time to
+            # try its successor.
             while not (await asyncio.wait([task], timeout=_PAUSE_S))[0]:
                 if self._engine.latest_leader_id not in (0, leader_id):
                     raise _AskAgain
@@ -229,7 +235,7 @@ class LeaderCalls:
         return answer
 
     async def _until_answered(self, ask: Callable[[], Awaitable[Result]]) -> Result:
-        """Call `ask` until it has an answer.
+        """Retry `ask` until it returns a result.
 
         Raises:
             NoLeaderError: the request timed out while there was no leader.

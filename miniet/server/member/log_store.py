@@ -1,4 +1,4 @@
-"""Stores for raft's entries: log and snapshot files, or no files at all."""
+"""Stores for raft entries: WAL and snapshot files, or none if memory-only."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -25,7 +25,8 @@ class LogStore(Protocol):
     """Durable storage for raft, as the driver uses it."""
 
     is_durable: bool
-    """Whether flushed entries survive a restart, so that the driver must wait."""
+    """Whether flushed entries survive a restart; if so, the driver waits for each
+    flush."""
 
     @property
     def last_sync_s(self) -> float:
@@ -33,7 +34,7 @@ class LogStore(Protocol):
         ...
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        """Take entries and state; the next flush writes them."""
+        """Buffer entries and hard state for the next flush."""
         ...
 
     def flush(self, sync: bool) -> None:
@@ -49,11 +50,11 @@ class LogStore(Protocol):
         ...
 
     def purge(self) -> None:
-        """Remove the oldest files beyond the number to keep."""
+        """Delete the oldest WAL and snapshot files beyond the retention limits."""
         ...
 
     def statistics(self) -> WalStatistics:
-        """Return the counts of the log files."""
+        """Return the statistics of the WAL."""
         ...
 
     def close(self) -> None:
@@ -97,7 +98,7 @@ class DiskLog:
         self._on_write(max(monotonic() - begun_s - sync_s, 0.0))
 
     def save_snapshot(self, snapshot: Snapshot) -> None:
-        # First the file: a record in the log must never name a missing file.
+        # Write the file first, because a WAL record must never refer to a missing file.
         self.snapshots.save(snapshot)
         self.wal.save_snapshot(snapshot.index, snapshot.term)
         self.wal.release_to(snapshot.index)

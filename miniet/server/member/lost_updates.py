@@ -56,7 +56,7 @@ def _logged_members(storage: MemoryStorage, applied_index: int) -> dict[int, Mem
     snapshot = storage.snapshot()
     members: dict[int, Member] = {}
     for member_id in (*snapshot.conf_state.voters, *snapshot.conf_state.learners):
-        with suppress(ValueError):  # then the stored record is all there is
+        with suppress(ValueError):  # fall back to the backend's record
             members[member_id] = member_in_snapshot(snapshot.data, member_id)
     first, end = storage.first_index(), min(applied_index, storage.last_index()) + 1
     for entry in storage.entries(first, end, NO_LIMIT) if first < end else ():
@@ -76,7 +76,7 @@ def _change(members: dict[int, Member], change: ConfChange) -> None:
     new, known = Member.from_json(change.context), members.get(change.node_id)
     others = (each for each in members.values() if each is not known)
     if any(url in other.peer_urls for other in others for url in new.peer_urls):
-        return  # etcd refused the change
+        return  # etcd rejected the change
     if change.type == ConfChangeType.UPDATE_NODE:
         if known is not None:
             members[change.node_id] = replace(known, peer_urls=new.peer_urls)

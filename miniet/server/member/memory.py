@@ -1,4 +1,4 @@
-"""Read the memory of this member, and switch tracing for its clients."""
+"""Read this member's memory usage, and turn tracing on or off for clients."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
 
 FRAME_COUNT_MAX = 100
-"""Most frames per block that a client may ask for; each makes tracing slower."""
+"""Most stack frames per traced block that a client may request; each slows tracing."""
 
 # Settings that decide how much memory a member uses; captures include them.
 _FIELDS_SHOWN = frozenset(
@@ -60,9 +60,9 @@ class Observed(Protocol):
 
 
 def flags_in_force(config: Config, *, is_durable: bool) -> dict[str, str]:
-    """Return the flags that affect memory, with their values as a user writes them.
+    """Return the flags that affect memory, with values in command-line syntax.
 
-    Flags have their newest names, and the release's defaults where a flag is not set.
+    Each flag has its newest name. An unset flag has the release's default value.
     """
     values: Mapping[str, object] = {
         "snapshot_count": config.raft_snapshot_count,
@@ -91,27 +91,27 @@ def _text(value: object) -> str:
 
 @dataclass(frozen=True, slots=True)
 class MemoryGauges:
-    """Memory figures for `/metrics`: all that can be read without a capture."""
+    """Memory values for `/metrics`: those that can be read without a capture."""
 
     counts: Counts
     mapped_bytes: int | None
-    """Resident pages of the backend's file; None if the system does not tell."""
+    """Resident bytes of the backend's file; None if the OS does not report them."""
     is_tracing: bool
     traced: Traced | None
-    """Traced memory at the last capture; None if that was not traced."""
+    """Traced memory at the last capture; None if tracing was off."""
     traced_time_s: float
-    """Time of that capture, in seconds since 1970."""
+    """Unix time of the last traced capture, in seconds."""
 
 
 class MemoryReader:
-    """Reads captures of one member, one at a time.
+    """Takes captures of one member, one at a time.
 
     Args:
         config: the settings of the server.
-        baseline: memory of the process before the first request, once it is read.
+        baseline: resolves to the process's memory before the first request.
         path: the backend's file.
         ports: the ports that clients connect to.
-        is_durable: False: the server is memory-only.
+        is_durable: False if the server is memory-only.
     """
 
     def __init__(
@@ -133,7 +133,8 @@ class MemoryReader:
         self._switch = switch
         self._path = path
         self._ports = ports
-        # One reading at a time: two forked children at once would only be slower.
+        # One capture at a time, because two concurrent forked children would only be
+        # slower.
         self._reading = asyncio.Lock()
         self._baseline = baseline
         self._traced: Traced | None = None
@@ -148,15 +149,16 @@ class MemoryReader:
         with_snapshot: bool = False,
         read_traced: Callable[[], Traced] | None = None,
     ) -> Capture:
-        """Read counts, traced memory and the process; requests go on meanwhile.
+        """Read the counts, traces and process memory, without pausing requests.
 
         Args:
-            label: what was done before the capture.
-            new_peak: reset the peaks of RSS and traced bytes after this reading.
+            label: describes what happened before the capture.
+            new_peak: reset the peaks of RSS and traced bytes after this capture.
             with_snapshot: fill `Traced.packed_snapshot`.
-            read_traced: reads the traces in place of a forked process.
+            read_traced: a function that reads the traces, instead of a forked process.
+
         Raises:
-            CallError: the process that books the traced blocks failed.
+            CallError: the process that attributes the traced blocks failed.
         """
         apart = partial(tracing.read_traced_apart, with_snapshot=with_snapshot)
         async with self._reading:
@@ -187,7 +189,7 @@ class MemoryReader:
         )
 
     async def past(self) -> Past:
-        """Return what a prediction needs besides the counts."""
+        """Return the facts about past activity that a prediction needs."""
         statistics = self._member.statistics()
         unread = await self._unread() if statistics.watch.victim_count else (0, 0)
         return Past(
@@ -198,13 +200,13 @@ class MemoryReader:
         )
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Report this as etcd's mapped backend, until the next read or write."""
+        """Record etcd's simulated mapped size, valid until the next read or write."""
         self._simulated = {_file_history(self._member.statistics()): mapped_bytes}
 
     async def set_tracing(
         self, on: bool, frame_count: int = 0, holder: object = None
     ) -> None:
-        """Switch tracing on or off; do nothing if it is already so.
+        """Turn tracing on or off; do nothing if it is already in that state.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
@@ -231,7 +233,7 @@ class MemoryReader:
             self._traced = None
 
     async def gauges(self) -> MemoryGauges:
-        """Read the cheap figures; traced memory is that of the last capture."""
+        """Read the cheap metrics; traced memory comes from the last capture."""
         process, connections = await in_thread(self._look)
         counts = Counts.of(self._member.statistics(), connection_count=connections or 0)
         is_tracing = tracing.is_tracing()
@@ -244,12 +246,15 @@ class MemoryReader:
         )
 
     async def close(self) -> None:
-        """Wait for a reading that is under way; call this before the member closes."""
+        """Wait for any capture in progress; call before closing the member."""
         async with self._reading:
             pass
 
     async def _unread(self) -> tuple[int, int]:
-        """Count the events that only etcd would have read, and their bytes."""
+        """Estimate the count and bytes of the slow watchers' backlog of events.
+
+        etcd would have read these events into memory by now, but miniet has not.
+        """
         # The first import takes too long for the event loop.
         await in_thread(
             partial(import_module, "miniet.memory.inspection.live_watchers")
@@ -268,7 +273,7 @@ class MemoryReader:
     def _read(
         self, new_peak: bool, read_traced: Callable[[], Traced]
     ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
-        # The reading's own allocations must not count as a peak.
+        # Read the peak first, so that the capture's own allocations do not raise it.
         _, peak_bytes = tracemalloc.get_traced_memory()
         # Return freed memory to the kernel first, so that RSS does not include it.
         trim()

@@ -1,7 +1,7 @@
-"""`--force-new-cluster`: go on alone with the data of a member of a larger cluster.
+"""`--force-new-cluster`: turn one member's data into a single-member cluster.
 
-For a cluster that lost its quorum for good. The member removes all others by entries
-that it commits alone, and keeps its ids.
+This recovers a cluster that has permanently lost its quorum. The member writes and
+commits entries that remove all other members. It keeps its member and cluster IDs.
 
 Source: etcd v3.6.14 server/etcdserver/bootstrap.go (createConfChangeEnts).
 """
@@ -55,7 +55,7 @@ def leave_others(
 ) -> None:
     """Write entries that remove all other members; do nothing if there are none.
 
-    They replace the entries that are not known to be committed.
+    The new entries replace any entries that are not known to be committed.
     """
     hard_state, _ = storage.initial_state()
     applied = backend.batch_tx.get(META_BUCKET, CONSISTENT_INDEX_KEY)

@@ -4,7 +4,7 @@ Every raft message leaves a member through `send`, so the rule is enforced there
 an allowlist. Whatever the engine proposes or another member asks it to forward (alarms,
 compactions, lease revocations, version or membership changes) is dropped.
 
-A promoted observer still acknowledges entries and votes, because the quorum now counts
+A promoted observer still acknowledges entries and votes, because the quorum now depends
 on it. It never campaigns: its pre-vote requests are dropped before its term can rise.
 """
 

@@ -1,4 +1,4 @@
-"""`PeerAnswers`: what this member answers to the requests of other members.
+"""`PeerAnswers`: this member's responses to HTTP requests from its peers.
 
 Source: etcd v3.6.14 server/etcdserver/api/etcdhttp/peer.go, server/lease/leasehttp,
 server/etcdserver/corrupt.go.
@@ -21,7 +21,7 @@ _NO_LEASE: Final = HTTPStatus.NOT_FOUND, b"lease not found\n"
 
 
 class PeerAnswers:
-    """Implements the part of `ports.Member` that answers requests."""
+    """Implements the part of `ports.Member` that serves peers' HTTP requests."""
 
     def __init__(self, driver: Driver, leader_calls: LeaderCalls) -> None:
         self._driver = driver
@@ -29,7 +29,7 @@ class PeerAnswers:
         self._leader_calls = leader_calls
 
     def members_json(self) -> Answer:
-        """Answer `/members`: the member list as JSON."""
+        """Serve `/members`: the member list as JSON."""
         return HTTPStatus.OK, self._members()
 
     def _members(self) -> bytes:
@@ -37,12 +37,12 @@ class PeerAnswers:
         return f"{go_json(members)}\n".encode()
 
     def versions(self) -> Answer:
-        """Answer `/version`: of this member and of the cluster."""
+        """Serve `/version`: the server and cluster versions."""
         document = version_document(self._engine)
         return HTTPStatus.OK, json.dumps(document, separators=(",", ":")).encode()
 
     async def downgrade_enabled(self) -> Answer:
-        """Answer `/downgrade/enabled`, after a linearizable read."""
+        """Serve `/downgrade/enabled`, after a linearizable read."""
         try:
             await self._driver.read_point()
         except RequestError as error:
@@ -52,7 +52,7 @@ class PeerAnswers:
         return HTTPStatus.OK, b"true" if is_enabled else b"false"
 
     async def renew_lease(self, lease_id: int) -> Answer:
-        """Answer `/leases`; the body is a `LeaseKeepAliveResponse`."""
+        """Serve `/leases`; the response body is a `LeaseKeepAliveResponse`."""
         try:
             ttl_s = await self._leader_calls.renew_here(lease_id)
         except RequestError as error:
@@ -63,7 +63,7 @@ class PeerAnswers:
         return HTTPStatus.OK, answer.SerializeToString()
 
     async def lease_time_to_live(self, lease_id: int, with_keys: bool) -> Answer:
-        """Answer `/leases/internal`; the body is a `LeaseInternalResponse`."""
+        """Serve `/leases/internal`; the response is a `LeaseInternalResponse`."""
         try:
             found = await self._leader_calls.time_to_live_here(lease_id, with_keys)
         except RequestError as error:
@@ -82,7 +82,7 @@ class PeerAnswers:
         return HTTPStatus.OK, answer.SerializeToString()
 
     async def promote(self, member_id: int, authorization: str) -> Answer:
-        """Answer `/members/promote/<id>`: make a learner a voter."""
+        """Serve `/members/promote/<id>`: promote a learner to a voter."""
         access = self._engine.access
         try:
             if self._engine.auth.is_enabled:
@@ -97,7 +97,7 @@ class PeerAnswers:
         return HTTPStatus.OK, self._members()
 
     async def hash_kv(self, revision: int) -> Answer:
-        """Answer `/members/hashkv`."""
+        """Serve `/members/hashkv`: the hash of the store up to `revision`."""
         try:
             found = await self._driver.hash_kv(revision)
         except RequestError as error:
@@ -114,7 +114,7 @@ class PeerAnswers:
 
 
 def version_document(engine: Engine) -> dict[str, str]:
-    """Return what `/version` says, at the client port and at the peer port."""
+    """Return the JSON document of `/version`, for the client and peer ports."""
     release = engine.config.release
     document = {
         "etcdserver": release.name,

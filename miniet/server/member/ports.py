@@ -1,8 +1,8 @@
-"""What the member and its peer port need of each other.
+"""The interfaces between a member and its peer port.
 
-`Network` is what the driver calls, `Member` what the peer port calls. A single member
-has no `Network`. Everything runs on the event loop; only the chunks of a
-`SnapshotSource` may be read in a thread.
+The driver calls `Network`, and the peer port calls `Member`. A single member has no
+`Network`. Everything runs on the event loop; only the chunks of a `SnapshotSource` may
+be read in a thread.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,7 +13,7 @@ from miniet.raft import Message, Snapshot
 from miniet.server.rpc.statistics import NetworkStatistics
 
 Answer = tuple[int, bytes]
-"""Status and body of an HTTP answer on the peer port."""
+"""Status and body of an HTTP response on the peer port."""
 
 NO_HEADERS: Mapping[str, str] = {}
 
@@ -31,15 +31,15 @@ class SnapshotSource(Protocol):
         ...
 
     def close(self) -> None:
-        """Release the data; call this exactly once, also after a failure."""
+        """Release the data; call this exactly once, even after a failure."""
         ...
 
 
 class Network(Protocol):
-    """The connections to the other members. No method but `fetch` waits."""
+    """The connections to the other members. Only `fetch` waits for I/O."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Queue raft messages for their receivers; none is a `SNAP` message.
+        """Queue raft messages, other than `SNAP`, for their recipients.
 
         If a queue is full, drop the message and call `Member.report_unreachable`.
         """
@@ -48,7 +48,7 @@ class Network(Protocol):
     def send_snapshot(self, message: Message, database: SnapshotSource) -> None:
         """Post a `SNAP` message with its database; then call `report_snapshot`.
 
-        Closes `database` in any case.
+        Always closes `database`.
         """
         ...
 
@@ -61,14 +61,14 @@ class Network(Protocol):
         ...
 
     def active_since_s(self, member_id: int) -> float | None:
-        """Return since when a member is connected, by the monotonic clock.
+        """Return the monotonic time at which a member connected.
 
-        None: it is not connected now.
+        None if the member is not connected now.
         """
         ...
 
     def statistics(self) -> NetworkStatistics:
-        """Count what waits for other members, and what was sent."""
+        """Return the counts of queued and sent data for each peer."""
         ...
 
     async def fetch(
@@ -79,27 +79,27 @@ class Network(Protocol):
         body: bytes = b"",
         headers: Mapping[str, str] = NO_HEADERS,
     ) -> Answer:
-        """Send one request to a member's peer port and return the answer.
+        """Send one request to a member's peer port and return the response.
 
         Raises:
-            OSError: no peer URL of the member answers.
+            OSError: the member responds on none of its peer URLs.
         """
         ...
 
 
 class Link(Protocol):
-    """What the driver leaves to `ClusterMember`, if there are other members."""
+    """The cluster work that the driver delegates to `ClusterMember`."""
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send raft messages."""
         ...
 
     async def install(self, snapshot: Snapshot) -> None:
-        """Replace the state by the database that came with a snapshot."""
+        """Replace the member's state with the database received for a snapshot."""
         ...
 
     def end_turn(self) -> None:
-        """Do what the applied entries and the messages of a turn ask for."""
+        """React to the changes from the entries and messages of a driver turn."""
         ...
 
 
@@ -107,76 +107,76 @@ class Member(Protocol):
     """This member, as the peer port sees it."""
 
     def step(self, message: Message) -> None:
-        """Take a raft message; ignore it if it is not acceptable.
+        """Process a peer's raft message; ignore an unacceptable one.
 
         Raises:
-            RaftInvariantError: it contradicts what is committed here; close the
-                connection.
+            RaftInvariantError: the message contradicts this member's committed entries.
+                The caller should close the connection.
         """
         ...
 
     def report_unreachable(self, member_id: int) -> None:
-        """Note that a message to a member was probably lost."""
+        """Report to raft that a message to a member was probably lost."""
         ...
 
     def report_snapshot(self, member_id: int, succeeded: bool) -> None:
-        """Note how the sending of a snapshot ended."""
+        """Report to raft whether a snapshot was sent successfully."""
         ...
 
     async def receive_snapshot(self, message: Message, database: Path) -> None:
-        """Take a `SNAP` message whose database has arrived.
+        """Handle a `SNAP` message whose database has arrived.
 
         Args:
             database: a complete bbolt file in the member's `snap` directory. The member
                 owns the file from now on.
         Raises:
-            DataError, OSError: the database is damaged, or the disk is full. Raft has
-                not got the message.
+            DataError, OSError: the database is corrupt, or the disk is full. The
+                message is not passed to raft.
         """
         ...
 
     def is_removed(self, member_id: int) -> bool:
-        """Say whether a member was removed from the cluster."""
+        """Return whether a member was removed from the cluster."""
         ...
 
     def removed(self) -> None:
-        """Stop: the other members say that this member was removed."""
+        """Stop this member, because its peers report that it was removed."""
         ...
 
     def failed(self, reason: str) -> None:
-        """Stop: this member's log lacks entries that it has acknowledged.
+        """Stop this member, because its log lacks entries it has acknowledged.
 
         Args:
-            reason: raft's words.
+            reason: raft's error message.
         """
         ...
 
-    # Answers to requests at the peer port; each returns a status and a body.
+    # Handlers of the peer port's HTTP requests; each returns a status and a body.
 
     def members_json(self) -> Answer:
-        """Answer `/members`: the member list as JSON."""
+        """Serve `/members`: the member list as JSON."""
         ...
 
     def versions(self) -> Answer:
-        """Answer `/version`: of this member and of the cluster."""
+        """Serve `/version`: the server and cluster versions."""
         ...
 
     async def downgrade_enabled(self) -> Answer:
-        """Answer `/downgrade/enabled`, after a linearizable read."""
+        """Serve `/downgrade/enabled`, after a linearizable read."""
         ...
 
     async def renew_lease(self, lease_id: int) -> Answer:
-        """Answer `/leases`; the body is a `LeaseKeepAliveResponse`."""
+        """Serve `/leases`; the response body is a `LeaseKeepAliveResponse`."""
         ...
 
     async def lease_time_to_live(self, lease_id: int, with_keys: bool) -> Answer:
-        """Answer `/leases/internal`; the body is a `LeaseInternalResponse`."""
+        """Serve `/leases/internal`; the response is a `LeaseInternalResponse`."""
         ...
 
     async def promote(self, member_id: int, authorization: str) -> Answer:
-        """Answer `/members/promote/<id>`: make a learner a voter."""
+        """Serve `/members/promote/<id>`: promote a learner to a voter."""
         ...
 
     async def hash_kv(self, revision: int) -> Answer:
-        """Answer `/members/hashkv`."""
+        """Serve `/members/hashkv`: the hash of the store up to `revision`."""
         ...

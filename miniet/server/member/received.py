@@ -1,10 +1,10 @@
-"""`ReceivedDatabases`: databases from a leader, until they are used or not needed.
+"""`ReceivedDatabases`: holds a leader's databases until installed or obsolete.
 
     db.tmp.*  ── add ──►  <index>.snap.db  ── install ──►  db
     bbolt                 LMDB             ── drop_up_to ──►  removed
 
-A database is converted in a thread before raft hears of it, so that the switch to it
-takes no longer than reading the state from it.
+A database is converted in a thread before raft gets its `SNAP` message, so that
+installing it takes only as long as loading its state.
 
 Invariant: `<index>.snap.db` is complete and converted. Raft may have accepted its
 snapshot, so the file stays until that index is applied; only another complete database
@@ -22,7 +22,7 @@ from miniet.server.rpc.workers import in_thread
 
 
 class ReceivedDatabases:
-    """The files beside a backend that may replace it, by the index of their snapshot.
+    """Received files that may replace the backend's file, by snapshot index.
 
     Args:
         is_durable: whether the files must survive a power failure.
@@ -34,10 +34,10 @@ class ReceivedDatabases:
         self._indexes: set[int] = set()
 
     async def add(self, index: int, bolt_file: Path) -> None:
-        """Convert a bbolt file and keep the result; `bolt_file` is gone in any case.
+        """Convert a bbolt file and keep the result; always removes `bolt_file`.
 
         Raises:
-            DataError, OSError: the file is damaged, or the disk is full.
+            DataError, OSError: the file is corrupt, or the disk is full.
         """
         sync = self._is_durable
         try:
@@ -49,23 +49,24 @@ class ReceivedDatabases:
             await in_thread(partial(sync_directory, bolt_file.parent))
 
     def _keep(self, index: int, converted: Path) -> None:
-        # Not in the thread: the file must not change while `install` switches to it.
+        # Rename on the event loop, not in the conversion thread, because the file must
+        # not change while `install` switches to it.
         converted.replace(_path(self._backend.path, index))
         self._indexes.add(index)
 
     async def install(self, index: int) -> None:
-        """Make a database the backend's file; open backups finish on the old one."""
+        """Switch the backend to a received file; open backups finish on the old."""
         self._backend.replace(_path(self._backend.path, index))
 
     def drop_up_to(self, applied_index: int) -> None:
-        """Remove the databases that came twice or too late: raft will not use them."""
+        """Delete duplicate or late databases, which raft will never use."""
         while self._indexes and (index := min(self._indexes)) <= applied_index:
             self._indexes.remove(index)
             _path(self._backend.path, index).unlink(missing_ok=True)
 
 
 def _convert(path: Path, index: int, *, sync: bool) -> None:
-    """Make a bbolt file the file of a backend that has applied `index`, or more."""
+    """Convert a bbolt file to LMDB, with a consistent index of at least `index`."""
     try:
         import_bolt_file(path, {}, sync=sync)
     finally:
@@ -74,8 +75,8 @@ def _convert(path: Path, index: int, *, sync: bool) -> None:
             original.unlink()
     with closing(open_tree_file(path)) as file:
         stored = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
-    # etcd 3.4 does not count membership changes in its index, and a start refuses a
-    # backend that is older than the raft snapshot.
+    # etcd 3.4 does not advance its consistent index for membership changes, and startup
+    # rejects a backend that is older than the raft snapshot.
     if int.from_bytes(stored, "big") < index:
         with closing(Backend(path, quota_bytes=0, durable=sync)) as backend:
             backend.open()
@@ -84,10 +85,10 @@ def _convert(path: Path, index: int, *, sync: bool) -> None:
 
 
 def finish_install(backend: Path, snapshot_index: int) -> None:
-    """At a start, switch to the database of the log's snapshot if a crash left it.
+    """At startup, finish a snapshot installation that a crash interrupted.
 
-    The log has all entries after that snapshot. Databases of other snapshots were never
-    used, and are removed.
+    The log has all entries after the snapshot at `snapshot_index`. Databases of other
+    snapshots were never used, and are removed.
     """
     received = _path(backend, snapshot_index)
     if received.exists():

@@ -1,8 +1,8 @@
 """Takes over the data directory of a real etcd.
 
 The log and the raft snapshots have etcd's format already; only the backend must be
-converted. Release and membership are checked before that, so a directory that miniet
-refuses is unchanged.
+converted. The release and the membership are checked first, so a directory that miniet
+rejects is left unchanged.
 """
 
 import os
@@ -50,7 +50,8 @@ def take_over(
             conversion if the member has peers.
         is_copy: the directory is a temporary copy, so no warning is needed.
     Raises:
-        DataError: miniet cannot start on this directory, or not as this release.
+        DataError: miniet cannot start on this directory, or not as the emulated
+            release.
     """
     if not is_bolt_file(database):
         return
@@ -96,7 +97,9 @@ def _read_cluster(database: Path) -> tuple[str, dict[bytes, bytes], int]:
 def _present_members(
     storage: MemoryStorage, stored: Mapping[bytes, bytes]
 ) -> dict[bytes, bytes]:
-    """Return the pairs of the members in the log, but for those that only it has yet.
+    """Return the `members` bucket's records for the members that raft knows.
+
+    A member that is only in the log's entries, and so not applied yet, is left out.
 
     `etcdctl snapshot restore` of 3.4 leaves the members of the old cluster in the
     backend, and puts the new members only into the raft snapshot.

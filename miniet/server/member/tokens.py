@@ -1,4 +1,4 @@
-"""`tokens_of`: the tokens that `--auth-token` asks for; `JwtTokens`: signed ones.
+"""The auth token provider that `--auth-token` selects, and the JWT provider.
 
 PyJWT and cryptography are an optional dependency, imported only for `--auth-token=jwt`:
 few servers use it, and the import takes 17 MB of memory.
@@ -26,10 +26,10 @@ _INVALID: Final = "auth: invalid auth options"
 
 
 def tokens_of(config: Config, clock: Clock) -> Tokens:
-    """Make the kind of tokens in the settings.
+    """Create the token provider that `--auth-token` selects.
 
     Raises:
-        ConfigError: the options are invalid, a key does not fit, or PyJWT is missing.
+        ConfigError: the options are invalid, a key does not match, or PyJWT is missing.
     """
     kind, *parts = config.auth_token.split(",")
     options: dict[str, str] = {}
@@ -48,13 +48,14 @@ def tokens_of(config: Config, clock: Clock) -> Tokens:
 
 
 class JwtTokens:
-    """Signed tokens with user and auth revision; the server keeps none.
+    """Signed tokens that hold a user and an auth revision; the server stores none.
 
-    So a token cannot be ended before it expires. But after any change of users or
-    roles, the keys need a new token.
+    A token therefore cannot be revoked before it expires. However, after any change to
+    users or roles, key-value requests need a new token.
 
     Args:
         options: `sign-method`, `pub-key`, `priv-key` (files), `ttl` (a duration).
+
     Raises:
         ConfigError
     """
@@ -75,7 +76,7 @@ class JwtTokens:
         self._sign_key, self._verify_key = self._keys(private, public)
 
     def _keys(self, private: bytes, public: bytes) -> tuple[Any, Any]:
-        """Return the keys to sign and to verify with; the first may be None."""
+        """Return the signing key, which may be None, and the verification key."""
         if not private and (not public or self._method.startswith("HS")):
             raise ConfigError("auth: missing key data")
         if self._method.startswith("HS"):
@@ -107,13 +108,14 @@ class JwtTokens:
         return token
 
     def identity(self, token: str, revision: int) -> Identity | None:
-        """Return whose token it is, with the auth revision at which it was signed."""
+        """Return the token's user and auth revision, or None if it is invalid."""
         try:
             claims = self._jwt.decode(
                 token,
                 self._verify_key,
                 algorithms=[self._method],
-                # The time is that of the server's clock; etcd ignores other claims.
+                # Expiry is checked below against the server's clock. etcd ignores the
+                # other claims.
                 options={"verify_exp": False, "verify_aud": False, "verify_iat": False},
             )
         except self._jwt.PyJWTError:
@@ -127,10 +129,10 @@ class JwtTokens:
         return Identity(user, int(signed_at))
 
     def forget_user(self, user: str) -> None:
-        """Do nothing: the next auth revision makes the tokens useless for keys."""
+        """Do nothing: key-value requests reject tokens of an old auth revision."""
 
     def clear(self) -> None:
-        """Do nothing, as `forget_user`."""
+        """Do nothing: no tokens are stored."""
 
     def expire(self) -> None:
         """Do nothing: no tokens are kept."""

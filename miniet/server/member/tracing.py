@@ -1,6 +1,7 @@
-"""The switch for tracing, and the memory that a member measures while it starts.
+"""The switch for tracing, and the memory reading that a member takes at startup.
 
-`memory` does the rest. It imports much, so it is imported when somebody first asks.
+All other memory code is in `memory`, which has many imports and so is loaded on first
+use.
 """
 
 import os
@@ -22,20 +23,20 @@ LATE_IMPORTS = (
     "miniet.server.member.inspector",
     "miniet.server.web",
 )
-"""Modules that a server imports on first use. Imported under tracing, they would count
-as its growth, and slow down each snapshot."""
+"""Modules that a server imports on first use. They are imported before tracing starts,
+or they would count as the server's growth and slow down each tracemalloc snapshot."""
 
 _switching = Lock()
 _users: "set[TracingSwitch]" = set()
-"""The servers that need tracing; empty if it is off, or if miniet did not start it."""
+"""The servers that need tracing; empty if tracing is off or miniet did not start it."""
 
 
 class TracingSwitch:
-    """Switches tracemalloc for one server.
+    """Turns tracemalloc on and off for one server.
 
     Tracing covers the whole process. It stays on until no server and no trace needs it
-    any more, or until somebody switches it off. If another server or Python's
-    `-X tracemalloc` has already switched it on, this server has no baseline.
+    any more, or until a user switches it off. If another server or Python's option `-X
+    tracemalloc` has already switched it on, this server has no baseline.
 
     baseline: memory of the process when this server switched tracing on, else None.
     untraced_bytes: see `Traced.untraced_bytes`.
@@ -43,7 +44,8 @@ class TracingSwitch:
 
     def __init__(self) -> None:
         self.baseline: ProcessMemory | None = None
-        # A server that starts under a trace has nothing that is older than the trace.
+        # If tracing is already on when the server starts, none of its memory is
+        # untraced.
         self.untraced_bytes: Mapping[Component, int] | None = (
             {} if is_tracing() else None
         )
@@ -57,14 +59,14 @@ class TracingSwitch:
         held_bytes: Mapping[Component, int] | None = None,
         holder: object = None,
     ) -> None:
-        """Switch on or off. May take a second.
+        """Turn tracing on or off. This may take a second.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
             path: the backend's file, for the baseline.
-            held_bytes: what the components hold now; None before they exist.
-            holder: a trace that needs tracing, or no longer does; None: the user, who
-                switches it off for all.
+            held_bytes: the bytes that each component holds now; None before they exist.
+            holder: the trace that starts or stops needing tracing. None means a user's
+                request, which turns tracing off for every holder.
         Raises:
             CompiledError: miniet runs compiled, which cannot be traced.
         """
@@ -78,7 +80,7 @@ class TracingSwitch:
                     self._leave()
                 return
             if not is_tracing():
-                _stop()  # the program may have stopped tracemalloc by itself
+                _stop()  # the program may have stopped tracemalloc directly
                 for module in LATE_IMPORTS:
                     import_module(module)
                 baseline = read_memory(path)
@@ -116,13 +118,14 @@ def _stop() -> None:
 
 
 def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:
-    """Read the memory of this process; None if the system does not tell.
+    """Read this process's memory usage; None if the OS does not report it.
 
     Args:
-        path: the backend's file, whose pages count apart; None: they do not.
+        path: the backend's file, whose resident pages are reported separately; None to
+            skip that.
     """
     try:
-        process = read_process()  # the kernel's sums are much faster to parse
+        process = read_process()  # the kernel's totals are much faster to parse
     except OSError:
         return None
     return replace(process, mapped_bytes=read_mapped_bytes(path)) if path else process

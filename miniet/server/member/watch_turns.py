@@ -2,9 +2,9 @@
 
 etcd sends on each stream concurrently, so only a slow client fills a stream's queue.
 miniet has one thread, and a response can also wait because the server is busy. So the
-streams take turns, and writes wait briefly while the streams are `is_behind`. After
-that, writes go on, even if this makes victims: no client may stop the others' writes.
-A stream whose client has no room delays nothing.
+streams take turns, and writes wait briefly while the streams are `is_behind`. Writes
+then continue, even if watchers become victims, because one client must not block the
+writes of other clients. A stream whose client cannot accept more data delays nothing.
 """
 
 import asyncio
@@ -15,12 +15,14 @@ from typing import Final
 from miniet.common.steps import step_items
 from miniet.watch import WatchStream
 
-# The streams may use this many steps' worth of items in one event loop iteration.
+# All streams together may do this many steps' worth of work in one event loop
+# iteration.
 _STEPS_PER_ITERATION: Final = 2
-# About as many streams with little to send fit into one iteration.
+# Most streams woken per iteration: about as many as fit if each has little to send.
 _WAKE_COUNT_MAX: Final = 256
-# Writes wait for at most this many iterations until the streams are no longer behind.
-# A limit for each step of applying would still slow down a long write several times.
+# Writes wait at most this many iterations for the streams to catch up. The count resets
+# only once they have caught up: a new allowance for each apply step would still make a
+# long write several times slower.
 _DEFERRALS_MAX: Final = 3
 
 
@@ -29,8 +31,8 @@ class WatchTurns:
 
     def __init__(self) -> None:
         self.sendable: set[WatchStream] = set()
-        """Streams that have responses, and whose clients have room for them."""
-        # Those that were denied a turn, in order, with the functions that wake them.
+        """Streams that have pending responses, and whose clients can accept them."""
+        # Streams that were denied a turn, in order, with the functions that wake them.
         self._deferred: dict[WatchStream, Callable[[], None]] = {}
         self._sending: WatchStream | None = None
         self._spent_items = 0
@@ -39,11 +41,11 @@ class WatchTurns:
 
     @property
     def is_behind(self) -> bool:
-        """Whether an outbox is half full only because the server has not sent yet."""
+        """Whether an outbox is half full because of the server, not its client."""
         return any(stream.outbox.is_half_full for stream in self.sendable)
 
     def defers_write(self) -> bool:
-        """Return whether the next step of applying must wait for one more iteration."""
+        """Return whether the next apply step must wait one more loop iteration."""
         self._deferral_count = self._deferral_count + 1 if self.is_behind else 0
         return 0 < self._deferral_count <= _DEFERRALS_MAX
 
@@ -60,7 +62,7 @@ class WatchTurns:
         return False
 
     def spend(self, items: int) -> None:
-        """Count the work of sending, in the items of `miniet.common.steps`."""
+        """Charge sending work to this iteration, in `miniet.common.steps` items."""
         self._spent_items += items
 
     def forget(self, stream: WatchStream) -> None:

@@ -1,4 +1,4 @@
-"""`Activity`: since when a member is connected."""
+"""`Activity`: tracks whether a peer is connected, and since when."""
 
 import asyncio
 
@@ -8,10 +8,13 @@ logger = get_logger(__name__)
 
 
 class Activity:
-    """Connected from the first success of any connection until the first failure.
+    """A peer's connection state.
 
-    since_s: monotonic time; None: not connected now.
-    lost_total: how often the member was lost.
+    A peer becomes active when any connection to it succeeds, and inactive when any
+    fails.
+
+    since_s: monotonic time at which the peer became active; None if it is inactive.
+    lost_total: number of times that the peer became inactive.
     """
 
     def __init__(self, member_id: int) -> None:
@@ -20,13 +23,13 @@ class Activity:
         self.lost_total = 0
 
     def succeeded(self) -> None:
-        """A connection to the member works."""
+        """Record that a connection to the peer succeeded."""
         if self.since_s is None:
             self.since_s = asyncio.get_running_loop().time()
             logger.info("peer became active peer=%x", self._member_id)
 
     def failed(self, reason: object) -> None:
-        """A connection to the member has failed."""
+        """Record that a connection to the peer failed."""
         if self.since_s is not None:
             self.since_s = None
             self.lost_total += 1

@@ -1,6 +1,6 @@
 """`Exchange`: an HTTP/1.1 connection to another member, one request at a time.
 
-exchange = await connect(url, tls, begin)    # begin(head) returns who takes the body
+exchange = await connect(url, tls, begin)    # begin(head) returns the body consumer
 exchange.send_head("GET", path, headers)
 head = await exchange.head          # status and headers
 await exchange.done                 # the end of the body
@@ -16,39 +16,42 @@ from urllib.parse import urlsplit
 import httptools
 
 DIAL_S_MAX: Final = 2.0
-"""Time to connect, with the TLS handshake; as in etcd with its default timeouts."""
+"""Timeout for connecting, including the TLS handshake; the same as etcd's default."""
 _OVERHEAD_BYTES_MAX: Final = 256 * 1024
-"""Most bytes without data of the body: headers, sizes of chunks, trailers."""
+"""Most consecutive response bytes without body data: headers, chunk sizes and
+trailers."""
 
 
 TakeBody = Callable[[bytes], object]
-"""Gets the data of a body as it comes. A `ValueError` of it ends the connection."""
+"""Receives body data as it arrives. If it raises `ValueError`, the connection
+closes."""
 
 
 class AnswerError(OSError):
-    """What the other end sends is no answer of HTTP/1.1, or too long."""
+    """The peer's response is not valid HTTP/1.1, or is too long."""
 
 
 @dataclass(slots=True, frozen=True)
 class Head:
-    """Status and headers of an answer; the headers' names are in lower case."""
+    """Status and headers of a response; header names are lowercase."""
 
     status: int
     headers: Mapping[str, str]
 
 
 class Exchange(asyncio.Protocol):
-    """A connection to another member with one request and its answer at a time.
+    """A connection to another member, with one request in flight at a time.
 
     Args:
-        host: host and port of the member, for the request's head.
-        begin: called with the head of the answer; returns what takes the body.
+        host: the member's host and port, for the `Host` header.
+        begin: called with the response's `Head`; returns the consumer of the body.
 
-    head: result: status and headers, as soon as they have arrived.
-    done: result: None, at the end of the body.
-    Both raise an `OSError` if the connection ends earlier.
+    head: a future that resolves as soon as the status and headers have arrived.
+    done: a future that resolves at the end of the body.
+    Both futures raise an `OSError` if the connection ends earlier.
 
-    Memory: what `send` was given and the member has not read, 64 KiB and one piece.
+    Memory: data passed to `send` that the member has not read yet, at most 64 KiB plus
+    one piece.
     """
 
     def __init__(self, host: str, begin: Callable[[Head], TakeBody]) -> None:
@@ -64,7 +67,7 @@ class Exchange(asyncio.Protocol):
         self.head: asyncio.Future[Head] = loop.create_future()
         self.done: asyncio.Future[None] = loop.create_future()
         for future in (self.head, self.done):
-            # asyncio complains about an error that nobody has read; this reads it.
+            # Retrieve the exception, because asyncio logs any that is never retrieved.
             future.add_done_callback(_read_error)
         self._begin = begin
         self._parser = httptools.HttpResponseParser(self)
@@ -81,17 +84,17 @@ class Exchange(asyncio.Protocol):
         """Send the request line and the headers.
 
         Args:
-            headers: with the length of the body, if there is one.
+            headers: must include the length of the body, if there is one.
         """
         lines = [f"{method} {path} HTTP/1.1", f"Host: {self._host}"]
         lines += (f"{name}: {value}" for name, value in headers.items())
         self._transport.write("\r\n".join([*lines, "", ""]).encode("latin-1"))
 
     async def send(self, data: bytes) -> None:
-        """Send data of the body, no faster than the member reads it.
+        """Send part of the request body, no faster than the member reads it.
 
         Raises:
-            OSError: the connection has ended, or the member has answered already.
+            OSError: the connection has closed, or the member has already responded.
         """
         await self._can_write.wait()
         if self.done.done():
@@ -102,7 +105,7 @@ class Exchange(asyncio.Protocol):
         self._transport.write(data)
 
     def close(self) -> None:
-        """End the connection now; do nothing if it has ended."""
+        """Abort the connection; do nothing if it is already closed."""
         if hasattr(self, "_transport"):
             self._transport.abort()
 
@@ -110,7 +113,8 @@ class Exchange(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        # Until the first byte arrives: miniet rejects a name without a TLS alert.
+        # A miniet peer rejects a certificate's name by closing without a TLS alert, so
+        # a close before the first byte may be a rejection.
         self._may_be_rejected = transport.get_extra_info("sslcontext") is not None
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -124,7 +128,7 @@ class Exchange(asyncio.Protocol):
         self._fail(
             error or ConnectionResetError("the connection to the peer was closed")
         )
-        del self._parser, self._begin  # what they refer to refers to this object
+        del self._parser, self._begin  # break the reference cycles
 
     def pause_writing(self) -> None:
         self._can_write.clear()
@@ -136,7 +140,7 @@ class Exchange(asyncio.Protocol):
         self._may_be_rejected = False
         if self.head.cancelled() or self.done.done():
             self._keeps_alive = False
-            return  # nobody waits for more; the caller will close the connection
+            return  # no more data is expected; the caller will close the connection
         self._overhead_bytes += len(data)
         try:
             self._parser.feed_data(data)
@@ -188,10 +192,10 @@ async def connect(
     """Connect to a member's peer URL.
 
     Args:
-        tls: for https URLs; None: they are refused.
+        tls: for https URLs; with None, https URLs are rejected.
         begin: as for `Exchange`.
     Raises:
-        OSError: the member cannot be reached within 2 s, or its certificate is wrong.
+        OSError: the member cannot be reached within 2 s, or its certificate is invalid.
     """
     created: list[Exchange] = []
 
@@ -213,7 +217,7 @@ async def connect(
                 port,
                 ssl=tls if parts.scheme == "https" else None,
             )
-    except ValueError as error:  # another member may claim to have any URL
+    except ValueError as error:  # a peer may advertise any URL, even a malformed one
         raise OSError(f"cannot dial {url}: {error}") from error
     except (asyncio.CancelledError, TimeoutError):
         # uvloop closes only the socket. If the handshake has just finished, the TLS
@@ -225,7 +229,7 @@ async def connect(
 
 
 class _Body:
-    """Collects the body of an answer, up to a limit."""
+    """Collects a response body, up to a size limit."""
 
     def __init__(self, bytes_max: int) -> None:
         self.data = bytearray()
@@ -239,7 +243,7 @@ class _Body:
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024
 ANSWER_S_MAX: Final = 7.0
-"""Time for a whole answer; etcd's request timeout with its default settings."""
+"""Timeout for a whole response; etcd's request timeout with its default settings."""
 
 
 async def request(
@@ -250,12 +254,12 @@ async def request(
     headers: Mapping[str, str],
     body: bytes = b"",
 ) -> tuple[Head, bytes]:
-    """Send one request to a member; return the answer's head and body.
+    """Send one request to a member; return the response's head and body.
 
     Args:
         url: a peer URL of the member.
     Raises:
-        OSError: no answer within 7 s.
+        OSError: no response within 7 s.
     """
     exchange = await connect(url, tls, lambda head: len)
     try:
@@ -268,7 +272,7 @@ async def request(
 async def round_trip(
     exchange: Exchange, method: str, path: str, headers: Mapping[str, str], body: bytes
 ) -> tuple[Head, bytes]:
-    """Run `request` on a new or reusable connection, and leave that open."""
+    """Like `request`, but on a new or reusable connection that stays open."""
     if exchange.done.done() and not exchange.is_reusable:
         raise ConnectionResetError("the connection to the peer was closed")
     answer = _Body(ANSWER_BYTES_MAX)
@@ -280,5 +284,5 @@ async def round_trip(
         head = await exchange.head
         await exchange.done
     received = bytes(answer.data)
-    answer.data.clear()  # an idle connection still refers to it
+    answer.data.clear()  # an idle connection still refers to this buffer
     return head, received

@@ -1,4 +1,4 @@
-"""`Context`: what the connections to all members share. `Urls`: where a member is."""
+"""`Context`: state shared by all peer connections. `Urls`: a peer's URLs."""
 
 import ssl
 from collections.abc import Callable
@@ -14,28 +14,32 @@ logger = get_logger(__name__)
 
 @dataclass(slots=True, kw_only=True)
 class Context:
-    """This member, as its connections need it.
+    """The parts of this member that its peer connections need.
 
-    tls: makes the client's side of TLS; None: there are only http URLs.
+    tls: returns the client TLS context, or None if all peer URLs are http.
     """
 
     identity: Identity
     member: Member
     tls: Callable[[], ssl.SSLContext | None]
-    # Who said, and on which way, that this member was removed.
+    # (peer ID, request kind) of each report that this member was removed.
     _removals: set[tuple[int, str]] = field(default_factory=set)
-    # Members that have contradicted the log once.
+    # Peers that have already sent one message that contradicts this member's log.
     _contradicting: set[int] = field(default_factory=set)
 
     def step(self, message: Message, stream_of: int | None = None) -> None:
-        """Hand a message to raft.
+        """Pass a message to raft.
+
+        If the same peer's stream contradicts the log twice, this member has lost
+        entries, and it stops as etcd does.
 
         Args:
-            stream_of: the member from whose stream it comes; None: from a post, which
-                anybody can send. If a member contradicts the log a second time, this
-                member has lost entries, and stops as etcd does.
+            stream_of: ID of the peer whose stream carried the message. None for a POST,
+                whose sender is not verified.
+
         Raises:
-            ValueError: it contradicts what is committed here; close the connection.
+            ValueError: the message contradicts this member's committed entries. The
+                caller should close the connection.
         """
         try:
             self.member.step(message)
@@ -48,13 +52,13 @@ class Context:
             raise ValueError(str(error)) from error
 
     def heard_removal(self, member_id: int, way: str) -> None:
-        """Another member says that this one was removed.
+        """Handle a peer's report that this member was removed.
 
-        A single answer may come from a member that is wrong. So it counts only if a
-        second member agrees, or if the first one says so again.
+        A single report may be wrong. This member stops only if a second peer agrees, or
+        if the same peer repeats the report for the same kind of request.
 
         Args:
-            way: what was asked.
+            way: the kind of request that got the report.
         """
         others = {each for each, _ in self._removals}
         if (member_id, way) in self._removals or others - {member_id}:
@@ -63,7 +67,7 @@ class Context:
 
 
 class Urls:
-    """The peer URLs of a member; all its connections use the one that works."""
+    """A member's peer URLs; its connections share one URL until that fails."""
 
     def __init__(self, urls: tuple[str, ...]) -> None:
         self.all = urls

@@ -1,4 +1,4 @@
-"""`IncomingStream`: messages from a member, in the answer to a GET request of ours."""
+"""`IncomingStream`: receives a peer's messages in the response to a GET request."""
 
 import asyncio
 from asyncio.tasks import sleep
@@ -30,18 +30,20 @@ logger = get_logger(__name__)
 _PAUSE_S: Final = 0.1
 """Time between two attempts to open a stream, as in etcd."""
 _SILENT_BEATS_MAX: Final = 3
-"""A stream without a byte for so many beats of 5/3 s is dead."""
+"""A stream is considered dead after this many 5/3 s heartbeat intervals without
+data."""
 
 _FORWARDED: Final = frozenset(
     {MessageType.PROP, MessageType.READ_INDEX, MessageType.TRANSFER_LEADER}
 )
-"""What followers pass on to their leader names the member that asked first."""
+"""Types that followers forward to the leader. Their sender is the original member, so
+it may differ from the stream's peer."""
 
 
 class IncomingStream:
-    """Keeps one stream of a member open, and hands its messages to this member.
+    """Keeps one stream from a peer open, and passes its messages to raft.
 
-    received_bytes: bytes of the stream's messages since the start.
+    received_bytes: total bytes received on the stream, across reconnects.
     """
 
     def __init__(
@@ -59,7 +61,7 @@ class IncomingStream:
         self._activity = activity
         self._silent_beats = 0
         self._reader: AppendReader | MessageReader
-        self._exchange: Exchange | None = None  # while the stream stands
+        self._exchange: Exchange | None = None  # set while the stream is open
         self._last_error = ""
         self.received_bytes = 0
 
@@ -79,7 +81,7 @@ class IncomingStream:
             await sleep(max(0.0, begun_s + _PAUSE_S - loop.time()))
 
     def _log(self, url: str, error: str) -> None:
-        """Log a failure, but not each of its repetitions."""
+        """Log a failure, unless it repeats the previous one."""
         if error != self._last_error:
             self._last_error = error
             logger.info(
@@ -91,10 +93,10 @@ class IncomingStream:
             )
 
     async def _listen(self, url: str) -> None:
-        """Take messages until the stream ends.
+        """Open the stream and receive messages until it ends.
 
         Raises:
-            OSError: the member cannot be reached, refuses, or sends nonsense.
+            OSError: the peer is unreachable, rejects the stream, or sends invalid data.
         """
         context, identity = self._context, self._context.identity
         exchange = await connect(url, context.tls(), self._begin)
@@ -121,7 +123,7 @@ class IncomingStream:
             exchange.close()
 
     def _problem(self, head: Head) -> str | None:
-        """Say why the answer has no messages; None: it has."""
+        """Return why the response is not a valid stream, or None if it is."""
         problem = check_answer(head.headers, self._context.identity)
         if head.status == Refusal.CLUSTER.value[0] and problem is not None:
             return f"request sent was ignored by remote peer due to {problem}"
@@ -150,7 +152,7 @@ class IncomingStream:
                 self._context.step(message, self._member_id)
 
     def beat(self) -> None:
-        """End the stream if nothing has come for 5 s; call this every 5/3 s."""
+        """Close the stream after 5 s without data; call this every 5/3 s."""
         self._silent_beats += 1
         if self._exchange is not None and self._silent_beats > _SILENT_BEATS_MAX:
             self._exchange.close()

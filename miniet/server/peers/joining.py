@@ -1,4 +1,4 @@
-"""What a starting member asks the others, before it has a cluster.
+"""Requests that a starting member sends to its peers, before it joins a cluster.
 
 Source: etcd v3.5.33 server/etcdserver/cluster_util.go.
 """
@@ -24,7 +24,7 @@ class ExistingCluster:
 
 @dataclass(slots=True, frozen=True)
 class MemberVersions:
-    """Versions of a member: its own, and its cluster's; `not_decided` is empty."""
+    """A member's server and cluster versions; `not_decided` becomes an empty string."""
 
     server: str
     cluster: str
@@ -35,14 +35,14 @@ async def ask_members(
     tls: ssl.SSLContext | None = None,
     own_urls: Collection[str] = (),
 ) -> ExistingCluster | None:
-    """Ask for the members of the cluster; None: no URL gives a list.
+    """Fetch the cluster's member list; None if no URL returns one.
 
-    etcd takes the first answer. But that member may not have applied the addition of
-    this one yet, so the others are asked until a list has this member.
+    etcd uses the first response. However, that peer may not have applied this member's
+    addition yet, so the other peers are queried until a list includes this member.
 
     Args:
         urls: peer URLs of the other members.
-        own_urls: peer URLs of this member. If no list has them, the last list counts.
+        own_urls: peer URLs of this member. If no list has them, the last list is used.
     """
     existing = None
     for url in sorted(urls):
@@ -67,7 +67,7 @@ async def ask_members(
 async def ask_versions(
     urls: Iterable[str], tls: ssl.SSLContext | None = None
 ) -> MemberVersions | None:
-    """Ask one member for its versions; None: none of its URLs answers."""
+    """Fetch one member's versions; None if none of its URLs responds."""
     for url in urls:
         answer = await _ask(url, tls, "/version")
         try:
@@ -82,7 +82,7 @@ async def ask_versions(
 async def _ask(
     url: str, tls: ssl.SSLContext | None, path: str
 ) -> tuple[Head, bytes] | None:
-    """Return the answer of a URL; None: it does not answer, or with an error."""
+    """GET `path` from a peer; None if there is no response or it is an error."""
     try:
         head, body = await request(url, tls, "GET", path, {})
     except OSError:

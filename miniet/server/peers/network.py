@@ -1,4 +1,4 @@
-"""`PeerNetwork`: the other members, and which connection a message to them takes."""
+"""`PeerNetwork`: tracks the peers, and routes each message to a connection."""
 
 import asyncio
 from asyncio.tasks import sleep
@@ -32,18 +32,19 @@ from miniet.server.transport.port import Port
 logger = get_logger(__name__)
 
 BEAT_S: Final = 5 / 3
-"""Time between two link heartbeats; a member of 3.4 waits 5 s for a byte."""
+"""Interval between link heartbeats; an etcd 3.4 peer times out after 5 s without
+data."""
 _PROBE_S: Final = 4.0
 _STOP_GRACE_S: Final = 0.2
 _STRANGERS_MAX: Final = 32
 
 
 class PeerNetwork:
-    """Implements `ports.Network` over sockets; see the package's note.
+    """Implements `ports.Network` over sockets; see the package docstring.
 
     Args:
-        identity: of this member.
-        snap_dir: directory for databases that arrive.
+        identity: this member's identity.
+        snap_dir: directory for received databases.
         tls: certificates for https URLs; None: there are none.
         paths: the peer port serves only paths with one of these prefixes.
     """
@@ -64,7 +65,7 @@ class PeerNetwork:
             tls=(lambda: None) if tls is None else tls.client_context,
         )
         self._peers: dict[int, Peer] = {}
-        # Senders that are no members here, or not yet: the last ones.
+        # The most recent senders that are not known members, by ID.
         self._strangers: dict[int, Posts] = {}
         self._pages = PeerPages(self._context, self, snap_dir)
         self._port = Port(None if tls is None else tls.server)
@@ -75,7 +76,7 @@ class PeerNetwork:
     # ---- start and stop
 
     def take(self, listening: Iterable[Listening]) -> None:
-        """Take over listening sockets; members can connect, and wait until `start`."""
+        """Take over listening sockets; new connections wait until `start`."""
         self._port.take(listening)
 
     def start(self) -> None:
@@ -93,7 +94,7 @@ class PeerNetwork:
         self._spawn(self._tasks, self._every(_PROBE_S, self._probe))
 
     async def stop(self) -> None:
-        """End all connections; messages that wait are lost."""
+        """Close all connections, dropping any queued messages."""
         self._is_running = False
         tasks = [*self._tasks, *self._snapshots]
         for task in tasks:
@@ -104,7 +105,8 @@ class PeerNetwork:
             stranger.close()
         self._peers.clear()
         self._strangers.clear()
-        # First, or a peer that reconnects would be rejected as unknown.
+        # Stop the port before waiting for the tasks, or a peer that reconnects would be
+        # rejected as unknown.
         await self._port.stop(_STOP_GRACE_S)
         await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -116,7 +118,7 @@ class PeerNetwork:
         task.add_done_callback(tasks.discard)
         return task
 
-    # ---- what the driver calls
+    # ---- called by the driver
 
     def send(self, messages: Sequence[Message]) -> None:
         """Queue raft messages; see `ports.Network`."""
@@ -132,14 +134,15 @@ class PeerNetwork:
                 logger.debug(
                     "dropped a message: send queue is full peer=%x", message.to
                 )
-                # Later, as raft may be in the middle of a turn.
+                # Defer the report, because raft may be in the middle of a driver turn.
                 report = self._context.member.report_unreachable
                 asyncio.get_running_loop().call_soon(report, message.to)
 
     def send_snapshot(self, message: Message, database: SnapshotSource) -> None:
         """Post a SNAP message with its database; see `ports.Network`."""
         sending = self._spawn(self._snapshots, self._send_snapshot(message, database))
-        # Not in the task itself: if it is cancelled before it begins, none of it runs.
+        # Close in a callback, because a task that is cancelled before it starts runs
+        # none of its code.
         sending.add_done_callback(lambda _: database.close())
 
     async def _send_snapshot(self, message: Message, database: SnapshotSource) -> None:
@@ -186,7 +189,7 @@ class PeerNetwork:
                 peer.start()
 
     def active_since_s(self, member_id: int) -> float | None:
-        """Return since when a member is connected, by the monotonic clock."""
+        """Return the monotonic time at which a member connected, or None."""
         peer = self._peers.get(member_id)
         return None if peer is None else peer.activity.since_s
 
@@ -216,38 +219,38 @@ class PeerNetwork:
         raise failure
 
     def statistics(self) -> NetworkStatistics:
-        """Count what is kept for other members, and what was sent."""
+        """Return the counts of queued and sent data for each peer."""
         return NetworkStatistics(
             peers=[peer.statistics() for peer in self._peers.values()],
             snapshots_sending_count=len(self._snapshots),
         )
 
-    # ---- what the pages of the peer port ask
+    # ---- called by the peer port's handlers
 
     def is_known(self, member_id: int) -> bool:
-        """Say whether an id is that of a member."""
+        """Return whether `member_id` is a known peer."""
         return member_id in self._peers
 
     def open_stream(
         self, member_id: int, kind: StreamKind
     ) -> AsyncGenerator[bytes, None]:
-        """Return the body of a stream to a member."""
+        """Open a stream to a peer, and return it as an HTTP response body."""
         return self._peers[member_id].open_stream(kind)
 
     def count_message(self, member_id: int, size_bytes: int) -> None:
-        """Count a message that a member has posted, if it is known here."""
+        """Count a message that a peer has posted; ignore unknown senders."""
         peer = self._peers.get(member_id)
         if peer is not None:
             peer.count_received_message(size_bytes)
 
     def count_snapshot(self, member_id: int, size_bytes: int) -> None:
-        """Count a database that a member has sent, if it is known here."""
+        """Count a database that a peer has sent; ignore unknown senders."""
         peer = self._peers.get(member_id)
         if peer is not None:
             peer.count_received_snapshot(size_bytes)
 
     def meet(self, member_id: int, peer_urls: tuple[str, ...]) -> None:
-        """Remember where to answer a sender that is no member here, or not yet."""
+        """Record the URLs of an unknown sender, so that it can get responses."""
         known = self._strangers.pop(member_id, None)
         if known is None:
             activity = Activity(member_id)

@@ -1,4 +1,4 @@
-"""`OutgoingStream`: messages to a member, in the answer to its GET request."""
+"""`OutgoingStream`: sends messages to a peer in the response to its GET request."""
 
 import asyncio
 from collections import deque
@@ -13,14 +13,14 @@ _PIECE_BYTES: Final = 64 * 1024
 
 
 class OutgoingStream:
-    """Queues messages and encodes them when the member can read them.
+    """Queues messages, and encodes them only when the peer is ready to read.
 
     Args:
-        ended: called when the connection has ended, with this object.
+        ended: called with this stream when its connection has ended.
 
-    sent_bytes: bytes handed to the connection.
+    sent_bytes: bytes passed to the connection.
 
-    Memory: the waiting messages; their entries are also in the log until it is
+    Memory: the queued messages. Their entries are shared with the raft log until it is
     compacted.
     """
 
@@ -34,17 +34,17 @@ class OutgoingStream:
         self._queue: deque[Message] = deque()
         self._changed = asyncio.Event()
         self._is_beat_due = False
-        self._has_sent = False  # since the last beat
+        self._has_sent = False  # since the last call of `beat`
         self._is_closed = False
         self.sent_bytes = 0
 
     @property
     def queued_count(self) -> int:
-        """Number of messages that wait."""
+        """Number of queued messages."""
         return len(self._queue)
 
     def send(self, message: Message) -> bool:
-        """Queue a message; False: the queue is full."""
+        """Queue a message; return False if the queue is full."""
         if len(self._queue) >= QUEUE_MESSAGES_MAX:
             return False
         self._queue.append(message)
@@ -59,12 +59,12 @@ class OutgoingStream:
             self._changed.set()
 
     def close(self) -> None:
-        """End the stream; waiting messages are lost."""
+        """End the stream, dropping any queued messages."""
         self._is_closed = True
         self._changed.set()
 
     async def frames(self) -> AsyncGenerator[bytes, None]:
-        """Yield the body of the answer; a new piece is encoded when it can be sent."""
+        """Yield the response body, encoding each piece only when it can be sent."""
         try:
             while not self._is_closed:
                 if self._queue or self._is_beat_due:

@@ -1,9 +1,9 @@
-"""`PeerPages`: what other members may ask for at the peer port.
+"""`PeerPages`: the HTTP routes of the peer port.
 
-GET  /raft/stream/<kind>/<id>   messages for the member that asks, without an end
+GET  /raft/stream/<kind>/<id>   an endless stream of messages for the requester
 POST /raft, /raft/snapshot      a message; a message with a database
-GET  /raft/probing              this member lives
-the rest                        answered by the member itself, see `ports.Member`
+GET  /raft/probing              liveness probe
+other paths                     served by the member itself; see `ports.Member`
 """
 
 import json
@@ -42,7 +42,7 @@ from miniet.server.peers.snapshots import read_message, save_database
 logger = get_logger(__name__)
 
 MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Longest message of a post. Members send longer ones on a stream."""
+"""Largest message accepted in a POST. Peers send larger messages on a stream."""
 _STREAM_UNREAD_S_MAX: Final = 30.0
 _SMALL_BYTES_MAX: Final = 64 * 1024
 _PROMOTE: Final = "/members/promote/"
@@ -54,14 +54,14 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class Roster(Protocol):
-    """The members that this one knows."""
+    """The peers that this member knows."""
 
     def is_known(self, member_id: int) -> bool:
-        """Say whether an id is that of a member."""
+        """Return whether `member_id` is a known peer."""
         ...
 
     def open_stream(self, member_id: int, kind: StreamKind) -> AsyncGenerator[bytes]:
-        """Return the body of a stream to a member."""
+        """Open a stream to a peer, and return it as an HTTP response body."""
         ...
 
     def count_message(self, member_id: int, size_bytes: int) -> None:
@@ -73,7 +73,7 @@ class Roster(Protocol):
         ...
 
     def meet(self, member_id: int, peer_urls: tuple[str, ...]) -> None:
-        """Remember where to answer a sender that is no member here, or not yet."""
+        """Record the URLs of an unknown sender, so that it can get responses."""
         ...
 
 
@@ -81,7 +81,7 @@ class PeerPages:
     """The handlers of the peer port.
 
     Args:
-        snap_dir: directory for databases that arrive.
+        snap_dir: directory for received databases.
     """
 
     def __init__(self, context: Context, roster: Roster, snap_dir: Path) -> None:
@@ -127,7 +127,7 @@ class PeerPages:
             "/raft/probing": Route(handler=self._probing),
         }
 
-    # ---- raft's messages
+    # ---- raft messages
 
     async def _stream(self, request: Request) -> Response:
         asked = check_stream_request(
@@ -147,7 +147,7 @@ class PeerPages:
         return Response(frames, headers=self._identity.answer_headers())
 
     def _log_refusal(self, sender: str, refusal: Refusal) -> None:
-        """Log why a member gets no stream, but not each of its attempts."""
+        """Log why a peer's stream was rejected, unless that was just logged."""
         if (sender, refusal) != self._last_refused:
             self._last_refused = sender, refusal
             _, text = refusal.value
@@ -172,7 +172,7 @@ class PeerPages:
         return self._accept()
 
     async def _snapshot(self, request: Request) -> Response:
-        """Save a database that arrives; then tell raft."""
+        """Save an incoming database, then pass its `SNAP` message to raft."""
         refusal = check_request(request.headers, self._identity)
         if refusal is not None:
             return self._refuse(refusal)
@@ -206,18 +206,18 @@ class PeerPages:
         )
 
     def _meet(self, request: Request) -> None:
-        """Remember the sender's URLs: this member may be behind and not know it."""
+        """Record an unknown sender's URLs; the local member list may be stale."""
         sender = parse_id(request.headers.get("x-server-from", ""))
         urls = tuple(filter(None, request.headers.get("x-peerurls", "").split(",")))
         if sender and urls and not self._roster.is_known(sender):
             self._roster.meet(sender, urls)
 
     async def _probing(self, request: Request) -> Response:
-        # Go's time has nanoseconds.
+        # Pad to nanoseconds, as in Go's timestamps.
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f000Z")
         return json_response({"OK": True, "Now": now})
 
-    # ---- what the member itself answers
+    # ---- requests that are delegated to the member
 
     async def _members(self, request: Request) -> Answer:
         return self._member.members_json()
@@ -271,7 +271,7 @@ class PeerPages:
         answer: Callable[[Request], Awaitable[Answer]],
         content_type: str = _JSON,
     ) -> Handler:
-        """Make a handler of a function that returns status and body."""
+        """Wrap a function that returns a status and a body as a route handler."""
 
         async def handle(request: Request) -> Response:
             status, body = await answer(request)

@@ -24,7 +24,7 @@ _WRITERS: Final[Mapping[StreamKind, type[AppendWriter] | type[MessageWriter]]] =
 
 
 class Peer:
-    """Sends messages to a member the best way that stands, and takes its messages.
+    """Sends to a peer on the best open connection, and receives its messages.
 
     ::
 
@@ -49,18 +49,19 @@ class Peer:
         self._tasks: list[asyncio.Task[None]] = []
         self._round_trip_s: float | None = None
         self._failures_total = 0
-        # Of streams that have ended, and of databases.
+        # Bytes of closed streams, received posts and databases. Open streams and sent
+        # posts have their own counters.
         self._sent_bytes = self._received_bytes = 0
         self._snapshots_sent_total = self._snapshots_failed_total = 0
         self._snapshots_received_total = 0
 
     def start(self) -> None:
-        """Ask the member for its streams, on the running event loop."""
+        """Open the incoming streams from the peer, on the running event loop."""
         loop = asyncio.get_running_loop()
         self._tasks += (loop.create_task(each.run()) for each in self._incoming)
 
     def close(self) -> None:
-        """End all connections."""
+        """Close all connections to the peer."""
         for task in self._tasks:
             task.cancel()
         self._posts.close()
@@ -69,7 +70,7 @@ class Peer:
             stream.close()
 
     def send(self, message: Message) -> bool:
-        """Queue a message; False: the queue is full and the message is lost."""
+        """Queue a message; return False if it was dropped by a full queue."""
         stream = self._outgoing.get(StreamKind.MESSAGE)
         if message.type == MessageType.APP:
             stream = self._outgoing.get(StreamKind.APPEND, stream)
@@ -78,7 +79,7 @@ class Peer:
         return is_queued
 
     def open_stream(self, kind: StreamKind) -> AsyncGenerator[bytes, None]:
-        """Return the body for a request for a stream; it replaces an earlier one."""
+        """Open an outgoing stream, replacing any earlier one; return its body."""
         stream = OutgoingStream(_WRITERS[kind](), partial(self._lost, kind))
         earlier = self._outgoing.get(kind)
         if earlier is not None:
@@ -88,7 +89,7 @@ class Peer:
         return stream.frames()
 
     def _lost(self, kind: StreamKind, stream: OutgoingStream) -> None:
-        """An outgoing stream has ended; what waited there is lost."""
+        """Handle the end of an outgoing stream, whose queued messages are lost."""
         self._sent_bytes += stream.sent_bytes
         if self._outgoing.get(kind) is stream:
             del self._outgoing[kind]
@@ -98,13 +99,13 @@ class Peer:
             self._context.member.report_unreachable(self._member_id)
 
     def count_sent_snapshot(self, size_bytes: int, *, is_sent: bool) -> None:
-        """Count a database that was sent to the member, or was to be."""
+        """Count a successful or failed attempt to send the peer a database."""
         self._snapshots_sent_total += is_sent
         self._snapshots_failed_total += not is_sent
         self._sent_bytes += size_bytes if is_sent else 0
 
     def count_received_message(self, size_bytes: int) -> None:
-        """Count a message that the member has posted; streams count their own."""
+        """Count a message that the peer has posted; streams count their own bytes."""
         self._received_bytes += size_bytes
 
     def count_received_snapshot(self, size_bytes: int) -> None:
@@ -113,14 +114,14 @@ class Peer:
         self._received_bytes += size_bytes
 
     def beat(self) -> None:
-        """Show on each stream that this member lives; call this every 5/3 s."""
+        """Send link heartbeats and close dead streams; call this every 5/3 s."""
         for stream in self._outgoing.values():
             stream.beat()
         for incoming in self._incoming:
             incoming.beat()
 
     async def probe(self) -> None:
-        """Measure how long the member takes to answer."""
+        """Measure the round-trip time to the peer."""
         begun_s = monotonic()
         try:
             await request(
@@ -132,11 +133,11 @@ class Peer:
             self._round_trip_s = monotonic() - begun_s
 
     def is_silent(self) -> bool:
-        """Say whether the member has not answered the last probe."""
+        """Return whether the peer failed to respond to the last probe."""
         return self._round_trip_s is None
 
     def statistics(self) -> PeerStatistics:
-        """Count what is kept for the member, and what was sent to it."""
+        """Return the counts of queued, sent and received data for this peer."""
         streams = self._outgoing.values()
         return PeerStatistics(
             member_id=self._member_id,

@@ -14,7 +14,7 @@ from miniet.server.peers.client import (
 )
 
 CONNECTIONS_MAX: Final = 64
-"""Concurrent requests to one member; further ones wait."""
+"""Most concurrent requests to one member; further requests wait."""
 
 
 class ConnectionPool:
@@ -48,7 +48,8 @@ class ConnectionPool:
                 try:
                     return await round_trip(exchange, method, path, headers, body)
                 except ConnectionError:
-                    # The member may have closed an idle connection just now.
+                    # Retry if the connection was reused: the peer may have just closed
+                    # it as idle.
                     if idle is None:
                         raise
                 finally:

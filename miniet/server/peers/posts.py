@@ -1,4 +1,4 @@
-"""`Posts`: messages to a member one by one, while no stream stands."""
+"""`Posts`: sends a peer each message as a POST request, while no stream is open."""
 
 import asyncio
 from collections import deque
@@ -19,11 +19,11 @@ _REMOVED: Final = 403
 
 
 class Posts:
-    """Sends queued messages, at most four at a time, and each only once.
+    """Sends queued messages, at most four at a time, without retries.
 
-    sent_bytes, failures_total: bytes and failed posts since the start.
+    sent_bytes, failures_total: total bytes sent, and total failed posts.
 
-    Memory: the waiting messages, and four encoded ones.
+    Memory: the queued messages, and four encoded ones.
     """
 
     def __init__(
@@ -40,11 +40,11 @@ class Posts:
 
     @property
     def queued_count(self) -> int:
-        """Number of messages that wait."""
+        """Number of queued messages."""
         return len(self._queue)
 
     def send(self, message: Message) -> bool:
-        """Queue a message; False: the queue is full."""
+        """Queue a message; return False if the queue is full."""
         if len(self._queue) >= _QUEUE_MESSAGES_MAX:
             return False
         self._queue.append(message)
@@ -55,7 +55,7 @@ class Posts:
         return True
 
     def close(self) -> None:
-        """Drop the waiting messages and end the connections."""
+        """Drop the queued messages and close the connections."""
         self._queue.clear()
         for task in self._tasks:
             task.cancel()

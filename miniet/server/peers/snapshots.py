@@ -1,4 +1,4 @@
-"""Databases for members that are too far behind: send one, and save one that arrives.
+"""Send and receive the snapshot databases for members that are too far behind.
 
 Files are read and written on a thread, 1 MiB at a time.
 """
@@ -21,9 +21,10 @@ from miniet.server.rpc.workers import in_thread
 
 _PIECE_BYTES: Final = 1024 * 1024
 SILENCE_S_MAX: Final = 30.0
-"""A member that does not answer after this time does not get the database."""
+"""Interval at which a snapshot transfer is checked, and aborted if the peer is
+unresponsive."""
 PAUSE_S_MAX: Final = 5.0
-"""Longest pause of a member that sends a database, as in etcd."""
+"""Longest wait for more data from a peer that is sending a database, as in etcd."""
 
 
 async def send_database(
@@ -32,7 +33,8 @@ async def send_database(
     """Post a SNAP message with its database; return when the member has both.
 
     Raises:
-        OSError: the member cannot be reached or refuses; it may be sent another one.
+        OSError: the member is unreachable or rejects the snapshot. Another snapshot may
+            be sent later.
     """
     head = encode_snapshot_head(message)
     headers = context.identity.request_headers() | {
@@ -59,15 +61,16 @@ async def send_database(
 async def unless_silent(
     sending: Coroutine[Any, Any, None], is_silent: Callable[[], bool]
 ) -> None:
-    """Send a database, but give up a member that has stopped meanwhile.
+    """Run a snapshot transfer, and abort it if the peer stops responding.
 
-    While a database is being sent, the raft log drops no entries. So a member that has
-    stopped must not hold up the sending for ever, as it does in etcd.
+    The raft log is not truncated during a transfer. So a peer that has stopped must not
+    stall the transfer forever, as it can in etcd.
 
     Args:
-        is_silent: whether the member has not answered the last probe.
+        is_silent: returns whether the peer failed to respond to the last probe.
+
     Raises:
-        OSError: the member is silent, or what `sending` raises.
+        OSError: the peer is unresponsive, or `sending` failed.
     """
     task = asyncio.get_running_loop().create_task(sending)
     try:
@@ -91,10 +94,10 @@ def _next_piece(chunks: Iterator[bytes]) -> bytes:
 
 
 async def read_message(body: AsyncIterator[bytes]) -> tuple[Message, bytes]:
-    """Read the message at the beginning of a snapshot.
+    """Read the raft message at the beginning of a snapshot request's body.
 
     Returns:
-        The message, and the bytes of the database that came with it.
+        The message, and the first bytes of the database, which were read along with it.
     Raises:
         ValueError: the body does not begin with a message.
         TimeoutError: the member pauses for more than 5 s.
@@ -110,16 +113,18 @@ async def read_message(body: AsyncIterator[bytes]) -> tuple[Message, bytes]:
 async def save_database(
     directory: Path, begin: bytes, body: AsyncIterator[bytes]
 ) -> Path:
-    """Write a database that arrives to a new file, not synced; return its path.
+    """Write an incoming database to a new file, without fsync; return its path.
 
-    Each arrival has its own file, because a leader may send a snapshot twice at once.
-    After a crash the backend removes the file with its own unfinished copies.
+    Each transfer has its own file, because a leader may send two snapshots
+    concurrently. After a crash, the backend removes the file along with its own
+    unfinished copies.
 
     Args:
         begin: the first bytes of the database; `body` has the rest.
+
     Raises:
-        OSError: the disk is full, or the member pauses for more than 5 s; nothing is
-            left of the file. The same if the caller is cancelled.
+        OSError: the disk is full, or the sender pauses for more than 5 s. The file is
+            removed, as it is if the caller is cancelled.
     """
     descriptor, name = mkstemp(prefix="db.tmp.", dir=directory)
     try:

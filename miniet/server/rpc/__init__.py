@@ -1,4 +1,4 @@
-"""What services and transport share: the method table, errors and call counters.
+"""Shared by services and transport: the method table, errors and call counters.
 
     method       rows of the method table: path, types, parser, handler, encoder
     calls        the work around every handler: check size, parse, encode, count

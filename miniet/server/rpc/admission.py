@@ -1,10 +1,10 @@
-"""`admit`: which calls a member of a larger cluster refuses before they begin.
+"""`admit`: rejects the calls that a cluster member cannot serve in its state.
 
 - A learner serves only its status, serializable ranges and, from 3.5 on, snapshots.
-- A call with the metadata `hasleader` needs a leader; a stream ends when there has been
-  none for three election timeouts.
+- A call with the metadata `hasleader` needs a leader. If it is a stream, it ends after
+  three election timeouts without a leader.
 
-A single member always leads, so its calls are left as they are.
+A single member is always the leader, so its calls are not checked.
 
 Source: etcd v3.6.14 server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -29,7 +29,7 @@ _TIMEOUTS: Final = 3
 
 
 def admit(calls: Mapping[str, MethodCalls], engine: Engine) -> None:
-    """Let the methods of etcd's services check each call first."""
+    """Wrap the handlers of etcd's methods with the learner and leader checks."""
     for path, each in calls.items():
         method = each.method
         if path.startswith(_OWN_PREFIX):  # a member reports its memory in any state
@@ -78,7 +78,7 @@ def _streaming(
 
 
 async def _while_led(handling: Awaitable[None], engine: Engine, path: str) -> None:
-    """Wait for a stream; end it if there is no leader for long.
+    """Run a stream's handler; cancel it after three leaderless election timeouts.
 
     Raises:
         NoLeaderError, CallError

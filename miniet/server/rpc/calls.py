@@ -1,4 +1,4 @@
-"""`MethodCalls`: the work around the handler of a method.
+"""`MethodCalls`: the common processing before and after a method's handler.
 
 It checks the size of requests and parses them, encodes results, and counts calls and
 messages.
@@ -20,11 +20,11 @@ from miniet.server.rpc.rpc_errors import CallError, Code, Status, status_of
 
 
 class MethodCalls:
-    """The calls of one method.
+    """Parses, encodes and counts the calls of one method.
 
-    method: the row of the table.
+    method: the method's row in the method table.
     bytes_max: largest message accepted from a client.
-    release: what the server answers as.
+    release: the etcd release that the server emulates.
     """
 
     __slots__ = (
@@ -138,7 +138,7 @@ class MethodCalls:
         return responses
 
     def status_of(self, error: RequestError) -> Status:
-        """Return the status that tells a client of an error."""
+        """Return the gRPC status that reports `error` to a client."""
         return status_of(error, self.release)
 
 
@@ -148,7 +148,7 @@ def calls_by_path(
     bytes_max: int,
     release: Release,
 ) -> dict[str, MethodCalls]:
-    """Make the calls of each method; every transport must use the same."""
+    """Create each method's `MethodCalls`; all transports must share them."""
     return {
         each.path: MethodCalls(each, call_metrics, bytes_max, release)
         for each in methods
@@ -156,7 +156,7 @@ def calls_by_path(
 
 
 def unknown_method(path: str, services: Iterable[str]) -> str:
-    """Return the text of the UNIMPLEMENTED error for a path that no method has."""
+    """Return the text of the UNIMPLEMENTED error for an unknown method path."""
     service, _, method = path.removeprefix("/").partition("/")
     if service in services:
         return f"unknown method {method} for service {service}"

@@ -1,8 +1,8 @@
 """Calls of methods from inside the member: `LocalClient` and `LocalStream`.
 
-Locks and elections are small programs over other services, as in etcd, and the JSON
-gateway has no gRPC client. Both use the rows of the method table, so a call from inside
-is validated, checked and answered like a call from outside.
+As in etcd, locks and elections are built on the other services. They and the JSON
+gateway, which has no gRPC client, call the method table directly. An internal call is
+therefore validated, authorized and served like a client's call.
 """
 
 import asyncio
@@ -27,16 +27,16 @@ from miniet.server.rpc.rpc_errors import CallError, Code, text_of
 
 
 class LocalStream:
-    """A streaming call from inside the member; the handler gets it as a `Stream`.
+    """A streaming call from inside the member, passed to the handler as a `Stream`.
 
     Args:
-        method: the row of the method.
-        caller: the call of the client for whom this call is made.
-        receive: returns the next request, parsed by the row's parser, or None.
-        encode: makes the bytes of all responses from a sequence of results.
+        method: the method's row in the method table.
+        caller: the client's call on whose behalf this call is made.
+        receive: returns the next parsed request, or None after the last one.
+        encode: encodes a sequence of results as responses.
 
-    Memory: the responses to one `send`, or to one batch of the handler's source. The
-    handler waits until they are taken.
+    Memory: the responses of one `send`, or of one batch from the handler's source. The
+    handler waits until they are consumed.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class LocalStream:
         Close the generator to end the call: this cancels the handler and waits for it.
 
         Raises:
-            RequestError: the handler refused the call, maybe after some responses.
+            RequestError: the handler failed the call, possibly after some responses.
         """
         handling = asyncio.ensure_future(self._method.handler(self))
         handling.add_done_callback(lambda _: self._has_news.set())
@@ -78,11 +78,11 @@ class LocalStream:
         finally:
             handling.cancel()
             await asyncio.wait([handling])
-            # The source may refer to this object: a reference cycle.
+            # Break a reference cycle: the source may refer to this object.
             self._source = None
 
     def _pull(self) -> bool:
-        """Take the next results of the handler's source; False: it has none."""
+        """Queue the source's next results; return False if it has none."""
         results = self._source() if self._source is not None else ()
         if results:
             self._ready += self._encode(results)
@@ -92,65 +92,65 @@ class LocalStream:
 
     @property
     def peer(self) -> str:
-        """The address of the caller's client."""
+        """The address of the client that made the outer call."""
         return self._caller.peer
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """Headers of the caller's call."""
+        """Headers of the outer call."""
         return self._caller.metadata
 
     @property
     def certificate_name(self) -> str:
-        """The common name in the certificate of the caller's client."""
+        """The common name in the client certificate of the outer call."""
         return self._caller.certificate_name
 
     @property
     def deadline_s(self) -> float | None:
-        """When the caller's client gives up."""
+        """The deadline of the outer call, on the event loop's clock."""
         return self._caller.deadline_s
 
     async def receive(self) -> Any | None:
         """Return the next request, or None after the last one."""
-        await sleep(0)  # other clients are served between two requests
+        await sleep(0)  # let other clients run between requests
         return await self._receive()
 
     async def send(self, result: Any) -> None:
-        """Send one result, and wait until it is taken."""
+        """Send one result, and wait until it is consumed."""
         self._ready += self._encode([result])
         await self.wait_sent()
 
     def send_from(self, source: Callable[[], Sequence[Any]]) -> None:
-        """Send the results that `source` returns, as fast as they are taken."""
+        """Send the results that `source` returns, as fast as they are consumed."""
         self._source = source
 
     def wake(self) -> None:
-        """Tell the call that the source has new results."""
+        """Signal that the source has new results."""
         self._has_news.set()
 
     async def wait_sent(self) -> None:
-        """Wait until all results are taken."""
+        """Wait until all results are consumed."""
         self._all_taken.clear()
         self._has_news.set()
         await self._all_taken.wait()
 
 
 class LocalClient:
-    """Calls methods for the services that are built on other services.
+    """Calls methods on behalf of the services that are built on other services.
 
-    An error of an inner call has the code Unknown and the text of the error. In etcd it
-    is the same, because these services use a client, and gRPC does not know the errors
-    of a client.
+    An inner call's error keeps its text but gets the code Unknown. etcd behaves the
+    same way: these services use a client there, and gRPC does not recognize a client's
+    errors.
     """
 
     def __init__(self, methods: Iterable[Method]) -> None:
         self._methods = {method.path: method for method in methods}
 
     async def call(self, caller: Call, path: str, request: Message) -> Any:
-        """Call a unary method for the client of `caller`; return the response message.
+        """Call a unary method on behalf of `caller`; return the response message.
 
         Raises:
-            CallError: the request is refused.
+            CallError: the request is rejected.
         """
         method = cast("UnaryMethod[Any, Any]", self._methods[path])
         try:
@@ -158,7 +158,7 @@ class LocalClient:
             result = await method.handler(caller, parsed)
         except RequestError as error:
             raise _unknown(error) from error
-        # No await before this: the result may refer to memory of the backend.
+        # Encode before any await, because the result may refer to the backend's memory.
         return method.response_type.FromString(method.encode(result))
 
     async def stream(
@@ -167,7 +167,7 @@ class LocalClient:
         """Call a streaming method with one request; yield the response messages.
 
         Raises:
-            CallError: the call is refused.
+            CallError: the call is rejected.
         """
         method = cast("StreamMethod[Any, Any]", self._methods[path])
 

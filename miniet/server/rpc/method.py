@@ -45,20 +45,20 @@ class Call(Protocol):
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """Headers of the call, by name in lower case."""
+        """Headers of the call, by lowercase name."""
         ...
 
     @property
     def certificate_name(self) -> str:
-        """The common name in the client's certificate; it names the user.
+        """The common name in the client's certificate, used as the user name.
 
-        Empty without a certificate, and without `--client-cert-auth`.
+        Empty if there is no certificate, or if `--client-cert-auth` is off.
         """
         ...
 
     @property
     def deadline_s(self) -> float | None:
-        """When the client gives up, on the clock of the event loop; None: never."""
+        """The call's deadline on the event loop's clock, or None if it has none."""
         ...
 
 
@@ -76,13 +76,13 @@ class Stream(Call, Protocol[Received, Sent]):
     def send_from(self, source: Callable[[], Sequence[Sent]]) -> None:
         """Send the results that `source` returns, as fast as the client reads them.
 
-        Use it instead of `send` if other code than the handler produces the results.
+        Use it instead of `send` if code other than the handler produces the results.
         After each `wake`, `source` is called until it returns an empty list.
         """
         ...
 
     def wake(self) -> None:
-        """Tell the call that the source has new results."""
+        """Signal that the source has new results."""
         ...
 
     async def wait_sent(self) -> None:
@@ -94,11 +94,11 @@ class Stream(Call, Protocol[Received, Sent]):
 class UnaryMethod(Generic[Request, Result]):
     """A method with one request and one response.
 
-    parse: makes the handler's request from the bytes of a `request_type`, or raises
+    parse: converts an encoded `request_type` to the handler's request, or raises
         protobuf's DecodeError.
-    encode: makes the bytes of a `response_type` from the handler's result.
-    is_endless: the handler may wait for other clients without a limit, so a server that
-        stops ends the call immediately.
+    encode: converts the handler's result to an encoded `response_type`.
+    is_endless: the handler may wait indefinitely for other clients, so shutdown ends
+        the call immediately.
     """
 
     kind: ClassVar[Kind] = Kind.UNARY
@@ -114,13 +114,13 @@ class UnaryMethod(Generic[Request, Result]):
 
 @dataclass(slots=True, frozen=True)
 class StreamMethod(Generic[Request, Result]):
-    """A method whose handler receives and sends by itself.
+    """A streaming method, whose handler receives and sends the messages itself.
 
     kind: with SERVER_STREAM, the handler receives exactly one request.
     parse: as in `UnaryMethod`.
-    encode: makes the bytes of one or more responses from each result.
-    is_endless: False for a stream that ends by itself, such as a snapshot; a server
-        that stops gives it time to finish.
+    encode: converts each result to one or more encoded responses.
+    is_endless: False for a stream that ends by itself, such as a snapshot. Shutdown
+        gives such a stream time to finish.
     """
 
     kind: Kind
@@ -137,11 +137,11 @@ Method = UnaryMethod[Any, Any] | StreamMethod[Any, Any]
 
 
 Check = Callable[[Call], object]
-"""Refuses a call by raising a `RequestError`."""
+"""Checks the caller's permissions, and raises a `RequestError` to reject the call."""
 
 
 class Unchecked(Enum):
-    """Why nobody checks the caller of a method before its handler runs."""
+    """The reason why a method has no authorization check before its handler."""
 
     PUBLIC = "any client may call the method without authentication"
     BY_REQUEST = (
@@ -159,12 +159,13 @@ def unary(
     encode: Callable[[Any], bytes] | None = None,
     is_endless: bool = False,
 ) -> Method:
-    """Make the row of a unary method.
+    """Build the method table row of a unary method.
 
     Args:
-        path: `/etcdserverpb.KV/Put`; a `.proto` file has its types.
-        check: refuses callers who may not call the method.
-        parse, encode: if left out, the handler takes and returns messages.
+        path: the gRPC path, such as `/etcdserverpb.KV/Put`. The message types are
+            looked up in the `.proto` files.
+        check: rejects callers that may not call the method.
+        parse, encode: if omitted, the handler takes and returns protobuf messages.
     """
     defined, request_type, response_type = _defined(path)
     assert not defined.client_streaming
@@ -194,7 +195,7 @@ def streaming(
     encode: Callable[[Any], Sequence[bytes]] | None = None,
     is_endless: bool = True,
 ) -> Method:
-    """Make the row of a streaming method; the arguments are those of `unary`."""
+    """Build the method table row of a streaming method; see `unary`."""
     defined, request_type, response_type = _defined(path)
     assert defined.server_streaming
 
@@ -216,7 +217,7 @@ def streaming(
 
 
 def _defined(path: str) -> tuple[MethodDescriptor, type[Message], type[Message]]:
-    """Return what the `.proto` files say about a method, and its message classes."""
+    """Return a method's protobuf descriptor, request class and response class."""
     found = POOL.FindMethodByName(path.removeprefix("/").replace("/", "."))
     return (
         found,

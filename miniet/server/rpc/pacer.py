@@ -8,7 +8,7 @@ from miniet.common.steps import Steps, Work
 
 T = TypeVar("T")
 
-# The simulation raises this value, because its steps take no time.
+# The simulation increases this pause, because steps take no simulated time.
 _PAUSE_S = 0.0
 
 
@@ -33,7 +33,7 @@ class Pacer:
             await pause()
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run work to its end; the first step runs immediately."""
+        """Run `steps` to completion; the first step runs immediately."""
         work = Work(steps)
         while not work.step():
             await self.wait_turn()

@@ -20,9 +20,9 @@ async def respond_concurrently(
     The first error ends the stream, after the responses to all earlier requests.
 
     Args:
-        count_max: most requests without a response; later ones stay unread.
+        count_max: most requests in flight; reading pauses at this limit.
     """
-    # None: there are no more requests.
+    # The handler tasks in request order; None marks the end of the requests.
     started: asyncio.Queue[asyncio.Task[Result] | None] = asyncio.Queue()
     room = asyncio.Semaphore(count_max)
 
@@ -47,6 +47,6 @@ async def respond_concurrently(
 
 
 def abandon(task: "asyncio.Task[Any] | None") -> None:
-    """Cancel a task whose outcome nobody needs any more."""
+    """Cancel a task whose result is no longer needed."""
     if task is not None and not task.cancel() and not task.cancelled():
-        task.exception()  # or asyncio logs that nobody retrieved it
+        task.exception()  # or asyncio logs "exception was never retrieved"

@@ -1,8 +1,8 @@
 """Counters and histograms of calls and durations, updated as they happen.
 
-`/metrics` derives all other figures from `statistics()` when it is read. No component
-keeps the figures in this module. An update costs a fraction of a microsecond; only one
-thread makes updates, so there are no locks.
+`/metrics` derives all other metrics from `statistics()` at each scrape. This module
+records the values that no component keeps. An update costs a fraction of a microsecond;
+only one thread makes updates, so there are no locks.
 
 Memory: fixed; about 0.5 KiB per gRPC method and per histogram, none per call.
 """
@@ -22,7 +22,7 @@ from miniet.server.rpc.rpc_errors import Code
 from miniet.server.rpc.statistics import RequestStatistics
 
 LARGE_RESPONSE_BYTES: Final = 64 * 1024
-"""Responses of this size or more are counted until their call ends."""
+"""Responses of at least this size count as in flight until their call ends."""
 
 _MARKED_RESPONSE_BYTES: Final = 1024 * 1024
 _VERSIONS_MAX: Final = 100
@@ -32,15 +32,15 @@ RANGE_METHOD: Final = "/etcdserverpb.KV/Range"
 
 
 class Histogram:
-    """Counts of values between fixed bounds, for one metric."""
+    """A histogram with fixed bucket bounds, for one metric."""
 
     __slots__ = ("bounds", "counts", "help", "name", "sum")
 
     def __init__(self, name: str, help: str, bounds: tuple[float, ...]) -> None:
         self.name = name
         self.help = help
-        self.bounds = bounds  # upper ends, ascending, each inclusive
-        self.counts = [0] * (len(bounds) + 1)  # last: above all bounds
+        self.bounds = bounds  # inclusive upper bounds, ascending
+        self.counts = [0] * (len(bounds) + 1)  # the last is the overflow bucket
         self.sum = 0.0
 
     def observe(self, value: float) -> None:
@@ -52,10 +52,10 @@ class Histogram:
         return f"<Histogram {self.name} count={sum(self.counts)} sum={self.sum}>"
 
     def below(self, bounds: tuple[float, ...]) -> list[int]:
-        """Return how many values lie at or below each bound, and the number of all.
+        """Return the cumulative count at each bound, followed by the total count.
 
         Args:
-            bounds: some of its own bounds, ascending.
+            bounds: an ascending subset of this histogram's bounds.
         """
         sums = list(accumulate(self.counts))
         return [*(sums[self.bounds.index(bound)] for bound in bounds), sums[-1]]
@@ -66,7 +66,7 @@ def doubling(start: float, count: int) -> tuple[float, ...]:
     return tuple(start * 2**power for power in range(count))
 
 
-_OK: Final = Code.OK  # read by every call, and found faster than an enum's member
+_OK: Final = Code.OK  # read on every call; a global is faster than an enum member
 
 FILE_BOUNDS_S: Final = doubling(0.001, 14)
 REQUEST_BOUNDS_S: Final = doubling(0.0001, 20)
@@ -86,7 +86,8 @@ CALL_BOUNDS_S: Final[tuple[float, ...]] = (
 _ALL_BOUNDS_S: Final = tuple(
     sorted({*FILE_BOUNDS_S, *REQUEST_BOUNDS_S, *CALL_BOUNDS_S})
 )
-"""Several metrics show the durations of calls, each with its own bounds."""
+"""The union of the bounds of all call duration metrics, so one histogram serves them
+all."""
 
 
 @dataclass(slots=True)
@@ -194,17 +195,19 @@ class Durations:
         )
     )
     applies_s: dict[tuple[object, bool], Histogram] = field(default_factory=dict)
-    """Times to apply a request of the log, by its type and whether it succeeded. For an
-    `AuthRequest`, its kind stands in place of the type."""
+    """Apply durations by (request type, whether it succeeded). An `AuthRequest` is
+    keyed by its kind instead of its type."""
     compacted_unix_s: float = 0.0
-    """When the last compaction ended; 0: there was none since the start."""
+    """Unix time at which the last compaction ended; 0 if there was none since
+    startup."""
 
     def observe_apply(self, request: Request, is_done: bool, duration_s: float) -> None:
-        """Count the time in which a request of the log was applied."""
+        """Record how long it took to apply a request from the raft log."""
         try:
             histogram = self.applies_s[type(request), is_done]
         except KeyError:
-            # Never for `AuthRequest` itself, so that other requests need no check.
+            # `AuthRequest` itself is never a key, so auth requests always end up here,
+            # and other requests skip the type check.
             kind = request.kind if isinstance(request, AuthRequest) else type(request)
             new = Histogram("etcd_server_apply_duration_seconds", "", REQUEST_BOUNDS_S)
             histogram = self.applies_s.setdefault((kind, is_done), new)
@@ -217,7 +220,7 @@ def _handling() -> Histogram:
 
 
 class CallCounters:
-    """The calls of one gRPC method.
+    """The call counters of one gRPC method.
 
     `kind` is `unary`, `server_stream` or `bidi_stream`. `MethodCalls` updates the plain
     fields. The number of open calls is `started` minus the sum of `handled`.
@@ -244,7 +247,7 @@ class CallCounters:
         self.sent = 0  # messages to the client
         self.sent_bytes_max = 0  # size of the largest message to a client
         self.handled = [0] * len(Code)  # calls that ended, by code
-        # Of calls that failed, and of those that succeeded.
+        # Durations of failed calls and of successful calls, in that order.
         self.handling_s = (_handling(), _handling())
 
     @property
@@ -268,51 +271,54 @@ class CallObserver(Protocol):
     """Follows one call, from its headers to its end."""
 
     def received(self, request: bytes) -> None:
-        """Take a request that was parsed."""
+        """Observe a request that was parsed successfully."""
 
     def ended(self, code: Code) -> None:
-        """Take the status; CANCELED if the call was cut short by either side."""
+        """Observe the final status; CANCELED if either side aborted the call."""
 
 
 @dataclass(slots=True)
 class CallMetrics:
-    """All calls of one member."""
+    """The counters for all gRPC calls of one member."""
 
     methods: list[CallCounters] = field(default_factory=list)
     """The counters of each method, in any order."""
 
     received_bytes_total: int = 0
-    """Sizes of the messages from clients, without framing."""
+    """Total size of the messages from clients, without framing."""
 
     sent_bytes_total: int = 0
-    """Sizes of the messages to clients, without framing."""
+    """Total size of the messages to clients, without framing."""
 
     requests: Counter[tuple[str, str]] = field(default_factory=Counter)
     """Calls by (`unary` or `stream`, the client's API version or `unknown`)."""
 
     calls_in_flight: int = 0
-    """Calls that are not answered, plus large responses that are not yet sent."""
+    """Number of calls without a response yet, plus large responses not yet sent."""
 
     response_in_flight_bytes: int = 0
-    """Sizes of the large responses whose calls have not ended."""
+    """Total size of the large responses whose calls have not ended."""
 
     response_in_flight_bytes_max: int = 0
     """The highest value of `response_in_flight_bytes` so far."""
 
     observe: Callable[[str, Mapping[str, str]], CallObserver | None] | None = None
-    """If set, gets the path and the metadata of each call that arrives."""
+    """If set, called with each new call's path and metadata; returns its observer, if
+    any."""
 
     requests_in_flight: int = 0
-    """Calls that await their response, without watches and other endless calls."""
+    """Number of calls awaiting their response, excluding watches and other endless
+    calls."""
 
     marked_responses_total: int = 0
-    """Responses of 1 MiB or more, which a trace marks."""
+    """Number of responses of 1 MiB or more; a memory trace marks each of them."""
 
     arriving_bytes: int = 0
-    """During the checkpoint of `arrive`, the size of the new data."""
+    """Size of the newly received data; nonzero only during the checkpoint in
+    `arrive`."""
 
     def arrive(self, size_bytes: int) -> None:
-        """Let a trace see the server before it parses new data of a client."""
+        """Give a trace a checkpoint before new data from a client is parsed."""
         self.arriving_bytes = size_bytes
         checkpoint()
         self.arriving_bytes = 0
@@ -326,8 +332,9 @@ class CallMetrics:
     def count_request(self, kind: str, version: str) -> None:
         """Count the start of a call.
 
-        Clients may send any text as their version. Long texts, and new texts after the
-        first hundred, count as `unknown`, because each text is kept.
+        Clients may send any text as their version. Every distinct text is kept in
+        memory, so long texts, and new texts after the first hundred, count as
+        `unknown`.
         """
         requests, key = self.requests, (kind, version)
         if key not in requests and (
@@ -348,7 +355,7 @@ class CallMetrics:
         checkpoint()
 
     def let_go(self, response_bytes: int) -> None:
-        """Stop counting a large response: the client has received it, or has left."""
+        """Stop counting a large response, once it is delivered or abandoned."""
         self.calls_in_flight -= 1
         self.response_in_flight_bytes -= response_bytes
 

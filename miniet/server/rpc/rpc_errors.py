@@ -2,8 +2,8 @@
 
 Clients compare the texts byte for byte, and decide by the code whether to retry.
 Codes and texts are those of etcd, quirks included. The texts are the same in all
-releases; `status_of` knows the codes that changed. The table does not depend on the
-transport.
+releases; `status_of` handles the codes that differ between releases. The table does not
+depend on the transport.
 
 Source: etcd v3.4.9, v3.6.14 api/v3rpc/rpctypes/error.go, v3rpc/util.go.
 """
@@ -58,7 +58,7 @@ class Status:
 
 
 class CallError(RequestError):
-    """A call failed for a reason that `STATUSES` does not list; has its own status."""
+    """An error that carries its own status, for failures not listed in `STATUSES`."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
@@ -96,8 +96,8 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
         engine.NoSpaceError: _row(
             Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"
         ),
-        # etcd passes the client's version of this error to gRPC, so clients get the
-        # code Unknown. NotEnoughStartedMembersError is the same case.
+        # etcd returns the client-side form of this error to gRPC, so clients get the
+        # code Unknown. The same applies to NotEnoughStartedMembersError.
         engine.TooManyRequestsError: _row(Code.UNKNOWN, "too many requests"),
         lease.LeaseNotFoundError: _row(Code.NOT_FOUND, "requested lease not found"),
         lease.LeaseExistsError: _row(Code.FAILED_PRECONDITION, "lease already exists"),
@@ -119,7 +119,8 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
         engine.LeaderChangedError: _row(Code.UNAVAILABLE, "leader changed"),
         engine.UnhealthyError: _row(Code.UNAVAILABLE, "unhealthy cluster"),
         engine.CorruptError: _row(Code.DATA_LOSS, "corrupt cluster"),
-        # `status_of` has another code for the next two from 3.6 on.
+        # From etcd 3.6 on, the next two have the code FailedPrecondition; see
+        # `status_of`.
         engine.NotCapableError: _row(Code.UNAVAILABLE, "not capable"),
         engine.NotSupportedForLearnerError: _row(
             Code.UNAVAILABLE, "rpc not supported for learner"
@@ -175,7 +176,7 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
             Code.INVALID_ARGUMENT,
             "authentication failed, invalid user ID or password",
         ),
-        # etcd sends the next two texts as its auth store has them.
+        # etcd sends the next two texts unchanged from its auth store.
         auth.PasswordForbiddenError: Status(
             Code.UNKNOWN,
             "auth: authentication failed, password was given for no password user",
@@ -218,10 +219,10 @@ _ELSEWHERE = (engine.NotCapableError, engine.NotSupportedForLearnerError)
 
 
 def status_of(error: MinietError, release: Release) -> Status:
-    """Return the gRPC status with which a release answers `error`.
+    """Return the gRPC status with which `release` reports `error`.
 
     A subclass of a class in the table gets the status of that class. Any other error
-    gets the code Unknown and its own text, as errors do that etcd does not map.
+    gets the code Unknown and its own text, like an unmapped error in etcd.
     """
     if isinstance(error, CallError):
         return error.status

@@ -1,4 +1,4 @@
-"""Long work on threads: `in_thread`, and `Workers`, which limit that of clients."""
+"""Run long work on threads: `in_thread`, and `Workers` to limit clients' work."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,7 +8,7 @@ Result = TypeVar("Result")
 
 
 async def in_thread(work: Callable[[], Result]) -> Result:
-    """Run long work on a thread; of the member's data it may only use a `read_tx`.
+    """Run long work on a thread, which may access member data only via a `read_tx`.
 
     A cancelled caller still waits until the work ends, because the files that the
     thread uses must stay open.
@@ -22,7 +22,7 @@ async def in_thread(work: Callable[[], Result]) -> Result:
             is_cancelled = True
     try:
         if is_cancelled:
-            running.exception()  # read it, or asyncio logs that nobody did
+            running.exception()  # or asyncio logs "exception was never retrieved"
             raise asyncio.CancelledError
         return running.result()
     finally:
@@ -33,19 +33,19 @@ async def in_thread(work: Callable[[], Result]) -> Result:
 
 
 class Workers:
-    """Does long work for clients on threads, and lets the rest wait.
+    """Runs clients' long work on a limited number of threads; further work waits.
 
-    Without a limit, many clients at once could take all threads, which snapshots and
-    hashes need too, and the memory for the work of each.
+    Without a limit, concurrent clients could occupy all threads, which snapshots and
+    hashes also need, and each would use memory for its work.
 
     Args:
-        count_max: how much work is done at the same time.
+        count_max: most jobs that run concurrently.
     """
 
     def __init__(self, count_max: int) -> None:
         self._free = asyncio.Semaphore(count_max)
 
     async def do(self, work: Callable[[], Result]) -> Result:
-        """Do `work` as soon as it is its turn; return its result."""
+        """Run `work` on a thread once a slot is free, and return its result."""
         async with self._free:
             return await in_thread(work)

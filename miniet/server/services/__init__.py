@@ -9,7 +9,7 @@
     passwords                                   bcrypt hashing
     convert, large_responses                    results -> bytes of etcd's responses
 
-A service validates a request, passes it to the engine and returns the result; the row
-of the method names the encoder. To add a method, add a row in `methods()` of its
-service and write the handler below. Imports `settings`, `rpc` and `member`.
+A service validates a request, passes it to the engine and returns the result; the
+method's row in the method table names the encoder. To add a method, add a row in its
+service's `methods()` and write the handler. Imports `settings`, `rpc` and `member`.
 """

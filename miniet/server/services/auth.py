@@ -1,7 +1,7 @@
 """The service `etcdserverpb.Auth`: users, roles, permissions and logins.
 
 All its calls go through the log, reads included. The log holds only password hashes,
-except in a 3.4 cluster: etcd 3.4 reads only the plaintext, so entries carry both.
+except in a 3.4 cluster: etcd 3.4 reads only the plaintext, so entries there carry both.
 """
 
 import asyncio
@@ -75,11 +75,12 @@ class AuthService(Service):
     def __init__(self, driver: Driver, bcrypt_cost: int) -> None:
         super().__init__(driver)
         self._bcrypt_cost = bcrypt_cost
-        # bcrypt needs a processor for 50 ms or more, and no login to be called.
+        # Limit concurrency: bcrypt takes 50 ms or more of CPU time, and unauthenticated
+        # clients can trigger it.
         self._workers = Workers(os.cpu_count() or 1)
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         root = self._callers.check_root
         return [
             *(
@@ -118,7 +119,7 @@ class AuthService(Service):
                 return rpc_pb2.AuthenticateResponse(
                     header=self._header(result.revision), token=result.value
                 )
-            # The password may have changed after it was checked.
+            # Retry, because the password may have changed after it was checked.
 
     async def user_add(
         self, call: Call, request: rpc_pb2.AuthUserAddRequest
@@ -150,7 +151,7 @@ class AuthService(Service):
         return rpc_pb2.AuthUserChangePasswordResponse(header=header)
 
     def _logged(self, name: str, kind: AuthKind, fields: Fields) -> Method:
-        """Make the row of a method that only passes its request to the log."""
+        """Build the row of a method that only proposes its request to raft."""
         defined = rpc_pb2.DESCRIPTOR.services_by_name["Auth"].methods_by_name[name]
         response_type = getattr(rpc_pb2, defined.output_type.name)
 
@@ -167,14 +168,14 @@ class AuthService(Service):
     ) -> "asyncio.Future[Any]":
         identity = self._callers.identity(call)
         if len(getattr(request, "name", "").encode()) > NAME_BYTES_MAX:
-            # Every etcd member would crash on applying it.
+            # Every etcd member would crash when applying such a long name.
             raise CallError(
                 Code.INVALID_ARGUMENT,
                 f"the user or role name exceeds {NAME_BYTES_MAX} bytes",
             )
         is_readable = self._engine.versions.oldest.has_auth_status
         if kind == AuthKind.STATUS and self._engine.has_peers and not is_readable:
-            # Every etcd 3.4 member would crash on applying it.
+            # Every etcd 3.4 member would crash when applying an AuthStatus entry.
             raise CallError(
                 Code.UNIMPLEMENTED, "AuthStatus needs cluster version 3.5 or later"
             )
@@ -183,7 +184,7 @@ class AuthService(Service):
         return self._driver.propose(kind, request.SerializeToString(), None, identity)
 
     async def _check_password(self, user: str, password: str) -> None:
-        """Refuse a wrong password, and an unknown user just as slowly."""
+        """Reject a wrong password; an unknown user takes equally long to reject."""
         password_hash = self._auth.password_hash(user)
         check = partial(is_password, password, password_hash, self._bcrypt_cost)
         if not await self._workers.do(check):

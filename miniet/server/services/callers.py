@@ -1,4 +1,4 @@
-"""`Callers`: finds the user of a call, and refuses calls that need another user."""
+"""`Callers`: identifies the user of a call, and rejects unauthorized calls."""
 
 from miniet.auth import Identity
 from miniet.engine import Engine
@@ -7,7 +7,7 @@ from miniet.server.rpc.method import Call, Check, Unchecked
 
 
 class Callers:
-    """Finds the user of a call; does nothing while authentication is off."""
+    """Identifies and authorizes callers; does nothing while auth is disabled."""
 
     def __init__(self, engine: Engine) -> None:
         self._auth = engine.auth
@@ -16,7 +16,7 @@ class Callers:
     def identity(self, call: Call) -> Identity | None:
         """Return the user of a call; None if it has none, or authentication is off.
 
-        The token in the metadata counts first, then the client's certificate.
+        A token in the metadata takes precedence over the client's certificate.
 
         Raises:
             InvalidTokenError: the token is unknown or has expired.
@@ -28,19 +28,20 @@ class Callers:
         if token is not None:
             return self._access.identify(token.removeprefix("Bearer "))
         name = call.certificate_name
-        # A gateway of etcd has its own certificate, which must not lend its rights.
+        # etcd's gateway connects with its own certificate, and its clients must not
+        # inherit that certificate's permissions.
         if not name or "grpcgateway-accept" in metadata:
             return None
         return Identity(name, self._auth.revision)
 
     def only(self, caller: Caller) -> Check | Unchecked:
-        """Return the check of a method that is open to this kind of caller."""
+        """Return the check that limits a method to this kind of caller."""
         if caller == "anyone":
             return Unchecked.PUBLIC
         return self.check_user if caller == "user" else self.check_root
 
     def check_user(self, call: Call) -> Identity | None:
-        """Return the user as `identity`, but refuse a call without one.
+        """Like `identity`, but reject a call that has no user.
 
         Raises:
             NoUserError, InvalidTokenError
@@ -50,7 +51,7 @@ class Callers:
         return identity
 
     def check_root(self, call: Call) -> None:
-        """Refuse a call of a user without the role `root`.
+        """Reject a call unless its user has the role `root`.
 
         Raises:
             NoUserError, InvalidTokenError, PermissionDeniedError

@@ -37,7 +37,7 @@ class ClusterService(Service):
         self._open_peer_port = open_peer_port
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         root = self._callers.check_root
         lister = self._callers.only(self._release.list_caller)
         return [
@@ -78,7 +78,8 @@ class ClusterService(Service):
         except (OSError, ConfigError, StartError) as error:
             text = f"miniet cannot open its peer port: {error}"
             raise CallError(Code.UNAVAILABLE, text) from error
-        # The time takes the place of the token, so that the same URLs get a new id.
+        # Hash the time instead of the cluster token, so that re-adding the same URLs
+        # gives a new ID.
         new_id = member_id(urls, str(int(time())))
         member = Member(new_id, urls, is_learner=request.isLearner)
         await self._change(addition_of_member(engine.request_ids.next(), member))
@@ -91,7 +92,7 @@ class ClusterService(Service):
     async def member_remove(
         self, call: Call, request: rpc_pb2.MemberRemoveRequest
     ) -> rpc_pb2.MemberRemoveResponse:
-        """Remove a member; it stops when it hears of this."""
+        """Remove a member, which stops once it learns of its removal."""
         engine = self._engine
         if engine.config.strict_reconfig_check:
             engine.quorum_checks.check_removal(request.ID)
@@ -113,7 +114,7 @@ class ClusterService(Service):
     async def member_promote(
         self, call: Call, request: rpc_pb2.MemberPromoteRequest
     ) -> rpc_pb2.MemberPromoteResponse:
-        """Make a learner a voter."""
+        """Promote a learner to a voter."""
         token = call.metadata.get("token", "") if self._auth.is_enabled else ""
         await self._leader_calls.promote(request.ID, token)
         return rpc_pb2.MemberPromoteResponse(

@@ -9,6 +9,6 @@ from miniet.server.services.lock import LockService
 
 
 def concurrency_methods(methods: Sequence[Method]) -> list[Method]:
-    """Return the rows of both services, whose handlers call `methods`."""
+    """Return the lock and election methods, whose handlers call `methods`."""
     client = LocalClient(methods)
     return [*LockService(client).methods(), *ElectionService(client).methods()]

@@ -1,15 +1,15 @@
-"""`Contest`: the queue of clients that want a lock, or want to lead.
+"""`Contest`: the queue of clients that contend for a lock or an election.
 
 Each contender has the key `NAME/LEASE`, with the lease of its session in hexadecimal.
 The key with the lowest create revision wins. Every other contender watches the key just
-before its own, so the end of one contender wakes only one other:
+before its own, so deleting a key wakes only one contender:
 
     jobs/694d7a1b   created at 12   owner
     jobs/694d7a02   created at 15   watches jobs/694d7a1b
     jobs/694d7a90   created at 19   watches jobs/694d7a02
 
-`etcdctl lock` and clients in Go write the same keys themselves, so they contend with
-the clients of the server's services.
+`etcdctl lock` and Go clients write the same keys directly, so they share the queue with
+clients of the Lock and Election services.
 
 Source: etcd v3.6.14 client/v3/concurrency/key.go, session.go.
 """
@@ -28,7 +28,7 @@ _SESSION_TTL_S = 60
 
 
 class Contest:
-    """The keys of contenders, and waiting for one's turn."""
+    """Reads, writes and watches the keys of a lock's or an election's contenders."""
 
     def __init__(self, client: LocalClient) -> None:
         self._client = client
@@ -76,7 +76,7 @@ class Contest:
                     yield response
 
     async def wait_turn(self, call: Call, prefix: bytes, created: int) -> None:
-        """Wait until `prefix` has no key that is older than create revision `created`.
+        """Wait until no key under `prefix` has a create revision below `created`.
 
         Raises:
             CallError: a read or a watch failed.
@@ -111,7 +111,7 @@ def range_end(prefix: bytes) -> bytes:
 
 
 def oldest(prefix: bytes) -> rpc_pb2.RangeRequest:
-    """Make the request for the key that owns the lock, or leads."""
+    """Build the range request for the oldest key: the lock's owner or the leader."""
     return rpc_pb2.RangeRequest(
         key=prefix,
         range_end=range_end(prefix),
@@ -122,7 +122,7 @@ def oldest(prefix: bytes) -> rpc_pb2.RangeRequest:
 
 
 def created_at(key: bytes, revision: int) -> rpc_pb2.Compare:
-    """Make the comparison "`key` was created at `revision`"; 0: it does not exist."""
+    """Build the comparison "`key` was created at `revision`"; 0 means it is absent."""
     return rpc_pb2.Compare(
         key=key, target=rpc_pb2.Compare.CREATE, create_revision=revision
     )

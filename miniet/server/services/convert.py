@@ -30,8 +30,8 @@ def add_repeated(
 ) -> None:
     """Append messages to `parts`, each after its tag and length.
 
-    The caller joins the parts, which copies a pair from the backend's map for the first
-    and only time.
+    The caller joins the parts, and that is the only time a key-value pair is copied out
+    of the backend's memory map.
     """
     heads: dict[int, bytes] = {}
     last_size, head = -1, b""
@@ -56,7 +56,7 @@ def _tag(number: int, wire_type: int = 2) -> bytes:
 FIELD_1, FIELD_2, FIELD_3 = _tag(1), _tag(2), _tag(3)
 EVENTS: Final = _tag(11)
 
-# The field of ResponseOp for each type of result.
+# The tag of the ResponseOp field for each type of result.
 OP_TAGS: Final[dict[type, bytes]] = {
     RangeResult: _tag(1),
     PutResult: _tag(2),
@@ -70,12 +70,13 @@ class Headers:
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self._identity = _number(b"\x08", cluster_id) + _number(b"\x10", member_id)
-        # The last header, its numbers, and its term as a field.
+        # Cache of the last header: its revision and term, its encoding, and the encoded
+        # term field.
         self._revision = self._term = -1
         self._encoded = self._term_field = b""
 
     def encode(self, revision: int, term: int) -> bytes:
-        """Return field 1 of a response; `revision` 0 is left out."""
+        """Return the encoded header field of a response; omit a `revision` of 0."""
         if term != self._term:
             self._term, self._term_field = term, _number(b"\x20", term)
         elif revision == self._revision:

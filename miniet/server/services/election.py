@@ -24,13 +24,13 @@ Observer = Stream[v3election_pb2.LeaderRequest, v3election_pb2.LeaderResponse]
 
 
 class ElectionService:
-    """Elects a leader among clients, and tells others who leads."""
+    """Elects a leader among clients, and reports the leader to observers."""
 
     def __init__(self, client: LocalClient) -> None:
         self._contest = Contest(client)
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         return [
             unary(
                 "/v3electionpb.Election/Campaign",
@@ -51,7 +51,7 @@ class ElectionService:
     async def campaign(
         self, call: Call, request: v3election_pb2.CampaignRequest
     ) -> v3election_pb2.CampaignResponse:
-        """Wait until elected; if the client gives up, resign."""
+        """Wait until elected; resign if the client cancels the call."""
         prefix = request.name + b"/"
         lease = await self._contest.session(call, request.lease)
         key = contender_key(prefix, lease)
@@ -78,7 +78,7 @@ class ElectionService:
         except asyncio.CancelledError:  # after any other error, etcd keeps the key
             await self._resign(call, leader)
             raise
-        # As in etcd, the header is older than the wait.
+        # As in etcd, the header is from before the wait.
         return v3election_pb2.CampaignResponse(header=begun.header, leader=leader)
 
     async def proclaim(
@@ -101,17 +101,16 @@ class ElectionService:
     async def resign(
         self, call: Call, request: v3election_pb2.ResignRequest
     ) -> v3election_pb2.ResignResponse:
-        """Delete the leader's key; succeed also if it leads no more."""
+        """Delete the leader's key; succeed even if it is no longer the leader."""
         leader = await self._checked(call, request)
         header = await self._resign(call, leader)
         return v3election_pb2.ResignResponse(header=header)
 
     async def observe(self, stream: Observer) -> None:
-        """Send the present leader, then each change of the leader or of its value.
+        """Send the current leader, then each change of the leader or its value.
 
-        Values that follow each other quickly may be left out.
-
-        As in etcd, an error of a read or a watch ends the stream without an error.
+        Values that change in quick succession may be skipped. As in etcd, if a read or
+        a watch fails, the stream ends without an error.
         """
         request = await stream.receive()
         if request is None:
@@ -144,7 +143,7 @@ class ElectionService:
                     )
 
     async def _first_put(self, call: Call, prefix: bytes, revision: int) -> Any:
-        """Wait for a key with the prefix; return its pair."""
+        """Wait for a put under `prefix`, and return its key-value pair."""
         changes = self._contest.changes(call, prefix, revision, range_end(prefix))
         async with aclosing(changes) as responses:
             async for response in responses:
@@ -158,7 +157,7 @@ class ElectionService:
         call: Call,
         request: v3election_pb2.ProclaimRequest | v3election_pb2.ResignRequest,
     ) -> LeaderKey:
-        """Return the leader of a request, with a new lease if it has none."""
+        """Return a request's leader key, granting it a lease if it has none."""
         if not request.HasField("leader"):
             raise CallError(Code.UNKNOWN, '"leader" field must be provided')
         request.leader.lease = await self._contest.session(call, request.leader.lease)
@@ -193,7 +192,7 @@ class ElectionService:
         *,
         must_lead: bool,
     ) -> rpc_pb2.ResponseHeader:
-        """Run one operation if the leader's key is still the same."""
+        """Run `operation` if the leader's key still has its create revision."""
         done = await self._contest.txn(
             call,
             rpc_pb2.TxnRequest(

@@ -1,4 +1,4 @@
-"""The service `grpc.health.v1.Health`; it knows only the empty service name."""
+"""The service `grpc.health.v1.Health`; only the empty service name is known."""
 
 import asyncio
 
@@ -8,10 +8,10 @@ from miniet.server.rpc.rpc_errors import CallError, Code
 
 
 class HealthService:
-    """Answers SERVING as long as the server runs."""
+    """Reports SERVING as long as the server runs."""
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         return [
             unary("/grpc.health.v1.Health/Check", Unchecked.PUBLIC, self.check),
             streaming("/grpc.health.v1.Health/Watch", Unchecked.PUBLIC, self.watch),
@@ -20,7 +20,7 @@ class HealthService:
     async def check(
         self, call: Call, request: HealthCheckRequest
     ) -> HealthCheckResponse:
-        """Answer SERVING for the empty service name."""
+        """Return SERVING for the empty service name, and NOT_FOUND for any other."""
         if request.service:
             raise CallError(Code.NOT_FOUND, "unknown service")
         return HealthCheckResponse(status=HealthCheckResponse.SERVING)

@@ -28,7 +28,7 @@ def _items(result: OpResult) -> int:
     if isinstance(result, TxnResult):
         return sum(map(_items, result.responses))
     if isinstance(result, RangeResult) and result.has_views:
-        return 0  # read in one step, and invalid after the next
+        return 0  # its memory views are valid only within this step, so never split it
     pairs = result.kvs if isinstance(result, RangeResult) else result.prev_kvs
     count = len(pairs)
     return count if count > step_items() else cost(count, sum(map(len, pairs)))

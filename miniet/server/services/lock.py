@@ -23,7 +23,7 @@ class LockService:
         self._contest = Contest(client)
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         return [
             unary(
                 "/v3lockpb.Lock/Lock", Unchecked.BY_REQUEST, self.lock, is_endless=True
@@ -34,7 +34,7 @@ class LockService:
     async def lock(
         self, call: Call, request: v3lock_pb2.LockRequest
     ) -> v3lock_pb2.LockResponse:
-        """Wait for the lock; if the client gives up, delete its place in the queue."""
+        """Wait for the lock; if the client cancels, delete its key from the queue."""
         contest, prefix = self._contest, request.name + b"/"
         lease = await contest.session(call, request.lease)
         key = contender_key(prefix, lease)
@@ -63,7 +63,7 @@ class LockService:
         try:
             await contest.wait_turn(call, prefix, created)
             held = await contest.range(call, own)
-        except BaseException:  # also if the client left or the server stops
+        except BaseException:  # includes client disconnects and server shutdown
             await self._delete(call, key)
             raise
         if not held.kvs:
@@ -73,7 +73,7 @@ class LockService:
     async def unlock(
         self, call: Call, request: v3lock_pb2.UnlockRequest
     ) -> v3lock_pb2.UnlockResponse:
-        """Delete the key of a lock; etcd does not check who holds it either."""
+        """Delete a lock's key; as in etcd, the caller need not be the owner."""
         header = await self._delete(call, request.key)
         return v3lock_pb2.UnlockResponse(header=header)
 

@@ -55,7 +55,7 @@ class MaintenanceService(Service):
         self._defragmenting = Lock()
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         status = self._callers.only(self._release.status_caller)
         leadership = self._callers.only(self._release.leadership_caller)
         file_root = self._check_root_of_file
@@ -81,9 +81,9 @@ class MaintenanceService(Service):
         return rows
 
     def _check_root_of_file(self, call: Call) -> None:
-        """Refuse a call that reads or rewrites the whole backend, but from root.
+        """Require root for a call that reads or rewrites the whole backend.
 
-        Up to 3.5, etcd answers these calls with the texts of its auth store.
+        Up to 3.5, etcd rejects these calls with its auth store's unmapped error texts.
         """
         try:
             self._callers.check_root(call)
@@ -155,7 +155,7 @@ class MaintenanceService(Service):
     async def downgrade(
         self, call: Call, request: rpc_pb2.DowngradeRequest
     ) -> rpc_pb2.DowngradeResponse:
-        """Prepare, begin or cancel a downgrade; return the present cluster version."""
+        """Validate, enable or cancel a downgrade; return the cluster version."""
         versions = self._engine.versions
         await self._driver.read_point()
         wanted = versions.downgrade_request(request.action, request.version)
@@ -170,12 +170,13 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
-        # As in etcd, it still runs if the client times out behind other work.
+        # As in etcd, the defragmentation still runs if the client times out while it
+        # waits.
         await _detached(self._defragment_when_free())
         return rpc_pb2.DefragmentResponse()
 
     async def _defragment_when_free(self) -> None:
-        await self._defragmenting.acquire()  # of many waiting requests, only one polls
+        await self._defragmenting.acquire()  # only one of the waiting requests polls
         try:
             while not await self._try_defragment():
                 await sleep(_BUSY_PAUSE_S)
@@ -211,7 +212,9 @@ class MaintenanceService(Service):
     ) -> rpc_pb2.HashKVResponse:
         """Hash the key space as of a revision."""
         found = await self._driver.hash_kv(request.revision)
-        self._check_root_of_file(call)  # again: a snapshot may have restarted the read
+        # Check again, because a leader's snapshot may have restarted the read and
+        # changed the permissions.
+        self._check_root_of_file(call)
         return rpc_pb2.HashKVResponse(
             header=self._header(found.current_revision),
             hash=found.hash,
@@ -222,7 +225,7 @@ class MaintenanceService(Service):
     async def move_leader(
         self, call: Call, request: rpc_pb2.MoveLeaderRequest
     ) -> rpc_pb2.MoveLeaderResponse:
-        """Hand over to another voter, and wait until it leads."""
+        """Transfer leadership to a voter, and wait until it is the leader."""
         engine, target = self._engine, request.targetID
         if target != engine.leader_id:
             engine.peers.transfer_leader(target)
@@ -247,13 +250,14 @@ class MaintenanceService(Service):
         """Open a read transaction with all applied changes; a thread may use it."""
         await self._driver.wait_compaction_batch()
         await self._driver.wait_idle()
-        self._check_root_of_file(call)  # again: the wait may have revoked the role
+        # Check again, because the role may have been revoked during the wait.
+        self._check_root_of_file(call)
         self._backend.commit()
         return self._backend.read_tx()
 
 
 async def _detached(work: Coroutine[Any, Any, None]) -> None:
-    """Await work that goes on if the caller is cancelled."""
+    """Await `work`, which keeps running even if the caller is cancelled."""
     task = create_task(work)
     task.add_done_callback(_retrieve_error)
     await wait([task])
@@ -261,7 +265,7 @@ async def _detached(work: Coroutine[Any, Any, None]) -> None:
 
 
 def _retrieve_error(task: "Task[None]") -> None:
-    """Keep asyncio from logging an error that no client waits for, such as a stop."""
+    """Stop asyncio from logging an error, such as a shutdown, that no client awaits."""
     if not task.cancelled():
         task.exception()
 
@@ -294,5 +298,5 @@ def _next_batch(responses: Iterator[bytes]) -> list[bytes]:
 
 
 def _as_in_auth_store(error: RequestError) -> CallError:
-    """Return an error as etcd sends it where it does not map it to a status."""
+    """Convert an error to etcd's unmapped form: code Unknown, prefix `auth:`."""
     return CallError(Code.UNKNOWN, text_of(error).replace("etcdserver:", "auth:"))

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 
 class MemoryService:
-    """Takes captures, switches tracing and inspects, for clients of the server.
+    """Serves memory captures, the tracing switch and inspections to clients.
 
-    memory: returns the reader; called when a client needs it.
+    memory: returns the `MemoryReader`; called only when a client needs it.
     inspect: `Node.inspect`.
     """
 
@@ -33,7 +33,7 @@ class MemoryService:
         self._callers = callers
 
     def methods(self) -> list[Method]:
-        """Return the rows of this service."""
+        """Return this service's rows of the method table."""
         callers = self._callers
         return [
             unary("/miniet.Memory/Capture", callers.check_user, self.capture),
@@ -44,7 +44,7 @@ class MemoryService:
     async def capture(
         self, call: Call, request: memory_pb2.CaptureRequest
     ) -> memory_pb2.CaptureResponse:
-        """Read counts, traced memory and the process in one capture."""
+        """Return a capture: the counts, traced memory and process memory."""
         reader = self._memory()
         capture = await reader.capture(
             request.label,
@@ -57,7 +57,7 @@ class MemoryService:
     async def set_tracing(
         self, call: Call, request: memory_pb2.SetTracingRequest
     ) -> memory_pb2.SetTracingResponse:
-        """Switch tracing on or off; do nothing if it is already so.
+        """Turn tracing on or off; do nothing if it is already in that state.
 
         Only for root, because tracing makes the server much slower.
         """

@@ -1,6 +1,6 @@
 """Hash and check passwords with bcrypt, as etcd does.
 
-Both take 50 ms or more on purpose, so run them on a thread.
+Both operations take 50 ms or more by design, so run them on a thread.
 """
 
 import bcrypt
@@ -27,13 +27,13 @@ def hash_password(password: str, cost: int) -> bytes:
 
 
 def is_password(password: str, password_hash: bytes, cost: int) -> bool:
-    """Tell whether a password has this hash; an empty hash fits no password.
+    """Return whether a password matches a hash; an empty hash matches nothing.
 
-    Without a hash it takes as long as with one, so that the time does not tell which
-    users exist.
+    An empty hash takes as long to check as a real one, so that timing does not reveal
+    which users exist.
 
     Args:
-        cost: that of new hashes.
+        cost: the bcrypt cost of new hashes, which sets the delay for an empty hash.
     """
     text = password.encode()[:PASSWORD_BYTES_MAX]
     if not password_hash:
@@ -41,5 +41,5 @@ def is_password(password: str, password_hash: bytes, cost: int) -> bool:
         return False
     try:
         return bcrypt.checkpw(text, password_hash)
-    except ValueError:  # the stored text is no hash of bcrypt
+    except ValueError:  # the stored value is not a bcrypt hash
         return False

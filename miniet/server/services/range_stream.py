@@ -1,10 +1,11 @@
-"""`KV.RangeStream`: a range in parts, so that it is never in memory as a whole.
+"""`KV.RangeStream`: sends a range in parts, so it is never all in memory.
 
-A part has about the size of `--max-request-bytes`: the first has ten keys, and each
-next part has twice or half as many, or the same. All parts merged are the answer to
-Range.
+Parts aim for about the size of `--max-request-bytes`. The first has ten keys, and each
+later part doubles, halves or keeps the previous count. Merged, the parts equal the
+response to Range.
 
-Source: etcd v3.7.1 server/etcdserver/v3_server.go, RangeStream; seen live.
+Source: etcd v3.7.1 server/etcdserver/v3_server.go, RangeStream; observed on a real
+etcd.
 """
 
 from collections.abc import Sequence
@@ -23,7 +24,8 @@ from miniet.server.services.service import Service
 
 _FIRST_COUNT: Final = 10
 _ALL: Final = 2**62
-# Tag and length of a pair of up to 2 MiB in a response.
+# Bytes of tag and length before each key-value pair in a response, for pairs up to 2
+# MiB.
 _PAIR_HEAD_BYTES: Final = 4
 
 
@@ -35,7 +37,7 @@ class RangeStreamService(Service):
         self._part_bytes = part_bytes
 
     def methods(self) -> list[Method]:
-        """Return the row of this service, if the release has it."""
+        """Return the RangeStream method, if the emulated release has it."""
         if not self._release.streams_ranges:
             return []
         return [
@@ -51,7 +53,7 @@ class RangeStreamService(Service):
     async def range_stream(
         self, stream: Stream[rpc_pb2.RangeRequest, RangeResult]
     ) -> None:
-        """Send the pairs of a range in key order, all as of one revision."""
+        """Send a range's key-value pairs in key order, all at one revision."""
         request = await stream.receive()
         if request is None:
             return
@@ -62,7 +64,7 @@ class RangeStreamService(Service):
         range_total = store.range_total
 
         async def send(part: RangeResult) -> None:
-            """Observers see each part as a read that began after the previous one."""
+            """Send a part, and report it to observers as a separate read."""
             nonlocal range_total
             self._observe(replace(query, key=first_key), part, range_total, stream)
             range_total = store.range_total
@@ -88,11 +90,11 @@ class RangeStreamService(Service):
         await send(RangeResult(part.kvs, count, part.more, revision))
 
     async def _first_part(self, call: Call, query: RangeQuery) -> RangeResult:
-        """Check the permission and read; later parts are of the same revision."""
+        """Check permission and read the first part, which fixes the revision."""
         return await self._read(call, query, lambda view: view.range_steps(query))
 
     def _next_count(self, count: int, kvs: Sequence[bytes | memoryview]) -> int:
-        """Return how many pairs the next part has, by the size of the last one."""
+        """Return the key count of the next part, based on the last part's size."""
         size = sum(map(len, kvs)) + _PAIR_HEAD_BYTES * len(kvs)
         if size < self._part_bytes / 2:
             return 2 * count
@@ -101,7 +103,7 @@ class RangeStreamService(Service):
         return count
 
     def _encode(self, part: RangeResult) -> list[bytes]:
-        """Encode a part; only the last one has a revision, and so a header."""
+        """Encode a part; only the last has a revision, and therefore a header."""
         header = b""
         if part.revision:
             header = self._headers.encode(part.revision, self._engine.term)
@@ -109,7 +111,7 @@ class RangeStreamService(Service):
 
 
 def _check_order(query: RangeQuery) -> None:
-    """Refuse what cannot be answered in key order.
+    """Reject custom sort orders and revision filters, which cannot be streamed.
 
     Raises:
         CallError.

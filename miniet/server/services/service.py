@@ -19,7 +19,7 @@ class HasRevision(Protocol):
 
     @property
     def revision(self) -> int:
-        """Main revision; 0: the header has none."""
+        """The main revision; 0 omits the revision from the header."""
         ...
 
 
@@ -28,7 +28,7 @@ Encoded = TypeVar("Encoded")
 
 
 class Service:
-    """Base of the services: validate, convert, call the engine."""
+    """Base class of the services, which validate requests and call the engine."""
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
@@ -42,7 +42,10 @@ class Service:
         self._headers = Headers(self._cluster_id, self._member_id)
 
     def _check_read(self, call: Call, operation: TxnOp) -> None:
-        """Refuse a read that the caller may not make now; do not wait after this."""
+        """Reject a read that the caller is not permitted to make.
+
+        Do not await between this check and the read.
+        """
         if self._auth.is_enabled:
             identity = self._callers.identity(call)
             self._engine.authorization.check_read(identity, operation)
@@ -50,9 +53,10 @@ class Service:
     async def _read(
         self, call: Call, operation: TxnOp, begin: Callable[[ReadTxn], Steps[Result]]
     ) -> Result:
-        """Run a read in steps, with the permissions of the state that it reads.
+        """Run a read in steps, checking permissions against the state it reads.
 
-        A leader's snapshot delays or restarts a read, and may revoke its permission.
+        Installing a leader's snapshot delays or restarts a read, and may revoke the
+        caller's permission.
         """
 
         def begin_checked(view: ReadTxn) -> Steps[Result]:

@@ -10,12 +10,12 @@ from miniet.server.services.large_responses import watch_response_steps
 from miniet.watch import EventBatch, WatchResponse, WatchStream
 from miniet.watch.outbox import Queued, QueuedEvents
 
-# Take little at a time, because a slow client costs less memory while its responses are
-# in the outbox: there they share their events, and previous values are not yet read.
-# This much still fits into one HTTP/2 frame.
+# Bytes encoded per `take`. This is small because a slow client costs less memory while
+# its responses stay in the outbox, where they share events and previous values are not
+# yet read. It also fits into one HTTP/2 frame.
 _TAKE_BYTES: Final = 12 * 1024
 
-# Step items for a write to a socket, and for reading a previous value.
+# Cost, in step items, of one socket write and of reading one previous value.
 _WRITE_ITEMS: Final = 8
 _PREV_KV_ITEMS: Final = 4
 
@@ -26,17 +26,19 @@ class WatchEncoder:
     def __init__(self, engine: Engine, headers: convert.Headers) -> None:
         self._engine = engine
         self._headers = headers
-        # No statistic counts these two, so they are emptied in the next iteration. The
-        # first has a batch's events and their encoding, by batch and `prev_kv`. The
-        # second has whole messages: most clients use the same few watch IDs.
+        # Two caches, cleared in the next loop iteration because no statistic counts
+        # them. `_events` holds a batch's events and their encoding, by batch and
+        # `prev_kv`. `_messages` holds whole messages, since most clients use the same
+        # few watch IDs.
         self._events: dict[tuple[EventBatch, bool], tuple[list[bytes], bytes]] = {}
         self._messages: dict[QueuedEvents, bytes] = {}
-        self._items = 0  # of the current `take`
+        self._items = 0  # step items spent by the current `take`
 
     def take(self, stream: WatchStream, call: object = None) -> tuple[list[bytes], int]:
-        """Remove and encode the oldest responses; return them and their step items.
+        """Remove and encode the oldest responses; return them and their cost.
 
-        It stops before a response that needs `take_steps`.
+        The cost is in step items. Encoding stops before a response that needs
+        `take_steps`.
         """
         messages: list[bytes] = []
         count = size_bytes = 0
@@ -64,7 +66,8 @@ class WatchEncoder:
         self, stream: WatchStream, call: object = None
     ) -> Steps[list[bytes]]:
         """Remove the oldest response, of any size, and encode it or its fragments."""
-        yield step_items()  # wait for a turn first: many streams may begin together
+        # Yield first, because many streams may start at the same time.
+        yield step_items()
         messages: list[bytes] = []
         queued = next(iter(stream.outbox), None)
         responses = yield from stream.take_steps()

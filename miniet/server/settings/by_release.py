@@ -1,8 +1,8 @@
 """Flags and feature gates that not every release of etcd has.
 
-A flag that the emulated release does not know is refused in etcd's words; a variable of
-such a flag only causes a warning. Without `--emulate`, the flags of all releases are
-accepted. `miniet.releases` has the tables.
+A flag that the emulated release lacks is rejected with etcd's error text. Its
+environment variable only causes a warning. Without `--emulate`, the flags of all
+releases are accepted. `miniet.releases` has the tables.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,19 +12,20 @@ from miniet.server.errors import ConfigError, UsageError
 from miniet.server.settings.flag import BOOL, RELEASE
 
 _IN_EVERY_RELEASE = "snapshot-catchup-entries"
-"""Older releases keep a fixed number of entries. Here all releases have this flag, to
-show what the raft log would hold."""
+"""A flag that miniet accepts for every release, to show what the raft log would hold.
+Older etcd releases lack it, and keep a fixed number of entries."""
 
 _GATES_NOT_HERE = frozenset(("StopGRPCServiceOnDefrag",))
-"""Feature gates that miniet refuses to switch on: it does not have the feature."""
+"""Feature gates that cannot be enabled, because miniet does not have the feature."""
 
 
 def emulated(
     arguments: Iterable[tuple[str, str]], environment: Mapping[str, str]
 ) -> Release:
-    """Return the release that a command line or the environment asks for.
+    """Return the release that the command line or the environment selects.
 
-    An invalid one is reported later, with the other values.
+    An invalid release gives the default here. It is reported later, when all values are
+    parsed.
     """
     given = dict(arguments)
     text = given.get("emulate") or environment.get("ETCD_EMULATE")
@@ -36,7 +37,7 @@ def emulated(
 
 
 def has_flag(release: Release, name: str) -> bool:
-    """Say whether miniet knows a flag while it emulates `release`."""
+    """Return whether miniet accepts a flag while it emulates `release`."""
     return name == _IN_EVERY_RELEASE or release.has_flag(name)
 
 
@@ -77,10 +78,10 @@ def feature_gates(text: str, release: Release) -> dict[str, bool]:
     """Return the state of every gate of the release.
 
     Args:
-        text: the value of `--feature-gates`, as `LeaseCheckpoint=true`.
+        text: the value of `--feature-gates`, such as `LeaseCheckpoint=true`.
     Raises:
-        UsageError: the text has a gate that does not exist, or no value for one.
-        ConfigError: it opens a gate that miniet does not support.
+        UsageError: a gate does not exist, or has no valid value.
+        ConfigError: the text enables a gate that miniet does not support.
     """
     gates = {name: default for name, _, default in release.feature_gates}
     stages = {f"All{stage.title()}" for _, stage, _ in release.feature_gates}

@@ -1,8 +1,8 @@
-"""Make a `Config` from a command line and the environment, by the rules of Go's flags.
+"""Build a `Config` from a command line and the environment, with Go's flag syntax.
 
-Click's rules are different. Go accepts one dash or two, and uses the last of repeated
-flags. It takes the next word as the value even if that begins with a dash, but the
-value of a switch only after `=`.
+Click is not used, because its rules differ. Go accepts one dash or two, and uses the
+last of repeated flags. It takes the next word as the value even if that word begins
+with a dash. A boolean flag takes a value only after `=`.
 """
 
 import json
@@ -34,7 +34,7 @@ KINDS: dict[str, Kind] = {
     **{name: flag.kind for name, flag in FLAG_OF_NAME.items()},
     **{name: flag.kind for name, flag in OTHER_FLAGS.items()},
 }
-"""The type of every flag's value, by name; also of flags that set nothing."""
+"""The value type of every flag, by name, including flags that set nothing."""
 
 _SWITCHES = (QUESTIONS | IGNORED) | {
     name for name, kind in KINDS.items() if kind is BOOL
@@ -56,7 +56,7 @@ def split_arguments(arguments: Sequence[str]) -> list[tuple[str, str]]:
     arguments after `--help` are ignored.
 
     Raises:
-        UsageError: a flag is unknown to etcd, too, or its value is missing.
+        UsageError: neither miniet nor etcd has a flag, or its value is missing.
         ConfigError: an argument is not a flag.
     Source: Go's package flag, FlagSet.parseOne.
     """
@@ -90,7 +90,7 @@ def split_arguments(arguments: Sequence[str]) -> list[tuple[str, str]]:
 def read_config(
     arguments: Sequence[tuple[str, str]], environment: Mapping[str, str]
 ) -> tuple[Config, list[str]]:
-    """Make the configuration from flags and `ETCD_*` variables, or from a file.
+    """Build the configuration from flags and `ETCD_*` variables, or from a file.
 
     As in etcd, `--config-file` replaces all other flags and variables, except for those
     that only miniet has.
@@ -138,7 +138,7 @@ def read_config(
 
 
 def _check_conflict(variable: str, name: str, names_on_line: Sequence[str]) -> None:
-    """Refuse a variable, even an empty one, whose flag is on the command line, too."""
+    """Reject a variable, even if empty, whose flag is also on the command line."""
     flag = FLAG_OF_NAME.get(name)
     names = flag.names if flag else (name,)
     if any(each in names_on_line for each in names):
@@ -150,11 +150,11 @@ def _check_conflict(variable: str, name: str, names_on_line: Sequence[str]) -> N
 
 
 def _check_advertised(config: Config, values: Mapping[Flag, Any]) -> None:
-    """Ask for the URLs to advertise if the user sets those to listen on.
+    """Require `--advertise-client-urls` if `--listen-client-urls` is set.
 
-    `Config` does not check this. A program that sets listen_client_urls wants clients
-    to use these URLs; a user who sets the flag often forgets that clients may need
-    another host name.
+    `Config` does not check this, because a program that sets listen_client_urls wants
+    clients to use those URLs. A user who sets the flag, however, often forgets that
+    clients may need another host name.
     """
     listens = FLAG_OF_NAME["listen-client-urls"] in values
     if listens and config.advertise_client_urls is None:
@@ -171,7 +171,7 @@ def _read_file(
     own = [(name, text) for name, text in variables.items() if text]
     own += [pair for pair in arguments if pair[0] in _OWN_FLAGS]
     release = by_release.emulated(own, {})
-    # Only a server with a file needs the module, and PyYAML.
+    # Imported here, because this module and PyYAML are needed only with a config file.
     from miniet.server.settings.config_file import read_file
 
     has_flag = partial(by_release.has_flag, release)

@@ -1,10 +1,10 @@
-"""`read_file`: the settings in a YAML file, as etcd's `--config-file` takes them.
+"""`read_file`: reads the YAML settings file of etcd's `--config-file`.
 
 Most keys are the names of flags. The exceptions are in `_MAPS` and `_OTHER_NAMES`.
 As in etcd, the type of a value matters: a retention of `1` needs quotes, and a duration
-is an integer of nanoseconds. etcd ignores unknown keys without a word; miniet warns.
+is an integer of nanoseconds. etcd silently ignores unknown keys; miniet warns.
 
-Source: etcd v3.6.14, tried.
+Source: tested against etcd v3.6.14.
 """
 
 import json
@@ -44,12 +44,13 @@ _MAPS = {
     },
     "discovery-config": {"token": "discovery-token"},
 }
-"""Flags that a file has in a map: the name of the map, and of the flag in it."""
+"""The nested sections of a config file: section name -> key in the section -> flag
+name."""
 
 _ONLY_FLAGS = {"client-crl-file", "config-file"}.union(
     *(names.values() for names in _MAPS.values())
 )
-"""Flags that etcd does not know at the top of a file."""
+"""Flags that etcd does not accept as top-level keys of a config file."""
 
 _OTHER_NAMES = {
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries"
@@ -66,7 +67,7 @@ _LISTS = frozenset(
         "peer-cert-allowed-hostname",
     )
 )
-"""Flags whose commas separate what a file has as a list."""
+"""Flags that are comma-separated on the command line and a YAML list in a file."""
 
 
 def read_file(
@@ -75,11 +76,11 @@ def read_file(
     has_flag: Callable[[str], bool],
     own_flags: Collection[str] = (),
 ) -> tuple[list[tuple[str, str]], list[str]]:
-    """Read a file.
+    """Read a config file, and convert its settings to flags.
 
     Args:
         kinds: the type of every flag, by name.
-        has_flag: says whether the emulated release has a flag.
+        has_flag: returns whether the emulated release has a flag.
         own_flags: miniet's own flags; they are accepted only outside the file.
     Returns:
         Pairs (flag name, value as on a command line), and a warning for each key that
@@ -112,7 +113,8 @@ def read_file(
 
 def _problem(name: str, kind: Kind, text: str) -> str:
     """Return why a flag cannot have this value, or "" if it can."""
-    # `Config` checks these too, but with etcd's message, which does not name the key.
+    # `Config` also checks the TLS versions, but with etcd's message, which does not
+    # name the key.
     if name in ("tls-min-version", "tls-max-version"):
         kind = choice(*VERSIONS)
     try:
@@ -147,7 +149,8 @@ def _entries(document: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
         elif isinstance(value, dict):
             for inner, text in value.items():
                 if key.startswith("client") and inner == "allowed-cn" and text:
-                    # etcd has no flag for it; without it, others would be let in.
+                    # etcd has no flag for this setting. Ignoring it would admit clients
+                    # that it should exclude.
                     raise ConfigError(
                         f"{key}.{inner} is not supported by miniet; restrict clients "
                         "with allowed-hostname instead"
@@ -158,10 +161,10 @@ def _entries(document: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
 
 
 def _text(name: str, kind: Kind, value: object) -> str:
-    """Write a value as on a command line.
+    """Convert a YAML value to its command-line text.
 
     Raises:
-        ValueError: it has the wrong type; the text says which is right.
+        ValueError: the value has the wrong type; the message names the expected type.
     """
     if name in _LISTS:
         if isinstance(value, list) and all(isinstance(each, str) for each in value):

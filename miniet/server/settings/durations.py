@@ -21,7 +21,7 @@ _INT64_MAX = 2**63 - 1
 
 
 def parse_duration_ns(text: str) -> int:
-    """Parse a Go duration; fractions of a nanosecond are cut off.
+    """Parse a Go duration; fractions of a nanosecond are truncated.
 
     Returns:
         Nanoseconds; negative if the text begins with a minus.
@@ -56,9 +56,9 @@ def parse_retention(mode: str, text: str) -> int:
     """Parse how much history auto-compaction keeps.
 
     A plain number means hours in mode `periodic`, revisions in mode `revision`. Any
-    other text is a duration. In mode `revision`, the number of its nanoseconds is the
-    number of revisions: this rule is odd, but it is etcd's. As in etcd, a negative
-    duration keeps no history in mode `periodic`, and all of it in mode `revision`.
+    other text is a duration. In mode `revision`, a duration's nanoseconds are used as
+    the number of revisions, which is a quirk of etcd. As in etcd, a negative duration
+    keeps no history in mode `periodic`, and all of it in mode `revision`.
 
     Returns:
         Nanoseconds in mode `periodic`, revisions in mode `revision`; 0 = off.

@@ -11,9 +11,9 @@ from miniet.server.settings.urls import parse_url, parse_urls
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A type of values: how to parse and check them.
+    """The type of a flag's value, with functions to parse and check it.
 
-    Both functions raise ValueError with the reason, in etcd's words if etcd has the
+    Both functions raise ValueError with the reason, using etcd's text if etcd has the
     same error.
     """
 
@@ -22,7 +22,8 @@ class Kind:
     parse: Callable[[str], Any]
     """Parse the text of a value from the command line or the environment."""
     check: Callable[[Any], None]
-    """Refuse a value from a program if no text could be parsed to it."""
+    """Validate a value that was passed from Python; reject any that `parse` could not
+    return."""
     choices: tuple[str, ...] = ()
     """The accepted values, if they are a fixed set."""
 
@@ -52,7 +53,7 @@ class Flag:
 
 
 class Implied(str):
-    """A value that the user did not set. The mark survives `dataclasses.replace`."""
+    """A default that the user did not set; this type survives `dataclasses.replace`."""
 
     __slots__ = ()
 
@@ -74,7 +75,7 @@ def setting(
     """Declare a field of `Settings`.
 
     Args:
-        names: separated by spaces.
+        names: the flag's names, separated by spaces.
         derived: the field's default is None, and `Config` derives the value;
             `default_text` describes it for the help.
     """
@@ -141,7 +142,7 @@ def _parse_seconds(text: str) -> float:
 def _integer(metavar: str, lowest: int, highest: int) -> Kind:
     def parse(text: str) -> int:
         try:
-            number = int(text, 0)  # the prefix decides the base, as in Go's flags
+            number = int(text, 0)  # the prefix selects the base, as in Go's flags
         except ValueError:
             raise ValueError("parse error") from None
         if number < 0 <= lowest:

@@ -8,7 +8,7 @@ def member_id(peer_urls: Iterable[str], token: str) -> int:
     """Compute the id of an initial member.
 
     Args:
-        peer_urls: the URLs it advertises to its peers, in any order.
+        peer_urls: the URLs that the member advertises to its peers, in any order.
         token: the cluster's token.
     Returns:
         An unsigned 64-bit number; etcd shows it in hex.

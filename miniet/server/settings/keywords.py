@@ -13,7 +13,7 @@ from miniet.server.settings.flag import DURATION
 DataDir = str | os.PathLike[str]
 
 _DEFAULTS = {spec.name: spec.default for spec in fields(Config)}
-# Likely guesses for arguments that no similar spelling would find.
+# Common wrong argument names that fuzzy matching would miss, and the intended names.
 _MEANT = {"version": "emulate", "user": "users"}
 
 
@@ -40,7 +40,7 @@ def has_default_address(config: Config) -> bool:
 
 
 def as_flags(settings: Mapping[str, Any]) -> Iterator[str]:
-    """Validate settings, and yield their flags as the emulated release names them."""
+    """Validate settings and yield them as flags, under the emulated release's names."""
     config = with_settings(Config(), settings)
     for flag, field in FIELD_OF_FLAG.items():
         value = getattr(config, field)

@@ -24,9 +24,9 @@ from miniet.server.settings.flag import (
 
 @dataclass(frozen=True, slots=True)
 class OtherFlag:
-    """A flag without a field.
+    """An etcd flag that has no `Config` field.
 
-    nothing: the value that asks for nothing; None: every value does.
+    nothing: the value that turns the feature off; None: every value is accepted.
     reason: why miniet does not support other values.
     is_diagnostic: clients do not depend on the flag, so a warning is enough.
     """
@@ -42,7 +42,7 @@ class OtherFlag:
         Args:
             written: the flag or variable, as the user wrote it.
         Raises:
-            ConfigError: miniet cannot do what the value asks for.
+            ConfigError: the value enables a feature that miniet does not support.
         """
         if self.nothing is None or value == self.nothing:
             return []
@@ -69,7 +69,7 @@ def _warned(names: str, kind: Kind, nothing: object, reason: str) -> None:
     OTHER_FLAGS.update(dict.fromkeys(names.split(), flag))
 
 
-# ---- about other members
+# ---- peers and discovery
 
 _unused(
     DURATION,
@@ -102,7 +102,7 @@ _unused(
 )
 _unused(choice("exit", "proxy"), "discovery-fallback")
 
-# ---- about the v2 API, and etcd's connection to itself
+# ---- the v2 API, and etcd's connection to itself
 
 _refused("enable-v2", BOOL, False, "only the v3 API is served; remove this setting")
 _refused(
@@ -125,7 +125,7 @@ _unused(
 )
 _unused(TEXT, "client-cert-file client-key-file")
 
-# ---- about the data file and the sockets
+# ---- the data file and the sockets
 
 _unused(
     choice("array", "map"),
@@ -171,7 +171,7 @@ _refused(
     "use --listen-client-urls, which serves both gRPC and HTTP",
 )
 
-# ---- about logs, traces and profiles
+# ---- logs, traces and profiles
 
 _refused("debug", BOOL, False, "use --log-level=debug")
 _warned("log-package-levels", TEXT, "", "use --log-level")
@@ -204,7 +204,7 @@ _warned(
     "slow requests are not logged; use --metrics=extensive for latency",
 )
 
-# ---- of etcd 2, which etcd 3 ignores with a warning
+# ---- etcd 2 flags, which etcd 3 ignores with a warning
 
 _IGNORED = """
     cluster-active-size cluster-remove-delay cluster-sync-interval config force
@@ -215,4 +215,4 @@ _IGNORED = """
 _unused(TEXT, _IGNORED)
 
 IGNORED = frozenset(_IGNORED.split())
-"""Flags that have no effect in etcd, either. On a command line they are switches."""
+"""Flags that etcd also ignores. On the command line, they take no separate value."""

@@ -1,8 +1,9 @@
-"""Versions and cipher suites of TLS, by Go's names for them.
+"""TLS versions and cipher suites, under Go's names.
 
 As in Go, suites can be chosen for TLS 1.2 only; TLS 1.3 always has its own three.
 
-Source: etcd v3.6.14 client/pkg/tlsutil, tried; Go's crypto/tls, cipher_suites.go.
+Source: etcd v3.6.14 client/pkg/tlsutil (tested against etcd); Go's crypto/tls,
+cipher_suites.go.
 """
 
 from miniet.server.errors import ConfigError
@@ -48,13 +49,14 @@ _BROKEN = frozenset(
 
 
 def check_versions(lowest: str, highest: str, suites: str) -> None:
-    """Refuse versions that are unknown or contradict each other or the suites.
+    """Reject unknown TLS versions, and conflicts between the versions and suites.
 
     Args:
-        highest: empty: the newest.
-        suites: empty: the usual ones.
+        highest: the maximum version; empty means the newest.
+        suites: the cipher suites; empty means the defaults.
+
     Raises:
-        ConfigError: in etcd's words.
+        ConfigError: with etcd's error text.
     """
     for version in (lowest, highest):
         if version and version not in VERSIONS:
@@ -75,7 +77,7 @@ def openssl_suites(suites: str) -> list[str]:
     """Return OpenSSL's names of the suites for TLS 1.2 in a comma-separated list.
 
     Raises:
-        ConfigError: a suite does not exist, or not in OpenSSL.
+        ConfigError: a suite is unknown, or OpenSSL does not support it.
     """
     names = []
     for suite in filter(None, suites.split(",")):

@@ -8,10 +8,11 @@ _FILE_SCHEMES = ("unix", "unixs")
 
 
 def parse_url(text: str) -> str:
-    """Check one URL; return it without surrounding blanks.
+    """Validate one URL, and return it without surrounding whitespace.
 
     Raises:
-        ValueError: the URL is invalid; the reason is in etcd's words if etcd has it.
+        ValueError: the URL is invalid; the message is etcd's if etcd has the same
+            error.
     Source: etcd v3.4.9 pkg/types/urls.go, NewURLs.
     """
     text = text.strip()
@@ -31,7 +32,7 @@ def parse_url(text: str) -> str:
 
 
 def has_port(url: str) -> bool:
-    """Say whether a URL has a colon after its host, for a port that may be missing."""
+    """Return whether a URL has a colon after its host, even with an empty port."""
     _, colon, port = _split(url).netloc.rpartition("@")[2].rpartition(":")
     return bool(colon) and not port.endswith("]")
 
@@ -62,7 +63,7 @@ def parse_initial_cluster(text: str) -> dict[str, tuple[str, ...]]:
 
 
 def check_binding(url: str) -> None:
-    """Refuse a checked URL that a server cannot listen on.
+    """Reject a well-formed URL that a server cannot listen on.
 
     Raises:
         ValueError: the host is a name other than localhost, or the port is invalid.

@@ -1,4 +1,4 @@
-"""`ArrivingBody`: the body of a request whose handler runs while it arrives."""
+"""`ArrivingBody`: a request body that is streamed to its handler as it arrives."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,14 +8,13 @@ _WAITING_BYTES_MAX: Final = 1024 * 1024
 
 
 class ArrivingBody:
-    """Yields the body as it arrives: each time all that has arrived since.
+    """An async iterator that yields all body data received since the last item.
 
-    The handler is cancelled if the client leaves before the end.
+    The handler is cancelled if the client disconnects before the end.
 
-    read_on: called when the handler has taken data, so that more may come.
+    read_on: called when the handler has consumed data, so that reading can resume.
 
-    Memory: what the handler has not taken, about 1 MiB at most; then the connection is
-    not read.
+    Memory: the data that the handler has not consumed. Reading pauses at about 1 MiB.
     """
 
     read_on: Callable[[], None]
@@ -28,17 +27,17 @@ class ArrivingBody:
 
     @property
     def wants_more(self) -> bool:
-        """Whether to read on from the connection."""
+        """Whether the connection should keep reading."""
         return not self._is_complete and self._waiting_bytes < _WAITING_BYTES_MAX
 
     def add(self, data: bytes) -> None:
-        """Take the next data of the body."""
+        """Append newly received body data."""
         self._pieces.append(data)
         self._waiting_bytes += len(data)
         self._changed.set()
 
     def end(self) -> None:
-        """The body is complete."""
+        """Mark the body as complete."""
         self._is_complete = True
         self._changed.set()
 

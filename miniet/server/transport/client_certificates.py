@@ -1,10 +1,12 @@
-"""`ClientCheck`: which certificates of the trusted CA may connect.
+"""`ClientCheck`: restricts which certificates from the trusted CA may connect.
 
-OpenSSL could check a revocation list, too, but by other rules than etcd: it refuses
-everybody once the list is out of date. So the list is compared here, as in etcd: by
-serial number, for every certificate that the client sends, whoever issued it.
+OpenSSL can check a revocation list, but its rules differ from etcd's: it rejects every
+client once the list is out of date. So this module checks the list as etcd does. It
+compares the serial number of every certificate that the client sends, regardless of the
+issuer.
 
-`cryptography` is an optional dependency, imported only for `--client-crl-file`.
+`cryptography` is an optional dependency; `ClientCheck` imports it only for a revocation
+list.
 """
 
 import asyncio
@@ -25,7 +27,7 @@ def import_x509(flag: str) -> Any:
     """Import `cryptography.x509`.
 
     Raises:
-        ConfigError: it is not installed; `flag` needs it.
+        ConfigError: the package is not installed; the message names `flag`.
     """
     try:
         from cryptography import x509
@@ -40,8 +42,9 @@ class ClientCheck:
     """Checks the certificates of a client after its TLS handshake.
 
     Args:
-        hostnames: a client's certificate must be for one of them; empty: for any.
-        common_names: the same for the common name (CN) of its subject.
+        hostnames: the certificate must match one of these; empty allows any.
+        common_names: the subject's common name (CN) must be one of these; empty allows
+            any.
         crl: the revocation list, PEM or DER; empty: nothing is revoked.
     Raises:
         ConfigError: `cryptography` is missing.
@@ -63,10 +66,10 @@ class ClientCheck:
             self._revoked = frozenset(each.serial_number for each in revoked)
 
     def check(self, connection: ssl.SSLObject) -> None:
-        """Refuse a client by its certificates; one without any is not checked.
+        """Check a client's certificates; a client without any passes.
 
         Raises:
-            PermissionError: with the reason, in etcd's words.
+            PermissionError: the client is rejected, with etcd's error text.
         """
         if self._revoked:
             for certificate in _sent_certificates(connection):
@@ -90,7 +93,7 @@ class ClientCheck:
 
 
 async def check_address(certificate: Any, host: str) -> None:
-    """Reject a peer whose certificate names other hosts than the one it connects from.
+    """Reject a peer whose certificate does not match the address it connects from.
 
     As in etcd, a certificate without IP or DNS names is valid for every address.
 
@@ -134,7 +137,7 @@ async def _resolves_to(dns_names: Sequence[str], host: str) -> bool:
 
 
 def is_for(names: Sequence[tuple[str, str]], hostname: str) -> bool:
-    """Tell whether a certificate with these alternative names is for `hostname`.
+    """Return whether these subject alternative names match `hostname`.
 
     Args:
         names: as in `SSLObject.getpeercert`.

@@ -1,4 +1,4 @@
-"""`Clients`: the open connections of a port, their limit, and how a stop ends them."""
+"""`Clients`: a port's open connections, their limit, and their shutdown."""
 
 import asyncio
 import logging
@@ -13,7 +13,7 @@ from miniet.wire.token_bucket import TokenBucket
 logger = get_logger(__name__)
 
 LOG_LINES_BURST: Final = 20
-"""Closures that a port logs in a row; after them, it logs one per second."""
+"""Closed connections that a port logs in a burst; it then logs one per second."""
 _ENDING_S_MAX: Final = 0.1
 """Time for a cancelled stream to send its status."""
 
@@ -31,7 +31,7 @@ class Client(Protocol):
         ...
 
     def end_streams(self) -> None:
-        """End the streaming and endless calls; the client may begin new ones."""
+        """End the streaming and endless calls; the client may start new ones."""
         ...
 
     def close(self) -> None:
@@ -58,7 +58,7 @@ def uses_tls(transport: asyncio.BaseTransport) -> bool:
 
 
 def common_name_of(transport: asyncio.BaseTransport) -> str:
-    """Return the common name (CN) in the client's certificate; empty: it has none."""
+    """Return the client certificate's common name (CN), or an empty string."""
     certificate = transport.get_extra_info("peercert") or {}
     names = dict(pair for part in certificate.get("subject", ()) for pair in part)
     return str(names.get("commonName", ""))
@@ -68,20 +68,22 @@ class Clients:
     """The open connections of a port.
 
     Args:
-        count_max: most connections at a time; `admit` refuses further connections.
+        count_max: most concurrent connections; `admit` rejects any more.
     """
 
     def __init__(self, count_max: int) -> None:
         self.is_refusing = False
-        """Whether `admit` refuses every connection."""
+        """Whether `admit` rejects every connection."""
         self.defer: Callable[[Callable[[], None]], None] | None = None
-        """If set, it gets the function that would serve each new connection."""
+        """If set, new connections are not served immediately. This hook receives a
+        function that starts serving each one."""
         self.has_admitted = False
         """Whether any client has connected."""
         self._count_max = count_max
         self._open: set[Client] = set()
         self._with_tls: set[Client] = set()
-        # While a stop waits, this event is set at each change; else None.
+        # During shutdown, set whenever a call ends or a client disconnects; otherwise
+        # None.
         self._changed: asyncio.Event | None = None
         self._log_lines = TokenBucket(LOG_LINES_BURST, 1.0)
         self._unlogged_count = 0
@@ -101,7 +103,7 @@ class Clients:
         return list(self._open)
 
     def admit(self, client: Client, *, has_tls: bool = False) -> bool:
-        """Add a client; False: there are too many, and the caller must close it."""
+        """Add a client; return False if it is rejected and must be closed."""
         if self.is_refusing or len(self._open) >= self._count_max:
             return False
         self._open.add(client)
@@ -111,7 +113,7 @@ class Clients:
         return True
 
     def forget(self, client: Client) -> None:
-        """Remove a client that has left; do nothing if it was not admitted."""
+        """Remove a disconnected client; do nothing if it was not admitted."""
         self._open.discard(client)
         self._with_tls.discard(client)
         self.changed()
@@ -143,7 +145,7 @@ class Clients:
         )
 
     def changed(self) -> None:
-        """Tell a waiting stop that a call is over or a client has left."""
+        """Wake a waiting shutdown, because a call or a connection has ended."""
         if self._changed is not None:
             self._changed.set()
 
@@ -156,7 +158,7 @@ class Clients:
         """Abort all connections."""
         for client in list(self._open):
             client.abort()
-        # Transports close their sockets in the next round of the event loop.
+        # Transports close their sockets in the next event loop iteration.
         await sleep(0)
 
     async def leave(self, grace_s: float) -> None:
@@ -184,7 +186,7 @@ class Clients:
         return not any(client.call_count for client in self._open)
 
     async def _wait(self, claim: Callable[[], bool], seconds_max: float) -> None:
-        """Wait until `claim` holds, but no longer than `seconds_max`."""
+        """Wait until `claim()` is true, for at most `seconds_max`."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._wait_change(claim), seconds_max)
 

@@ -9,7 +9,8 @@ from miniet.server.transport.clients import Clients
 
 _FIRST_POLL_S, _POLL_S = 0.002, 0.1
 _LINGER_S_MAX = 30.0
-"""Time without progress after which the kernel is left to send the rest."""
+"""Time without progress after which the socket is closed, leaving unsent data to the
+kernel."""
 _ACK_S_MAX = 2.0
 """How long sent output may stay unacknowledged: about three retransmissions."""
 _DISCARDED_BYTES_MAX = 1 << 16
@@ -22,7 +23,7 @@ def close_when_sent(transport: asyncio.Transport, clients: Clients) -> None:
         return
     is_secure = transport.get_extra_info("sslcontext") is not None
     if (connection := transport.get_extra_info("socket")) is not None:
-        with suppress(OSError):  # the client has left, or no descriptor is free
+        with suppress(OSError):  # the client has disconnected, or no descriptor is free
             protocol = transport.get_protocol()
             lingering = _Lingering(connection.dup(), protocol, clients)
             lingering.is_secure = is_secure
@@ -35,8 +36,8 @@ def close_when_sent(transport: asyncio.Transport, clients: Clients) -> None:
 class _Lingering(asyncio.Protocol):
     """Keeps a duplicate of a closing socket open until its output has arrived.
 
-    A closed socket responds to any input, such as an HTTP/2 window update, with a
-    reset, and drops the megabytes that it may still have to send or retransmit.
+    A closed socket responds to any input, such as an HTTP/2 window update, with a TCP
+    reset. That would drop its unsent and unacknowledged data, which can be megabytes.
     """
 
     call_count = 0
@@ -54,8 +55,9 @@ class _Lingering(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._protocol.connection_lost(error)
-        # A client may wait for the end of the stream. TLS has signaled that already,
-        # and after `_end_input`, this shutdown would make input cause a reset.
+        # Send a FIN, since a client may wait for the end of the stream. Skip this for
+        # TLS, which has already signaled the end: after `_end_input`, a shutdown would
+        # turn any input into a reset.
         if not self.is_secure:
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_WR)
@@ -84,9 +86,10 @@ class _Lingering(asyncio.Protocol):
 
 
 def _end_input(transport: asyncio.Transport) -> None:
-    """Give the TLS layer the end of input that it waits for, once its buffer is empty.
+    """Signal EOF to the TLS layer, which waits for it, once its buffer is empty.
 
-    It then closes the transport below it, which still sends its own buffer.
+    The TLS layer then closes the underlying transport, which still sends its own
+    buffer.
     """
     connection = transport.get_extra_info("socket")
     if connection is None:  # closed meanwhile
@@ -95,6 +98,7 @@ def _end_input(transport: asyncio.Transport) -> None:
         asyncio.get_running_loop().call_later(_POLL_S, _end_input, transport)
         return
     transport.resume_reading()
-    # uvloop's socket object has no `shutdown`. An error means that the client has left.
+    # Use a duplicate, because uvloop's socket object has no `shutdown`. An error means
+    # that the client has disconnected.
     with suppress(OSError), connection.dup() as duplicate:
         duplicate.shutdown(socket.SHUT_RD)

@@ -5,8 +5,8 @@ from miniet.server.errors import StartError
 
 _INT32_MAX = 2**31 - 1
 
-# Descriptors reserved for log, backend, snapshots and status pages: without them, the
-# member could only stop. Source: etcd v3.4.9 embed/config.go.
+# Descriptors reserved for the WAL, backend, snapshots and status pages. A member that
+# ran out of them would have to stop. Source: etcd v3.4.9 embed/config.go.
 _RESERVED = 150
 
 

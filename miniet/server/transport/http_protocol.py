@@ -6,9 +6,8 @@
           long, nonsense        close`, the server is stopping ──► closed
 
 `RequestReader` parses the requests, and the table of routes names their handlers.
-Requests are answered one after the other. If a client sends more while a request is
-answered, the connection is not read until the response is written. The exception are
-routes whose response may take for ever.
+Requests are handled sequentially. If a client sends more during a request, reading
+pauses until the response is written, except on routes with endless responses.
 
 As in etcd, a connection may be idle, and a client may read as slowly as it likes; TCP
 keepalive finds dead clients. Only an unfinished request and `Route.unread_s_max` have a
@@ -40,7 +39,8 @@ from miniet.server.transport.http_requests import (
 logger = get_logger(__name__)
 
 REQUEST_S_MAX = 30.0
-"""Time for a request that has begun to arrive, or for its next `PROGRESS_BYTES`."""
+"""Time for a partly received request to complete, or to deliver another
+`PROGRESS_BYTES`."""
 PROGRESS_BYTES: Final = 16 * 1024
 _COPIED_BYTES_MAX: Final = 1 << 20
 """A longer body is written separately from its head, to avoid copying it."""
@@ -52,7 +52,7 @@ class HttpProtocol(asyncio.Protocol):
     """The connection of one HTTP/1.1 client.
 
     Args:
-        access: who may use the routes; None: everybody.
+        access: the CORS and host rules; None allows every request.
 
     Memory: the unfinished request and the unsent response.
     """
@@ -62,14 +62,15 @@ class HttpProtocol(asyncio.Protocol):
     ) -> None:
         self._clients = clients
         self._access = access
-        self._headers: Headers = ()  # of the response that is being made
+        self._headers: Headers = ()  # CORS headers of the current response
         self._loop = asyncio.get_running_loop()
         self._reader = RequestReader(routes)
         self._answering: asyncio.Task[None] | None = None
-        self._is_endless = False  # the response that is being made
-        self._stopped: Response | None = None  # its replacement; see `Route.stopped`
-        self._is_ending = False  # whether the server has cancelled it
-        self._needs_client = False  # whether it ends with the client's bytes
+        self._is_endless = False  # whether the current route is endless
+        # Response on shutdown; see `Route.stopped`.
+        self._stopped: Response | None = None
+        self._is_ending = False  # whether the server cancelled the handler
+        self._needs_client = False  # whether the client's EOF cancels the handler
         self._has_eof = False
         self._is_last = False
         self._can_write = asyncio.Event()
@@ -81,7 +82,7 @@ class HttpProtocol(asyncio.Protocol):
 
     @property
     def call_count(self) -> int:
-        """1 while a request is being answered."""
+        """1 while a request is being handled, otherwise 0."""
         return int(self._answering is not None)
 
     # ---- called by the event loop
@@ -113,12 +114,12 @@ class HttpProtocol(asyncio.Protocol):
         elif not self._needs_client:
             self._transport.pause_reading()
         elif self._reader.unparsed_bytes > _WAITING_BYTES_MAX:
-            # Not `pause_reading`: the server would not notice that the client leaves,
-            # and would keep the connection and its watchers.
+            # Abort instead of pausing. While paused, the server would not notice a
+            # disconnect, and would keep the connection and its watchers.
             self._abort_for("the client sent too much during a streamed response")
 
     def eof_received(self) -> bool:
-        """The client sends no more requests; return whether a response is still due."""
+        """Handle the client's EOF; return True to stay open for a response."""
         self._has_eof = True
         if self._answering is None:
             try:
@@ -126,7 +127,8 @@ class HttpProtocol(asyncio.Protocol):
             except BadRequestError as error:
                 self._refuse(error.status)
         elif not self._needs_client and self._reader.arriving is None:
-            # No other request waits, or the connection would not have been read.
+            # This is the last request: if another were waiting, reading would be
+            # paused.
             self._is_last = True
             return True
         self.close()
@@ -143,12 +145,12 @@ class HttpProtocol(asyncio.Protocol):
     # ---- requests
 
     def _read_on(self) -> None:
-        """Read from the client again; the next request may already be received."""
+        """Resume reading, and start the next request if it is already buffered."""
         self._transport.resume_reading()
         self._read()
 
     def _read(self) -> None:
-        """Begin to answer the next request if all of it has arrived."""
+        """Start handling the next request, if it has arrived completely."""
         if self._answering is not None or self._transport.is_closing():
             return
         try:
@@ -181,8 +183,9 @@ class HttpProtocol(asyncio.Protocol):
             self._reader.arriving.read_on = self._resume_body
             self._read_body()
         elif not self._is_endless and (self._is_secure or self._reader.has_more):
-            # Else only when more arrives: a pause costs two system calls. With TLS the
-            # end of the client's bytes would close both directions.
+            # Otherwise pause only when more data arrives, because a pause costs two
+            # system calls. With TLS, always pause, because reading the client's EOF
+            # would close both directions.
             self._transport.pause_reading()
 
     def _need_client(self) -> None:
@@ -212,10 +215,10 @@ class HttpProtocol(asyncio.Protocol):
         protocol.data_received(received.websocket_handshake)
 
     def _read_body(self) -> None:
-        """Hand what has arrived of a body to its handler."""
+        """Pass the received part of a streamed request body to its handler."""
         try:
             self._reader.next_request()
-        except BadRequestError:  # its chunks are nonsense
+        except BadRequestError:  # invalid chunked encoding
             self._abort_for("the request body is malformed")
             return
         if self._reader.arriving is not None and not self._reader.arriving.wants_more:
@@ -226,7 +229,7 @@ class HttpProtocol(asyncio.Protocol):
             self._transport.resume_reading()
 
     def _answered(self, answering: asyncio.Task[None]) -> None:
-        """Close after a response that was cancelled or failed."""
+        """Abort the connection if the response task was cancelled or failed."""
         if not answering.cancelled():
             error = answering.exception()
             if error is None:
@@ -235,12 +238,12 @@ class HttpProtocol(asyncio.Protocol):
             if not self._transport.is_closing():
                 self._abort_for("failed to send an HTTP response", error)
         self._answering = None
-        if not self._transport.is_closing():  # the client has not left
+        if not self._transport.is_closing():  # the client is still connected
             self._transport.abort()
         self._clients.changed()
 
     def _refuse(self, status: HTTPStatus, response: Response | None = None) -> None:
-        """Say why the client's bytes are no request, and close."""
+        """Send an error response for a rejected request, and close."""
         text = f"{status:d} {status.phrase}"
         self._clients.log_closure(self._reader.peer, text)
         self._headers = ()
@@ -323,7 +326,8 @@ class HttpProtocol(asyncio.Protocol):
     ) -> None:
         """Send a body while it is generated, no faster than the client reads.
 
-        The end of the connection ends the body for a client that knows no chunks.
+        If the client does not support chunked encoding, closing the connection ends the
+        body.
         """
         assert received.route is not None
         takes_chunks, unread_s_max = received.takes_chunks, received.route.unread_s_max
@@ -334,7 +338,7 @@ class HttpProtocol(asyncio.Protocol):
             try:
                 async for data in body:
                     self._write_part(data, takes_chunks)
-                    await sleep(0)  # the generator itself may never wait
+                    await sleep(0)  # the generator may never yield to the event loop
                     if unread_s_max is not None and not self._can_write.is_set():
                         self._set_deadline(unread_s_max, "the response is unread")
                     await self._can_write.wait()
@@ -344,7 +348,7 @@ class HttpProtocol(asyncio.Protocol):
                     raise
                 self._write_part(cast(bytes, self._stopped.body), takes_chunks)
             except Exception as error:
-                # This shows the client that the body is incomplete.
+                # Aborting shows the client that the body is incomplete.
                 self._abort_for("an HTTP response failed after its first bytes", error)
                 return
         self._write(b"0\r\n\r\n" if takes_chunks else b"")
@@ -378,7 +382,7 @@ class HttpProtocol(asyncio.Protocol):
         self._deadline_s = self._loop.time() + seconds
         self._deadline_reason = f"{reason} after {seconds:g} s"
         self._received_bytes = 0
-        # One timer serves many requests: a new one for each is slow.
+        # Reuse one timer across requests, because creating one for each is slow.
         if self._timer is None:
             self._check_deadline()
 
@@ -409,7 +413,7 @@ class HttpProtocol(asyncio.Protocol):
             self.end_streams()
 
     def end_streams(self) -> None:
-        """End the response if it is a stream, or may take for ever."""
+        """End the current response if it is a stream or is endless."""
         can_end = self._is_endless or self._stopped is not None
         if self._answering is not None and can_end and not self._is_ending:
             self._is_ending = True
@@ -424,7 +428,8 @@ class HttpProtocol(asyncio.Protocol):
         self._transport.abort()
 
 
-# Most responses have the same head, and making it took a tenth of a small request.
+# Cached, because most responses share a head, and building it takes a tenth of a small
+# request's time.
 @lru_cache(maxsize=8)
 def _first_lines(status: HTTPStatus, content_type: str) -> str:
     return f"HTTP/1.1 {status:d} {status.phrase}\r\nContent-Type: {content_type}\r\n"

@@ -1,7 +1,7 @@
-"""`RequestReader`: the bytes of an HTTP/1.1 client in, its requests out; no I/O.
+"""`RequestReader`: parses an HTTP/1.1 client's bytes into requests, without I/O.
 
-`httptools` parses a request in 2 us (llhttp, the parser of Node.js); `h11` takes 90 us,
-more than all the rest of a put.
+`httptools` (llhttp, the parser of Node.js) parses a request in 2 us. `h11` takes 90 us,
+which is more than the rest of a put.
 """
 
 from collections import deque
@@ -16,14 +16,14 @@ from miniet.server.http.messages import Request, Route, Routes, find_route
 from miniet.server.transport.arriving_body import ArrivingBody
 
 HEADERS_BYTES_MAX = 16 * 1024
-"""Longest request line and headers together."""
+"""Largest combined size of the request line and the headers."""
 _PIECE_BYTES: Final = 4096
-"""The parser gets this much at a time. Small requests that are sent together are parsed
-together, and each of them takes more memory than its bytes."""
+"""Bytes fed to the parser at a time. This bounds how many small pipelined requests are
+parsed together, since a parsed request takes more memory than its bytes."""
 
 
 class BadRequestError(Exception):
-    """The client's bytes are no request that can be answered; close the connection."""
+    """The client's request is malformed or too large; close the connection."""
 
     def __init__(self, status: HTTPStatus) -> None:
         super().__init__(status.phrase)
@@ -32,13 +32,13 @@ class BadRequestError(Exception):
 
 @dataclass(slots=True)
 class ReceivedRequest:
-    """A request and how to answer it.
+    """A parsed request, with its route and how to send the response.
 
-    route: None: no route has this path.
-    takes_chunks: whether the client understands chunks (HTTP/1.1).
+    route: None if no route matches the path.
+    takes_chunks: whether the client supports chunked encoding (HTTP/1.1).
     is_last: whether to close the connection after the response.
     is_too_large: the body was discarded; see `Route.too_large`.
-    websocket_handshake: the encoded request, if it asks for a WebSocket.
+    websocket_handshake: the encoded request, if it asks for a WebSocket upgrade.
     """
 
     request: Request
@@ -52,12 +52,12 @@ class ReceivedRequest:
 class RequestReader:
     """Parses the requests of one connection.
 
-    arriving: the body of the last request, if its handler takes it while it arrives.
-    peer: the client's address, for the requests.
+    arriving: the body of the last request, if it is streamed to its handler.
+    peer: the client's address, which is copied into each request.
     wants_continue: the client waits for a `100 Continue` before it sends the body.
 
-    Memory: the bytes that are not parsed yet, the unfinished request, and the requests
-    that came with it in one piece.
+    Memory: the unparsed bytes, the unfinished request, and the other requests that were
+    parsed from the same piece.
     """
 
     def __init__(self, routes: Routes) -> None:
@@ -70,9 +70,9 @@ class RequestReader:
         self._unparsed = bytearray()
         self._ready: deque[ReceivedRequest] = deque()
         self._error: BadRequestError | None = None
-        self._is_over = False  # what follows is not read
-        # Bytes since the last request or the last data of a body: of the request line,
-        # of headers, or of trailers, which the parser keeps until they are complete.
+        self._is_over = False  # if set, further input is ignored
+        # Bytes received since the last request or body data. They belong to the request
+        # line, headers or trailers, which the parser buffers until they are complete.
         self._header_bytes = 0
         self.on_message_begin()
         self._is_begun = False
@@ -84,19 +84,20 @@ class RequestReader:
 
     @property
     def has_more(self) -> bool:
-        """Whether anything has arrived after the last request that was returned."""
+        """Whether any data has arrived after the last returned request."""
         return bool(self._unparsed or self._ready or self._is_begun or self._error)
 
     def receive(self, data: bytes) -> None:
-        """Take bytes from the client."""
+        """Buffer bytes from the client."""
         if not self._is_over:
             self._unparsed += data
 
     def next_request(self) -> ReceivedRequest | None:
-        """Return the next request; None: it is not complete.
+        """Return the next request, or None if it is not complete yet.
 
         Raises:
-            BadRequestError: all requests before the error were returned.
+            BadRequestError: the input is invalid. Earlier valid requests are returned
+                first.
         """
         while not self._ready and self._unparsed and not self._is_over:
             piece = bytes(self._unparsed[:_PIECE_BYTES])
@@ -109,16 +110,16 @@ class RequestReader:
         return None
 
     def end(self) -> None:
-        """The client sends no more.
+        """Handle the end of the client's input.
 
         Raises:
-            BadRequestError: it ended within a request.
+            BadRequestError: the input ended in the middle of a request.
         """
         if self._is_begun:
             raise BadRequestError(HTTPStatus.BAD_REQUEST)
 
     def close(self) -> None:
-        """Free all memory; the parser refers to this object: a reference cycle."""
+        """Free the buffers, and break the reference cycle with the parser."""
         self.arriving = None
         del self._parser, self._body, self._unparsed
 
@@ -159,10 +160,10 @@ class RequestReader:
         return self._parser.get_method() + b" " + self._url + rest
 
     def _ignore_upgrade(self, rest: bytes) -> None:
-        """Parse a request again without its offer to change to another protocol.
+        """Parse a request again, without its `Upgrade` header.
 
         Java's HTTP client offers HTTP/2 with its first request, and the parser would
-        take the request's body for the other protocol.
+        treat the request's body as HTTP/2 data.
         """
         if "upgrade" not in self._headers:  # CONNECT
             self._refuse(HTTPStatus.BAD_REQUEST)
@@ -180,7 +181,7 @@ class RequestReader:
         self._is_begun = True
         self._url = b""
         self._headers: dict[str, str] = {}
-        self._has_headers = False  # all of them
+        self._has_headers = False  # whether the headers are complete
         self._body = bytearray()
         self._is_too_large = False
         self._route = None
@@ -215,7 +216,8 @@ class RequestReader:
         if not body_bytes and "transfer-encoding" not in headers:
             return
         if not self._body_bytes_max:
-            # Answer without the body; the connection cannot go on after it.
+            # The route takes no body. Respond without reading it, and then close the
+            # connection.
             self._finish(is_last=True)
             return
         if body_bytes > self._body_bytes_max:

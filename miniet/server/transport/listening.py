@@ -2,7 +2,8 @@
 
 `miniet serve` listens before it imports the rest of the server, which takes half a
 second. So this module imports nothing of the server but `errors`. As with etcd, clients
-can connect at once and wait. A refused client would try again only after its back-off.
+can connect immediately and wait. If their connection were refused, they would retry
+only after a back-off.
 """
 
 import os
@@ -77,7 +78,7 @@ def _listen_on(url: str, opened: ExitStack) -> tuple[str, tuple[socket.socket, .
 
 
 def _open_file(path: str) -> socket.socket:
-    """Listen on a Unix socket; replace the file of a server that was killed."""
+    """Listen on a Unix socket, replacing a stale socket file from a killed server."""
     listener = socket.socket(socket.AF_UNIX)
     try:
         with suppress(FileNotFoundError):

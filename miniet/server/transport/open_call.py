@@ -1,4 +1,4 @@
-"""`OpenCall`: an open call of a client, and the table of its states.
+"""`OpenCall`: an open gRPC call, and its state machine.
 
                 REQUEST             HANDLER_ENDED
     WAITING ──────────────► HANDLED ─────────────────────────┐
@@ -10,10 +10,10 @@
      │         └───────────────┴──────────────────┴───────► OVER
      └─ NO_REQUEST, DEADLINE, CLIENT_LEFT ──────────────────►
 
-From STOPPED, too, DEADLINE leads to EXPIRED and CLIENT_LEFT to ABANDONED. In these
-three states, the handler was cancelled and is cleaning up. An event that `TRANSITIONS`
-does not list for a state changes nothing, for example a second request of a unary call,
-or a client that leaves after its deadline.
+Two transitions are not drawn: from STOPPED, DEADLINE leads to EXPIRED, and CLIENT_LEFT
+leads to ABANDONED. In these three states, the handler was cancelled and is cleaning up.
+An event that `TRANSITIONS` does not list for a state changes nothing, for example a
+second request of a unary call, or a client that disconnects after its deadline.
 """
 
 import asyncio
@@ -38,15 +38,15 @@ class CallState(IntEnum):
     """The state of a call."""
 
     WAITING = 0
-    """The request has not arrived; a streaming call begins with HANDLED."""
+    """The request has not arrived yet. Streaming calls skip this state."""
     HANDLED = 1
     """The handler runs."""
     EXPIRED = 2
-    """The deadline has passed, and the client has the status DEADLINE_EXCEEDED."""
+    """The deadline has passed, and the client was sent DEADLINE_EXCEEDED."""
     ABANDONED = 3
-    """The client has left, or reset the call."""
+    """The client has disconnected, or reset the call."""
     STOPPED = 4
-    """The server ends the call; the client gets its status after the handler's end."""
+    """The server is ending the call, and sends the status once the handler ends."""
     OVER = 5
 
 
@@ -81,8 +81,8 @@ TRANSITIONS: Final = MappingProxyType(
         (_STATE.STOPPED, _EVENT.HANDLER_ENDED): _STATE.OVER,
     }
 )
-"""(state, event) -> next state; a pair that is missing changes nothing."""
-# A global, because every call reads it; see `unary_call`.
+"""(state, event) -> next state; an unlisted combination leaves the state unchanged."""
+# A global is faster than an enum member, and every call reads it; see `unary_call`.
 _HANDLER_ENDED: Final = CallEvent.HANDLER_ENDED
 
 
@@ -99,19 +99,19 @@ class CallerConnection(Protocol):
 
     @property
     def certificate_name(self) -> str:
-        """The common name in the client's certificate, if that names the user."""
+        """The client certificate's common name, if it is used as the user name."""
         ...
 
     def forget(self, stream_id: int) -> None:
-        """Remove a call that is over."""
+        """Remove a finished call."""
         ...
 
     def flush(self) -> None:
-        """Write as much output as the client has room for."""
+        """Write as much output as the client can accept."""
         ...
 
     def flush_soon(self) -> None:
-        """Write all output at the end of this round of the event loop."""
+        """Write all output at the end of this event loop iteration."""
         ...
 
     def taken(self, stream_id: int) -> None:
@@ -128,7 +128,7 @@ class CallerConnection(Protocol):
 
 
 class OpenCall:
-    """An open call of a client; the handler gets it as a `methods.Call`."""
+    """An open gRPC call, passed to the handler as a `method.Call`."""
 
     __slots__ = (
         "_begun_s",
@@ -153,7 +153,7 @@ class OpenCall:
         self.state = state
         self._client = client
         self._calls = calls
-        # The status that ended the call for its client; None while it is open. Later
+        # The call's final status code; None while the call is open. Once it is set,
         # results and errors are neither sent nor counted.
         self._code: Code | None = None
         self._deadline: asyncio.TimerHandle | None = None
@@ -170,7 +170,7 @@ class OpenCall:
 
     @property
     def is_endless(self) -> bool:
-        """Whether the call may last until its client leaves, or the server stops."""
+        """Whether the call may last until a disconnect or server shutdown."""
         return self._calls.method.is_endless
 
     # ---- used by the handler
@@ -181,37 +181,41 @@ class OpenCall:
 
     @property
     def metadata(self) -> Mapping[str, str]:
-        """Headers of the call, by name in lower case."""
+        """Headers of the call, by lowercase name."""
         return self._headers.metadata
 
     @property
     def certificate_name(self) -> str:
-        """The common name in the client's certificate, if that names the user."""
+        """The client certificate's common name, if it is used as the user name."""
         return self._client.certificate_name
 
     @property
     def deadline_s(self) -> float | None:
-        """When the client gives up, on the clock of the event loop; None: never."""
+        """The call's deadline on the event loop's clock, or None if it has none."""
         return None if self._deadline is None else self._deadline.when()
 
     # ---- events
 
     def put(self, message: bytes, is_last: bool) -> None:
-        """Take a request; `is_last`: the client will send no more requests."""
+        """Deliver a request; `is_last` means that the client will send no more."""
         raise NotImplementedError
 
     def put_end(self) -> None:
-        """The client sends no more requests; called if the last one did not say so."""
+        """Signal the end of the requests, if no `put` had `is_last` set."""
         raise NotImplementedError
 
     def abandon(self, status: int | None = None) -> None:
-        """The client has left or reset the call, or has got `status` for a message."""
+        """End a call because the client disconnected or reset it.
+
+        If `status` is given, the connection has instead rejected one of the call's
+        messages, and sent that status.
+        """
         if self._change(CallEvent.CLIENT_LEFT):
             self._code = Code.CANCELED if status is None else Code(status)
             self._leave()
 
     def stop(self) -> None:
-        """The server ends the call."""
+        """End the call from the server's side, for example at shutdown."""
         if self._change(CallEvent.SERVER_STOPS):
             self._leave()
 

@@ -1,6 +1,6 @@
-"""The certificates that `--auto-tls` and `--peer-auto-tls` make.
+"""The self-signed certificates of `--auto-tls` and `--peer-auto-tls`.
 
-Clients cannot verify it, unless they get the file; but nobody can listen in.
+They encrypt the traffic, but a client can verify one only if it is given the file.
 """
 
 import os
@@ -18,10 +18,10 @@ from miniet.server.transport.client_certificates import import_x509
 
 
 def with_own_certificate(config: Config, data_dir: Path) -> Config:
-    """Return the settings with a certificate for clients; make it if need be.
+    """Return `config` with a self-signed certificate, generated if it is missing.
 
     Args:
-        data_dir: etcd keeps the files there, too, in `fixtures/client`.
+        data_dir: the files are stored in its `fixtures/client`, as in etcd.
     Raises:
         ConfigError, OSError: as `own_certificate`.
     """
@@ -36,14 +36,15 @@ def with_own_certificate(config: Config, data_dir: Path) -> Config:
 def own_certificate(
     directory: Path, urls: Iterable[str], validity_years: int
 ) -> tuple[str, str]:
-    """Return the files of a certificate and its key; make them if they are missing.
+    """Return the paths of a certificate and its key, generating them if missing.
 
     Args:
-        urls: the certificate is for their hosts.
+        urls: the certificate covers the hosts of these URLs.
     Raises:
         ConfigError: `cryptography` is missing.
         OSError: a file cannot be written.
-    Source: etcd v3.6.14 client/pkg/transport/listener.go, SelfCert; tried.
+    Source: etcd v3.6.14 client/pkg/transport/listener.go, SelfCert; tested against
+    etcd.
     """
     cert, key = directory / "cert.pem", directory / "key.pem"
     if not (cert.exists() and key.exists()):

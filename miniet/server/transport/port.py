@@ -1,11 +1,12 @@
-"""`Port`: accepts connections and finds out which protocol each client speaks.
+"""`Port`: accepts connections and detects which protocol each client speaks.
 
     first bytes ──TLS, if the URL says https──► `PRI * HTTP/2.0` ──► gRPC
                                          └────► anything else ─────► HTTP/1.1
 
 etcd also serves both protocols on one port and tells them apart in the same way (its
-`cmux`). A connection counts from the moment it is accepted. Otherwise, clients that
-never send a TLS hello could use up the file descriptors that the member needs.
+`cmux`). A connection counts toward the limit from the moment it is accepted. Otherwise,
+clients that never send a TLS hello could use up the file descriptors that the member
+needs.
 """
 
 import asyncio
@@ -34,17 +35,17 @@ logger = get_logger(__name__)
 HTTP2_BEGIN = b"PRI * HTTP/2.0"
 """The first bytes of every HTTP/2 connection, and of no HTTP/1.1 request."""
 BEGIN_S_MAX = 30.0
-"""Time for the TLS handshake, and for completing the bytes that show the protocol."""
+"""Timeout for the TLS handshake, and for the rest of a partial HTTP/2 preface."""
 KEEPALIVE_S = 30
-"""Silence before the first TCP keepalive probe, and between probes, as in etcd."""
+"""Idle time before the first TCP keepalive probe, and between probes, as in etcd."""
 _KEEPALIVE_OPTIONS = [
     getattr(socket, name)
     for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")  # by platform
     if hasattr(socket, name)
 ]
 _TLS_SHUTDOWN_S_MAX = 365 * 86_400.0
-"""In effect, no limit. The default of 30 s would truncate a slow download that is the
-last response of its connection."""
+"""A TLS shutdown timeout that is effectively unlimited. The default of 30 s would
+truncate a slow download that is the last response of its connection."""
 _ACCEPT_PAUSE_S = 0.1
 _ALERT_LINGER_S = 1.0
 """Time for a client to read a TLS alert, which a connection reset could discard."""
@@ -54,8 +55,9 @@ _ALERT_LINGER_S = 1.0
 class ProtocolChoice:
     """Chooses the protocol of each client of a port.
 
-    http: makes the protocol object of an HTTP/1.1 client.
-    grpc: makes that of a gRPC client; None: the port serves only HTTP/1.1.
+    http: creates the protocol object for an HTTP/1.1 client.
+    grpc: creates the protocol object for a gRPC client; None: the port serves only
+        HTTP/1.1.
     """
 
     clients: Clients
@@ -63,7 +65,7 @@ class ProtocolChoice:
     grpc: Callable[[], asyncio.Protocol] | None
 
     def protocol_for(self, begin: bytes) -> asyncio.Protocol | None:
-        """Choose the protocol by a client's first bytes; None: too few bytes yet."""
+        """Choose the protocol from a client's first bytes; None if more are needed."""
         if self.grpc is not None and HTTP2_BEGIN.startswith(begin[: len(HTTP2_BEGIN)]):
             return self.grpc() if len(begin) >= len(HTTP2_BEGIN) else None
         return self.http(self.clients)
@@ -93,7 +95,7 @@ class PortProtocol(asyncio.Protocol):
 
         Args:
             client: the client's address, for the log.
-            tls: None: the connection does not use TLS.
+            tls: None if the connection does not use TLS.
         """
         if self._clients.defer is not None:
             self._clients.defer(partial(self.connect, connection, client, tls))
@@ -142,7 +144,7 @@ class PortProtocol(asyncio.Protocol):
             self._clients.log_closure(self._client, reason, verb="rejected")
 
     def _connected(self, connection: socket.socket, task: asyncio.Task[None]) -> None:
-        """Close the socket after an error, because then no transport closes it."""
+        """Close the socket if the setup failed, since no transport will close it."""
         error = None if task.cancelled() else task.exception()
         if task.cancelled() or error is not None:
             connection.close()
@@ -191,7 +193,8 @@ class PortProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
-        if self._transport.is_closing():  # rejected; what it sent with the handshake
+        # Drop data that a rejected client sent with its handshake.
+        if self._transport.is_closing():
             return
         self._begin += data
         if self._verifying is not None:
@@ -216,7 +219,7 @@ class PortProtocol(asyncio.Protocol):
         """Do nothing: no call has begun."""
 
     def close(self) -> None:
-        """Close the connection at once, since nothing was written."""
+        """Close the connection immediately, since nothing was written."""
         if self._transport is not None:
             self._transport.abort()
         elif self._connecting is not None:
@@ -228,8 +231,8 @@ class PortProtocol(asyncio.Protocol):
 class _Listener:
     """A listening socket.
 
-    asyncio's own server does not fit: it does the TLS handshake before the connection
-    can be counted.
+    asyncio's own server is not used, because it does the TLS handshake before the
+    connection can be counted.
     """
 
     def __init__(self, listener: socket.socket, tls: Tls | None) -> None:
@@ -239,7 +242,7 @@ class _Listener:
         self._pause: asyncio.TimerHandle | None = None
 
     def start(self, choice: ProtocolChoice) -> None:
-        """Accept connections, one in each round of the event loop."""
+        """Accept connections, one per event loop iteration."""
         self._loop = asyncio.get_running_loop()
         self._choice = choice
         self._loop.add_reader(self._socket, self._accept)
@@ -247,7 +250,7 @@ class _Listener:
     def _accept(self) -> None:
         try:
             connection, client = self._socket.accept()
-        except (BlockingIOError, ConnectionAbortedError):  # the client has left
+        except (BlockingIOError, ConnectionAbortedError):  # the client disconnected
             return
         except OSError as error:  # most likely no file descriptor is left
             logger.warning("failed to accept a connection error=%r", error)
@@ -256,7 +259,7 @@ class _Listener:
                 _ACCEPT_PAUSE_S, self.start, self._choice
             )
             return
-        with suppress(OSError):  # the client has left
+        with suppress(OSError):  # the client disconnected
             # uvloop sets this itself; asyncio's loop sets it only for its own sockets.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -276,7 +279,7 @@ class _Listener:
             # copy would still accept connections.
             self._socket.shutdown(socket.SHUT_RDWR)
         if self._socket.family == socket.AF_UNIX:
-            with suppress(OSError):  # somebody has removed it already
+            with suppress(OSError):  # the file may already be removed
                 os.unlink(self._socket.getsockname())
             self._socket.close()
         else:
@@ -284,7 +287,7 @@ class _Listener:
 
 
 class Port:
-    """Serves the clients of some listening sockets.
+    """Serves the clients of a set of listening sockets.
 
     tls: used for https URLs.
     """
@@ -295,7 +298,7 @@ class Port:
         self._listeners: list[_Listener] = []
 
     def take(self, listening: Iterable[Listening]) -> None:
-        """Take over listening sockets; clients can connect, and wait until `start`."""
+        """Take over listening sockets; new connections wait until `start`."""
         for each in listening:
             tls = self._tls if each.url.startswith("https:") else None
             self._listeners += [_Listener(found, tls) for found in each.sockets]
@@ -320,7 +323,7 @@ class Port:
             listener.start(choice)
 
     async def stop(self, grace_s: float) -> None:
-        """Refuse new calls, end endless ones, give the others `grace_s` seconds."""
+        """Reject new calls, end endless ones, and give others `grace_s` seconds."""
         for listener in self._listeners:
             listener.close()
         self._listeners.clear()
@@ -329,5 +332,5 @@ class Port:
     async def end_streams(self) -> None:
         """End all open streaming calls; clients may begin new ones."""
         self.clients.end_streams()
-        # The tasks of the calls are cancelled in the next round of the event loop.
+        # The calls' tasks are cancelled in the next event loop iteration.
         await sleep(0)

@@ -21,7 +21,7 @@ _PENDING_BYTES_MAX: Final = 64 * 1024
 
 
 class StreamCall(OpenCall):
-    """A streaming call; the handler gets it as a `methods.Stream`."""
+    """A streaming call, passed to the handler as a `method.Stream`."""
 
     __slots__ = (
         "_failure",
@@ -45,10 +45,11 @@ class StreamCall(OpenCall):
         self._source: Callable[[], Sequence[Any]] | None = None
         self._failure: Exception | None = None  # raised by the source
         self._task = client.loop.create_task(self._handle())
-        # A callback, because `_handle` never runs if its task is cancelled at once.
+        # Use a callback, because `_handle` never runs if its task is cancelled before
+        # it starts.
         self._task.add_done_callback(self._ended)
 
-    # ---- used by the handler; see `methods.Stream`
+    # ---- used by the handler; see `method.Stream`
 
     async def receive(self) -> Any | None:
         """Return the next request, or None after the last one."""
@@ -76,7 +77,7 @@ class StreamCall(OpenCall):
         self._source = source
 
     def wake(self) -> None:
-        """Tell the call that the source has new results."""
+        """Signal that the source has new results."""
         self._client.loop.call_soon(self._pump)
 
     async def wait_sent(self) -> None:
@@ -96,7 +97,7 @@ class StreamCall(OpenCall):
         self._add(None)
 
     def drained(self) -> None:
-        """All pending data of this call is written to the socket."""
+        """Resume sending, now that this call's pending data has been written."""
         if self._source is not None:
             self.wake()
         else:
@@ -119,7 +120,8 @@ class StreamCall(OpenCall):
                     _wake(self._has_sent)
                     return
                 self._send(results)
-                if self._is_behind():  # only the client may be what stops the loop
+                # Flush first, so that the loop stops only if the client is really slow.
+                if self._is_behind():
                     self._client.flush()
         except Exception as error:
             self._source, self._failure = None, error

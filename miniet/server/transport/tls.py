@@ -1,9 +1,9 @@
 """`Tls`: the server's side of TLS, from `--cert-file`, `--key-file` and related flags.
 
-As in etcd, `--trusted-ca-file` alone makes every client show a certificate, and any
-certificate of that CA is accepted, whatever name is in it. If the certificate or key
-file changes, the next connection uses the new file. The same holds for the CA file,
-which etcd reads only once.
+As in etcd, `--trusted-ca-file` alone requires every client to present a certificate,
+and any certificate from that CA is accepted, regardless of its names. If the
+certificate or key file changes, the next connection uses the new file. The CA file is
+reloaded too, although etcd reads it only once.
 """
 
 import os
@@ -34,12 +34,12 @@ _IN_WORDS_OF_GO = {"KEY_VALUES_MISMATCH": "tls: private key does not match publi
 
 @dataclass(slots=True, kw_only=True)
 class Tls:
-    """The server's side of TLS, from files.
+    """The server-side TLS settings and certificate files.
 
     trusted_ca_file: the CA that signs client certificates. If it is empty and
-        `client_cert_auth` is set, the CAs that the system trusts.
+        `client_cert_auth` is set, the system's CAs are used.
     crl_file, client_hostnames, client_common_names: see `ClientCheck`.
-    suites: OpenSSL's names of the cipher suites for TLS 1.2; empty: the usual ones.
+    suites: OpenSSL's names of the cipher suites for TLS 1.2; empty: the defaults.
     versions: the oldest and the newest version of TLS.
     checks_address: a client's certificate must match its address; see `check_address`.
     """
@@ -64,8 +64,8 @@ class Tls:
         Cost: one `fstat` per file, and 1 ms if a file has changed.
 
         Raises:
-            OSError: a file is missing or invalid. The error has only a text, which
-                names the file.
+            OSError: a file is missing or invalid. The error has no errno, only a
+                message that names the file.
         """
         stamps = [self._stamp(path) for path in self._files()]
         if self._context is None or stamps != self._stamps:
@@ -73,7 +73,7 @@ class Tls:
         return self._context
 
     def check_client(self, connection: ssl.SSLObject) -> None:
-        """Refuse a client by its certificates, after the handshake.
+        """Check a client's certificates after the handshake.
 
         Raises:
             PermissionError: as `ClientCheck.check`.
@@ -119,7 +119,7 @@ class Tls:
         for path in (cert, key):
             self._stamp(path)  # OpenSSL's error would not name a missing file
         try:
-            # Without the function, OpenSSL asks for a key's password on the terminal.
+            # Without a password callback, OpenSSL would prompt for one on the terminal.
             context.load_cert_chain(cert, key, lambda: "")
         except ssl.SSLError as error:
             reason = _IN_WORDS_OF_GO.get(error.reason) or (
@@ -146,7 +146,8 @@ class Tls:
         if self.trusted_ca_file or self.client_cert_auth:
             context.verify_mode = ssl.CERT_REQUIRED
         if self.crl_file:
-            # A resumed session would not show all certificates again.
+            # Disable session resumption, because a resumed session does not present all
+            # certificates again for the revocation check.
             context.num_tickets = 0
             context.options |= ssl.OP_NO_TICKET
         if self.crl_file or self.client_hostnames or self.client_common_names:
@@ -190,12 +191,12 @@ def tls_of(config: Config) -> Tls | None:
 
 def versions_of(config: Config) -> tuple[str, str]:
     """Return the oldest and the newest version of TLS that the settings allow."""
-    # As in Go: if no chosen suite is one of TLS 1.2, only TLS 1.3 is left.
+    # As in Go, if none of the chosen suites is for TLS 1.2, only TLS 1.3 is allowed.
     only_new = config.cipher_suites and not openssl_suites(config.cipher_suites)
     oldest = VERSIONS[-1] if only_new else config.tls_min_version or VERSIONS[0]
     return oldest, config.tls_max_version or VERSIONS[-1]
 
 
 def split_names(text: str) -> list[str]:
-    """Return the names between the commas of `text`."""
+    """Split a comma-separated list of names, dropping empty ones."""
     return [*filter(None, text.split(","))]

@@ -1,7 +1,7 @@
 """Sends the TLS alert of a failed handshake, so that the client learns the reason.
 
 asyncio and uvloop close the socket as soon as `do_handshake` raises, and drop the alert
-that OpenSSL has queued. They do send queued bytes when it asks for more input. So
+that OpenSSL has queued. They do send queued bytes when OpenSSL asks for more input. So
 `AlertingObject` reports the failure to its owner and tells the loop to keep reading.
 """
 

@@ -25,12 +25,12 @@ _OK: Final = Code.OK
 class UnaryCall(OpenCall):
     """A call with one request and one response.
 
-    The call itself runs the coroutine of its handler: the first step at once, and each
-    further step when the future that the handler awaits is done. `asyncio.Task` does
-    the same, but a put would spend a tenth of its time on things that it does not need:
-    a round of the event loop before the first step, a name, an entry in the set of all
-    tasks. So there is no current task while a handler runs, and the handler cannot use
-    `asyncio.timeout`, which needs a current task.
+    The call drives its handler's coroutine directly. The first step runs immediately,
+    and each further step runs when the awaited future is done. `asyncio.Task` does the
+    same, but its overhead would be a tenth of a put's time: an event loop iteration
+    before the first step, a name, and an entry in the set of all tasks. As a result,
+    there is no current task while a handler runs, so the handler cannot use
+    `asyncio.timeout`.
     """
 
     __slots__ = ("_handling", "_is_cancelled", "_wait")
@@ -39,8 +39,9 @@ class UnaryCall(OpenCall):
         self, client: CallerConnection, calls: MethodCalls, event: CallStarted
     ) -> None:
         super().__init__(client, calls, event, _WAITING)
-        # None before the handler begins and after it has ended. The coroutine's frame
-        # refers to this object, and a reference cycle would need the garbage collector.
+        # The handler's coroutine; None before it starts and after it ends. Its frame
+        # refers to this object, so keeping it would leave a reference cycle for the
+        # garbage collector.
         self._handling: Coroutine[Any, Any, Any] | None = None
         self._wait: asyncio.Future[Any] | None = None
         self._is_cancelled = False
@@ -64,7 +65,8 @@ class UnaryCall(OpenCall):
 
     def _cancel_handler(self) -> None:
         if self._wait is None or not self._wait.cancel():
-            self._is_cancelled = True  # the next step is due and raises the error
+            # The next step is already scheduled, and will raise the error.
+            self._is_cancelled = True
 
     def _step(self, waited: "asyncio.Future[Any] | None") -> None:
         """Run the handler until it waits again or ends."""
@@ -95,7 +97,7 @@ class UnaryCall(OpenCall):
         self._over()
 
     def _step_after(self, wait: "asyncio.Future[Any] | None") -> None:
-        """Run the next step when `wait` is done; for None, in the next loop round."""
+        """Run the next step when `wait` is done; if None, in the next iteration."""
         if wait is None:
             self._client.loop.call_soon(self._step, None)
             return
@@ -106,7 +108,7 @@ class UnaryCall(OpenCall):
 
     def _respond(self, result: object) -> None:
         if self._code is not None:
-            return  # the client has its status: the handler ignored being cancelled
+            return  # the status was already sent; the handler ignored its cancellation
         client = self._client
         response = self._calls.encode(result)
         if len(response) >= LARGE_RESPONSE_BYTES:

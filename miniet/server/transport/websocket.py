@@ -24,7 +24,8 @@ from miniet.server.transport.clients import Clients, uses_tls
 from miniet.server.transport.closing import close_when_sent
 
 _CLOSE_S_MAX: Final = 30.0
-"""Time for the client to confirm the close; it can still read all messages later."""
+"""Time for the client to confirm the close. After it, the client can still read all
+sent messages."""
 _MESSAGE_OVERHEAD_BYTES: Final = 64
 _BEARER: Final = Subprotocol("Bearer")
 
@@ -138,7 +139,7 @@ class WebSocketProtocol(asyncio.Protocol):
         async with aclosing(body):
             async for line in body:
                 self._send(line)
-                await sleep(0)  # the generator itself may never wait
+                await sleep(0)  # the generator may never yield to the event loop
                 await self._can_write.wait()
 
     def _send(self, line: bytes) -> None:
@@ -205,7 +206,7 @@ def _select_bearer(
 def _token_of(request: Request) -> str:
     """Return the token of a browser, which cannot set `Authorization` on a WebSocket.
 
-    It sends the cookie `token`, or the subprotocols `Bearer, TOKEN`.
+    A browser instead sends the cookie `token`, or the subprotocols `Bearer, TOKEN`.
     """
     for cookie in request.headers.get("cookie", "").split(";"):
         name, _, value = cookie.strip().partition("=")

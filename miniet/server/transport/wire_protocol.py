@@ -26,8 +26,9 @@ from miniet.wire import (
 
 _PING: Final = b"keepaliv"
 _BACKLOG_EVENTS_MIN: Final = 256
-"""From this many events in one read on, calls that are already reset do not run. After
-a stall, thousands of them would delay the calls for which clients still wait."""
+"""If one read has at least this many events, calls that are reset within it are not
+run. After a stall, thousands of such calls would delay those that clients still wait
+for."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -40,13 +41,13 @@ class ServerContext:
     keepalive_interval_s: float
     keepalive_timeout_s: float
     certificates_name_users: bool = False
-    """Whether calls without a token have the user that the certificate names."""
+    """Whether a call without a token authenticates as the certificate's common name."""
     calls: dict[str, MethodCalls] = field(default_factory=dict)
     unknown: Callable[[str], str] = str
 
 
 class ClientProtocol(asyncio.Protocol):
-    """Passes a client's bytes to `connection`, and its messages to the calls.
+    """Passes a client's bytes to `connection`, and the parsed messages to calls.
 
     connection: the state of HTTP/2 and gRPC.
     """
@@ -64,7 +65,8 @@ class ClientProtocol(asyncio.Protocol):
         self._held: dict[int, int] = {}
         self._can_write = True
         self._is_flush_due = False
-        self._is_downloading = False  # when a stop began
+        # Whether a download was in progress when shutdown began.
+        self._is_downloading = False
         self._keepalive: asyncio.TimerHandle | None = None
 
     @property
@@ -74,7 +76,7 @@ class ClientProtocol(asyncio.Protocol):
 
     @property
     def certificate_name(self) -> str:
-        """The common name in the client's certificate, if that names the user."""
+        """The client certificate's common name, if it is used as the user name."""
         if not self._context.certificates_name_users:
             return ""
         return common_name_of(self._transport)
@@ -105,7 +107,7 @@ class ClientProtocol(asyncio.Protocol):
             self._let_go(stream_id)
 
     def eof_received(self) -> bool:
-        return False  # closes the socket: a gRPC client that sends no more has left
+        return False  # close the socket; for a gRPC client, EOF means a disconnect
 
     def pause_writing(self) -> None:
         self._can_write = False
@@ -168,7 +170,7 @@ class ClientProtocol(asyncio.Protocol):
         self._calls[event.stream_id] = kind(self, calls, event)
 
     def forget(self, stream_id: int) -> None:
-        """Remove a call that is over."""
+        """Remove a finished call."""
         self._calls.pop(stream_id, None)
         self._context.clients.changed()
 
@@ -208,13 +210,13 @@ class ClientProtocol(asyncio.Protocol):
     # ---- writing
 
     def flush_soon(self) -> None:
-        """Write all output at the end of this round of the event loop."""
+        """Write all output at the end of this event loop iteration."""
         if not self._is_flush_due:
             self._is_flush_due = True
             self.loop.call_soon(self.flush)
 
     def flush(self) -> None:
-        """Write as much output as the client has room for."""
+        """Write as much output as the client can accept."""
         self._is_flush_due = False
         while self._can_write and self.connection.has_output:
             chunks, drained = self.connection.take_output()
@@ -233,7 +235,7 @@ class ClientProtocol(asyncio.Protocol):
     # ---- keepalive and closing
 
     def _watch_over(self) -> None:
-        """Ping a silent client; close its connection if it does not answer."""
+        """Ping an idle client, and close its connection if it does not respond."""
         context = self._context
         silent_s = self.loop.time() - self.connection.last_received_s
         if not self.connection.last_received_s:
@@ -263,8 +265,9 @@ class ClientProtocol(asyncio.Protocol):
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
         self.flush()
-        # A client closes once it has read its last response. Until then it acknowledges
-        # data, and a proxy that failed to forward that would drop the rest.
+        # After a download, let the client close, which it does once it has read its
+        # last response. Until then it sends acknowledgements, and a proxy that could
+        # not forward them would drop the remaining data.
         if self._transport.is_closing() or (
             self._is_downloading and not self.call_count
         ):
@@ -279,7 +282,7 @@ class ClientProtocol(asyncio.Protocol):
 
 
 def _reset_calls(events: list[Event]) -> set[int]:
-    """Return the streams that ended without a status."""
+    """Return the IDs of the streams that were aborted without a status."""
     return {
         event.stream_id
         for event in events

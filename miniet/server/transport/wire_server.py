@@ -1,8 +1,8 @@
 """`WireServer`: serves the table of methods with `miniet.wire` and a `Port`.
 
 Each connection has a `ClientProtocol`. It passes the client's bytes to a `Connection`
-and writes the output of the `Connection` once per round of the event loop. So the
-responses of all calls that ended in one round leave together.
+and writes the output of the `Connection` once per event loop iteration. The responses
+of all calls that end in one iteration are therefore sent together.
 """
 
 import asyncio
@@ -20,9 +20,9 @@ from miniet.server.transport.wire_protocol import ClientProtocol, ServerContext
 from miniet.wire import Limits
 
 _LARGEST_REQUESTS_MAX: Final = 256
-"""How many requests of the largest size a connection may have in memory, of which half
-may be incomplete. Go's client sends a frame of each call in turn, so all large requests
-that it makes at once are incomplete at the same time."""
+"""How many maximum-size requests a connection may hold in memory; half of them may be
+incomplete. Go's client interleaves the frames of its calls, so its concurrent large
+requests are all incomplete at the same time."""
 
 
 class WireServer:
@@ -34,8 +34,8 @@ class WireServer:
         receive_bytes_max: largest message accepted from a client.
         max_concurrent_streams: most open calls of one connection.
         keepalive_min_time_s: shortest time between two pings of a client.
-        keepalive_interval_s: after this time of silence, the server pings a client.
-        keepalive_timeout_s: how long the answer to that ping may take.
+        keepalive_interval_s: idle time after which the server pings a client.
+        keepalive_timeout_s: time to wait for the response to that ping.
     """
 
     def __init__(
@@ -66,7 +66,7 @@ class WireServer:
         )
 
     def take(self, listening: Iterable[Listening]) -> None:
-        """Take over listening sockets; clients can connect, and wait until `start`."""
+        """Take over listening sockets; new connections wait until `start`."""
         self._port.take(listening)
 
     async def start(
@@ -87,7 +87,7 @@ class WireServer:
         self._port.start(http, partial(ClientProtocol, context))
 
     async def stop(self, grace_s: float) -> None:
-        """Refuse new calls, end streams, give other calls `grace_s` seconds."""
+        """Reject new calls, end streams, and give other calls `grace_s` seconds."""
         await self._port.stop(grace_s)
 
     async def end_streams(self) -> None:
