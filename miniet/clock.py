@@ -1,8 +1,8 @@
 """`Clock`: the core gets the time from this object, never from the machine.
 
 The rest of the server reads the machine's clocks with `monotonic` and `time` from this
-module. An embedded server shares its process with tests that replace the functions of
-the same names in `time`, with freezegun or a mock.
+module. The standard library's functions are not safe to use, because an embedded server
+shares its process with tests that may patch them with freezegun or a mock.
 """
 
 import sys
@@ -44,7 +44,7 @@ class Clock(Protocol):
     """A source of time, in seconds."""
 
     def monotonic_s(self) -> float:
-        """Return seconds since some fixed moment; never goes back."""
+        """Return seconds since some fixed moment; the value never decreases."""
         ...
 
     def unix_s(self) -> float:
@@ -83,9 +83,9 @@ class ManualClock:
 class MovableClock:
     """The clock of leases, automatic compaction, auth tokens and watch progress.
 
-    It also ends the 30 s in which a leader keeps its log after it has sent its backend.
-    Raft, request timeouts and database commits use the system clock. So a jump fails no
-    request, and a frozen server still commits.
+    It also times the 30 s for which a leader keeps its raft log after sending a
+    snapshot. Raft, request timeouts and database commits use the system clock. So
+    advancing this clock makes no request fail, and a frozen server still commits.
     """
 
     def __init__(self, *, is_frozen: bool) -> None:
@@ -94,7 +94,7 @@ class MovableClock:
         self.reset()
 
     def reset(self) -> None:
-        """Return to the system's date. Monotonic time never goes back."""
+        """Resynchronize `unix_s` with the system's date; `monotonic_s` is unchanged."""
         self._epoch_s = time() - self.monotonic_s()
 
     def advance(self, seconds: float) -> None:
@@ -109,7 +109,7 @@ class MovableClock:
 
 
 def to_seconds(seconds: object, name: str = "seconds") -> float:
-    """Return a duration; reject anything but a finite, non-negative one."""
+    """Convert a number or timedelta to seconds; it must be finite and at least 0."""
     if isinstance(seconds, timedelta):
         seconds = seconds.total_seconds()
     if not isinstance(seconds, Real):

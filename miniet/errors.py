@@ -1,8 +1,8 @@
 """The three families of errors; each component defines its errors in its `errors.py`.
 
-`RequestError`: the request was wrong or came too late, and the server's state did not
-change; the caller can react. `DataError`: a file on the disk is damaged or missing; the
-process stops and names the file. `InvariantError`: a bug in miniet.
+`RequestError`: the request was invalid or arrived too late, and the server's state did
+not change; the caller can react. `DataError`: a file on the disk is damaged or missing;
+the process stops and names the file. `InvariantError`: a bug in miniet.
 """
 
 from typing import Any

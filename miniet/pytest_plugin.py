@@ -29,11 +29,13 @@ import miniet
 
 # pytest rewrites the assertions in every module of a plugin's distribution. It would
 # ignore pip's bytecode, and compile the whole server again in each new environment.
-# There is no public way to undo that mark; without this attribute, it is only slower.
+# There is no public way to undo that mark; if pytest lacks this private attribute,
+# imports are only slower.
 for _hook in sys.meta_path:
     getattr(_hook, "_must_rewrite", set()).discard("miniet")
 
-# Imported now, so that no mock can unload it with the modules that it remembers.
+# Import this now, before any mock is active. Otherwise a mock could unload it, and with
+# it its record of the preloaded modules.
 from miniet.embedded.preload import preload_factories, restore_unloaded  # noqa: E402
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
@@ -99,7 +101,7 @@ def _check_pytest() -> None:
 def _check_override(
     fixture: str, dependency: str, value: object, kind: str, *attributes: str
 ) -> None:
-    """Fail if a project's unrelated fixture has replaced one that ours depends on.
+    """Fail if an unrelated fixture overrides a dependency of a miniet fixture.
 
     It checks attributes and not the type, because a deliberate override may be a proxy.
     """
@@ -210,7 +212,7 @@ def etcd_cluster_factory(
 def _prepare_factory(
     request: pytest.FixtureRequest,
 ) -> list[miniet.Server | miniet.Cluster]:
-    """Return the list of what a test's factories have started."""
+    """Return the list that records the servers and clusters of a test's factories."""
     _check_pytest()
     preload_factories()  # the test may call its factory under a mock
     stash: pytest.Stash = request.node.stash
@@ -218,7 +220,7 @@ def _prepare_factory(
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    restore_unloaded()  # or this test's own import of protobuf could crash
+    restore_unloaded()  # Without this, the test's own import of protobuf could crash.
     if not item.get_closest_marker("etcd_memory"):
         return
     _check_pytest()
@@ -244,7 +246,11 @@ def pytest_runtest_makereport(
 
 
 class _ShortErrors:
-    """Has a plain hook, because a wrapper runs before a `TestCase`'s error is known."""
+    """A plugin that shortens the tracebacks and messages of test failures.
+
+    It uses a plain hook, because a hook wrapper runs before the error of a
+    `unittest.TestCase` is known.
+    """
 
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
@@ -255,7 +261,10 @@ class _ShortErrors:
 
 
 def _shorten(error: BaseException) -> None:
-    """Shorten an error, and those that it chains or groups."""
+    """Shorten the traceback and message of an error and its nested errors.
+
+    Nested errors are its cause, its context, and the members of an exception group.
+    """
     errors: list[BaseException | None] = [error]
     seen = set()
     for each in errors:
@@ -270,7 +279,7 @@ def _shorten(error: BaseException) -> None:
 def _hide_internals(error: BaseException) -> None:
     """End a traceback at the user's call, unless the error may be a bug in miniet.
 
-    `__tracebackhide__` cannot hide the standard library's frames between ours.
+    `__tracebackhide__` cannot hide the standard library's frames between miniet's.
     """
     entry, caller, modules, module = error.__traceback__, None, [], ""
     while entry:
@@ -278,7 +287,9 @@ def _hide_internals(error: BaseException) -> None:
         if module.startswith("miniet."):
             modules.append(module)
             if previous == "_pytest.fixtures" or (previous and not caller):
-                caller = entry  # our fixture, or a cleanup: the user has no frame
+                # In miniet's fixture or in a cleanup, the traceback has no frame of the
+                # user's code.
+                caller = entry
         elif module.partition(".")[0] not in sys.stdlib_module_names:
             caller, modules = entry, []
         entry = entry.tb_next
@@ -312,7 +323,7 @@ def _shorten_statistics(error: BaseException) -> None:
 
 
 def _dataclasses(kind: Any) -> Iterator[Any]:
-    """Yield a dataclass, and those among the types of its fields at any depth."""
+    """Yield a dataclass, and recursively the dataclass types of its fields."""
     if is_dataclass(kind):
         yield kind
         for each in fields(kind):
@@ -327,7 +338,10 @@ def _fixture_values(item: pytest.Item) -> list[object]:
 
 
 def _unsupported(error: BaseException) -> str:
-    """Return what a real etcd lacks, if that is the only cause of an error."""
+    """Return the skip reason if an error only means that a real etcd lacks a feature.
+
+    Return an empty string for any other error.
+    """
     if isinstance(error, BaseExceptionGroup):
         reasons = [*map(_unsupported, error.exceptions)]
         return reasons[0] if all(reasons) else ""

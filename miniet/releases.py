@@ -3,12 +3,12 @@
     release = release_of("3.5.14")
     release.catch_up_flag          "experimental-snapshot-catchup-entries"
 
-Many changes came with patch releases, so every patch release has its own record.
-`_CHANGES` lists which patch releases brought each change. Other code reads a field of
-the record, such as `tells_space_in_use`, instead of comparing versions.
+Many changes were made in patch releases, so every patch release has its own record.
+`_CHANGES` lists which patch releases introduced each change. Other code reads a field
+of the record, such as `tells_space_in_use`, instead of comparing versions.
 
-`Truncation` is the one statement of when the raft log in memory is truncated. With the
-default flags:
+`Truncation` is the single definition of when the raft log in memory is truncated. With
+the default flags:
 
     release         log in memory is truncated      entries kept, at rest
     3.3 to 3.5      with each snapshot on disk      5,000 to 105,000
@@ -27,8 +27,10 @@ from functools import cache
 from typing import Any, Literal
 
 CATCHUP_ENTRIES = 5_000
-"""Entries that a cut leaves in the log for slow followers: the default of all releases,
-and a fixed number in releases without a flag for it."""
+"""Entries that a truncation leaves in the raft log for slow followers.
+
+This is the default of all releases, and is fixed in releases without a flag for it.
+"""
 SNAPSHOT_HOLD_S = 30
 """After it has sent a snapshot, a leader does not truncate its log for this long, so
 that the follower can continue from the snapshot (`releaseDelayAfterSnapshot`)."""
@@ -44,18 +46,17 @@ MAX_TXN_OPS = 128
 """Default of --max-txn-ops in all releases."""
 
 DEFAULT_RELEASE = "3.6"
-"""The release that miniet answers as unless it is told another."""
+"""The release that miniet emulates by default."""
 ARTICLE_RELEASE = "3.4"
 """The default release of lab experiments: its raft log grows to 105,000 entries. Also
 assumed for captures and data directories that do not record their release."""
 NEWEST_RELEASE = "3.7"
 """The newest release in the tables of this module."""
 CURRENT = ("3.4", "3.5", "3.6", "3.7")
-"""Releases that people run today or will run soon; miniet can answer as each of them
-(`--emulate`)."""
+"""The releases in current or upcoming use, which miniet can emulate (`--emulate`)."""
 
 Caller = Literal["anyone", "user", "root"]
-"""Who may make a call while authentication is on; `anyone` needs no token."""
+"""The privilege that a call requires while auth is on; `anyone` needs no token."""
 
 _PATCHES = {3: 27, 4: 23, 5: 33, 6: 14, 7: 1}
 """The patch release to use if only a minor release is named: `3.5` means 3.5.33."""
@@ -120,8 +121,10 @@ _FLAGS: Mapping[tuple[int, int], str] = {
         warning-unary-request-duration watch-progress-notify-interval
     """,
 }
-"""Flags that not all current releases have: the first and the last minor release with
-them. Seen by giving each flag to each program."""
+"""Flags that not all current releases have, by (first, last) minor release with them.
+
+The table was determined by passing each flag to each etcd binary.
+"""
 
 _FLAG_MINORS = {
     name: range(first, last + 1)
@@ -144,7 +147,7 @@ _METRIC_MINORS = {
     "etcd_network_known_peers": range(6, 99),
     "etcd_server_feature_enabled": range(6, 99),
 }
-"""Metrics that miniet has and some releases do not: the minor releases with them."""
+"""Maps each metric that only some releases have to the minor releases that have it."""
 
 _GATE_OF_FLAG = {
     "initial-corrupt-check": "InitialCorruptCheck",
@@ -154,7 +157,8 @@ _GATE_OF_FLAG = {
     "txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
     "stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
 }
-"""Flags of 3.5 that became feature gates, without `experimental-`."""
+"""Maps 3.5's flags (without `experimental-`) to the feature gates that replaced
+them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,17 +167,19 @@ class LogPosition:
 
     applied_index: int = 0
     snapshot_index: int = 0
-    """The newest snapshot, on disk or in memory only."""
+    """Index of the newest snapshot, whether on disk or only in memory."""
     disk_index: int = 0
-    """The newest snapshot on disk."""
+    """Index of the newest snapshot on disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class Truncation:
-    """When a member takes a raft snapshot, and which entries it then drops from memory.
+    """The rule for when a member takes a raft snapshot and truncates its log in memory.
 
-    A snapshot is due when more entries than a count were applied since the last one. A
-    member checks that once per batch, so under load a snapshot comes later than here.
+    A snapshot is triggered when the entries applied since the last one exceed
+    `snapshot_count` (on disk) or `memory_snapshot_count` (in memory). A member checks
+    that once per batch, so under load it takes a snapshot later than this class
+    computes.
 
     Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
     server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog, compactRaftLog).
@@ -181,7 +187,7 @@ class Truncation:
 
     snapshot_count: int
     memory_snapshot_count: int
-    """0 if every snapshot is written to disk."""
+    """Entries between two snapshots in memory; 0 if every snapshot is on disk."""
     catchup_entries: int
 
     @property
@@ -191,20 +197,20 @@ class Truncation:
 
     @property
     def longest(self) -> int:
-        """The most entries that stay in memory until the next write."""
+        """The maximum number of entries in memory between two writes."""
         return self.catchup_entries + self.interval - 1
 
     def due_on_disk(self, disk_index: int) -> int:
-        """Return the index at which the next snapshot on disk is due."""
+        """Return the index that triggers the next snapshot on disk."""
         return disk_index + self.snapshot_count + 1
 
     def due_in_memory(self, snapshot_index: int) -> int | None:
-        """Return the index at which a snapshot in memory is due; None for never."""
+        """Return the index that triggers the next snapshot in memory, or None."""
         count = self.memory_snapshot_count
         return snapshot_index + count + 1 if count else None
 
     def first_kept(self, snapshot_index: int) -> int:
-        """Return the first entry that a snapshot keeps; entry 1 is always dropped."""
+        """Return the first index kept after a snapshot; entry 1 is always dropped."""
         return max(snapshot_index - self.catchup_entries, 1) + 1
 
     def next_snapshot(self, at: LogPosition) -> int:
@@ -242,14 +248,19 @@ class Release:
     snapshot_count: int = 100_000
     """Default of `--snapshot-count`: entries between two snapshots on disk."""
     memory_snapshot_count: int = 0
-    """Entries between two cuts of the log in memory; 0: it is cut only when a snapshot
-    is written to the disk."""
+    """Entries between two truncations of the raft log in memory.
+
+    0 means that the log is truncated only when a snapshot is written to disk.
+    """
     catch_up_flag: str = ""
-    """The flag that sets how many entries a cut leaves, without dashes; empty: none."""
+    """The flag for the number of entries that a truncation keeps; empty if none.
+
+    The name has no leading dashes.
+    """
     old_catch_up_flag: str = ""
-    """Old name of `catch_up_flag` that still works, with a warning; empty: none."""
+    """Deprecated name of `catch_up_flag`, accepted with a warning; empty if none."""
     feature_gates: tuple[tuple[str, str, bool], ...] = ()
-    """Gates of `--feature-gates`: name, stage as in metrics, default."""
+    """(name, stage as shown in metrics, default) of each gate of `--feature-gates`."""
     pre_vote: bool = False
     """Default of `--pre-vote`."""
 
@@ -257,23 +268,36 @@ class Release:
     """Keys deleted exactly at the revision of a compaction stay in the index until the
     next compaction, so that watchers from that revision see the deletion."""
     names_corrupt_member: bool = False
-    """A CORRUPT alarm is for the member with the wrong data; before, for member 0."""
+    """A CORRUPT alarm names the member with the wrong data. Earlier releases name
+    member 0."""
     keeps_compaction_hashes: bool = False
-    """HashKV also answers for the revisions of the last ten compactions: with the hash
-    of the history just before its records were deleted."""
+    """HashKV also works for the revisions of the last ten compactions.
+
+    It returns the hash of the history just before the compaction deleted its records.
+    """
     checks_txn_in_order: bool = False
-    """The first operation of a txn that fails its check names the error. Before, all
-    puts are checked first, then all ranges."""
+    """A txn fails with the error of its first invalid operation.
+
+    Earlier releases check all puts first, then all ranges.
+    """
     checks_lease_of_put_first: bool = False
-    """A put in a txn looks for its lease before the key whose value it keeps."""
+    """A put in a txn checks that its lease exists before it checks for its key.
+
+    The key must exist if the put keeps the key's current value.
+    """
     counts_nested_puts: bool = False
-    """Puts in nested txns count for the space quota."""
+    """Puts in nested txns count toward the space quota."""
     drops_early_progress_requests: bool = False
-    """A progress request gets no answer if a watcher of the stream still has events to
-    come, or waits for a future revision. Before, every request is answered."""
+    """A progress request gets no response while the stream has an unsynced watcher.
+
+    That is a watcher that has undelivered events or waits for a future revision.
+    Earlier releases respond to every progress request.
+    """
     refuses_negative_watches: bool = False
-    """A watcher that starts at a negative revision is not created. Before, it is
-    created, then canceled as compacted."""
+    """A watch that starts at a negative revision is rejected.
+
+    Earlier releases create the watcher, then cancel it as compacted.
+    """
 
     logs_plaintext_passwords: bool = True
     """Raft entries carry new passwords in plaintext, and each member hashes them.
@@ -286,81 +310,96 @@ class Release:
     """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
     status_caller: Caller = "anyone"
     list_caller: Caller = "anyone"
-    """Who may list the members and the alarms."""
+    """The privilege required to list the members and the alarms."""
     leadership_caller: Caller = "anyone"
-    """Who may call MoveLeader and Downgrade."""
+    """The privilege required to call MoveLeader and Downgrade."""
     guards_compaction_and_alarms: bool = False
     """Only root may compact, and raise or clear an alarm."""
     guards_leases: bool = False
-    """Each lease call needs a user; renewing and listing leases also needs permissions
-    for their keys."""
+    """Every lease call requires an authenticated user.
+
+    Renewing and listing leases also requires permissions for their keys.
+    """
     guards_lease_keys: bool = False
     """LeaseTimeToLive lists a lease's keys only for a user who may read them."""
     ignores_token_of_login: bool = False
     """Authenticate succeeds even if the call carries an invalid token."""
 
     has_learners: bool = False
-    """A member can join without a vote; 3.3 would give it one."""
+    """A member can join as a non-voting learner; 3.3 would add it as a voter."""
     tells_space_in_use: bool = False
     """Status has `dbSizeInUse` and `raftAppliedIndex`."""
     reads_v2_facts: bool = True
-    """A request to the v2 store in the log is applied; later, it causes a panic."""
+    """Raft entries with v2 store requests are applied. Later releases panic on them."""
     writes_v2_facts: bool = True
-    """Members' names and the cluster version enter the log as requests to the v2 store;
-    later, as internal requests, which 3.4 cannot read."""
+    """Member names and the cluster version are proposed as v2 store requests.
+
+    Later releases propose them as internal requests, which 3.4 cannot read.
+    """
     lowers_cluster_version: bool = False
     """The leader lowers the cluster version if a member is one minor release older."""
     adds_members_with_quorum: bool = False
     """MemberAdd needs only as many connected voters as the quorum after the addition.
-    Before, it needs all of them."""
+    Earlier releases need all voters to be connected.
+    """
     sends_snapshots_of_learners: bool = False
-    """A learner answers Snapshot."""
+    """A learner serves the Snapshot call."""
     has_storage_version: bool = False
-    """The backend, `/version`, Status and Snapshot have the version of the storage.
-    Status has the quota and `downgradeInfo`, too, and HashKV `hash_revision`."""
+    """The backend, `/version`, Status and Snapshot include the storage version.
+
+    Status also has the quota and `downgradeInfo`, and HashKV has `hash_revision`.
+    """
     has_downgrade: bool = False
-    """Maintenance has the method Downgrade."""
+    """The Maintenance service has the Downgrade method."""
     has_auth_status: bool = False
-    """Auth has the method AuthStatus."""
+    """The Auth service has the AuthStatus method."""
     stalls_after_snapshot: bool = False
     """A member that catches up on many entries from a snapshot may not finish its
     startup until another entry is committed."""
     auth_status_needs_root: bool = True
-    """Only root may call AuthStatus while authentication is on; later, everybody."""
+    """Only root may call AuthStatus while auth is on. Later releases allow anyone."""
     maps_errors_of_file_calls: bool = False
-    """Hash, HashKV, Defragment and Snapshot refuse users as other calls do. Before,
-    they answer with the code Unknown and the texts of etcd's auth store."""
+    """Hash, HashKV, Defragment and Snapshot return the usual auth errors.
+
+    Earlier releases return the code Unknown with the raw message of etcd's auth store.
+    """
     refuses_elsewhere_for_good: bool = False
-    """Calls that a learner or an old cluster does not answer end with the code
-    FailedPrecondition. Before, with Unavailable, on which clients retry."""
+    """Calls that a learner or an old cluster cannot serve fail with FailedPrecondition.
+
+    Earlier releases return Unavailable, which makes clients retry.
+    """
     cancels_any_downgrade: bool = False
     """Downgrade CANCEL succeeds even if no downgrade is enabled."""
     reads_members_linearizably: bool = False
-    """MemberList obeys its field `linearizable`."""
+    """MemberList honors the request's `linearizable` field."""
     stores_raft_state: bool = False
-    """The backend has the term of the last applied entry, and the members as raft has
-    them."""
+    """The backend stores the term of the last applied entry, and raft's conf state."""
     alarm_answers_have_header: bool = False
-    """The answer to an Alarm call has a header."""
+    """The response to an Alarm call has a header."""
     alarm_texts_end_in_blank: bool = True
-    """Each alarm in the errors of Status ends in a blank."""
+    """Each alarm in the `errors` of a Status response ends in a space."""
     health_has_reason: bool = False
-    """`/health` says why the member is not healthy, and its read may take as long as
-    any request, not just a second."""
+    """`/health` reports why the member is unhealthy.
+
+    Its read also has the normal request timeout, instead of one second.
+    """
     health_commits_v2_entry: bool = True
     """`/health` commits a v2 `QGET`, and 3.6 panics when it replays that entry."""
     has_probes: bool = False
-    """There are `/livez` and `/readyz`."""
+    """The server has the `/livez` and `/readyz` endpoints."""
     names_sockets_freely: bool = False
-    """A `unix://` URL for clients may name any file. Before, it needs a port as other
-    URLs do: `unix://etcd:0` is the file `etcd:0`."""
+    """A client `unix://` URL may name any file.
+
+    Earlier releases require a port, as in other URLs: `unix://etcd:0` is the file
+    `etcd:0`.
+    """
     advertises_sockets: bool = False
-    """Such a URL without a port may be advertised, too."""
+    """A `unix://` URL without a port may also be advertised."""
     logs_json: bool = False
     """Log lines are JSON objects, as the library zap writes them."""
 
     go: str = "1.12"
-    """Go version of the official binaries, or the first version that behaves alike."""
+    """Go version of the official binaries, or the first with the same behavior."""
     entry_slot_bytes: int = 72
     """Size of an entry in the array of the raft log: the whole `raftpb.Entry`, or from
     3.7 on a pointer to it."""
@@ -386,9 +425,9 @@ class Release:
     """Whether a connection frees its write buffer of 64 KiB after each flush, as
     gRPC-Go does from 1.80 on."""
     program_bytes: int = 19_700 * 1024
-    """Resident pages of the program in an empty server."""
+    """RSS of the etcd executable's pages in an empty server."""
     file_step_bytes: int = 0
-    """How far bbolt from 1.3.7 on lets the file grow beyond its last page."""
+    """Bytes by which bbolt, from 1.3.7 on, grows the file beyond its last page."""
     remembers_file_length: bool = False
     """Whether bbolt knows the length of a file that it has opened, as from 1.4 on. If
     not, the first new page extends the file by a step, even if the page would fit."""
@@ -399,25 +438,34 @@ class Release:
     leaks_watch_goroutines: bool = True
     """Whether a goroutine can outlive the watch stream that it served."""
     reads_values_for_keys: bool = True
-    """Whether a range that returns only keys reads the values, too. If not, its pairs
-    have no lease, because the index does not have it."""
+    """Whether a keys-only range also reads the values.
+
+    If not, the returned key-value pairs have no lease, because the index does not store
+    it.
+    """
     streams_ranges: bool = False
-    """Whether it has `KV.RangeStream`, which answers a range in parts of about
-    --max-request-bytes."""
+    """Whether the server has `KV.RangeStream`.
+
+    That call returns a range in parts of about --max-request-bytes.
+    """
     has_default_mode_in_file: bool = False
     """Whether `auto-compaction-mode` is `periodic` if a config file omits it. If not,
     etcd ignores a retention that is a number, and exits on one that is a duration."""
     reads_protojson: bool = False
-    """Whether the JSON gateway reads base64 as Go's `protojson` does: also URL-safe or
-    without padding, but with line breaks only at some lengths. Before, it reads only
-    the standard form, with any line breaks."""
+    """Whether the JSON gateway decodes base64 as Go's `protojson` does.
+
+    `protojson` also accepts URL-safe and unpadded base64, but line breaks only at some
+    lengths. Earlier releases accept only the standard form, with any line breaks.
+    """
     limits_range_in_key_order: bool = False
-    """Whether a range that asks for ascending keys reads only up to its limit. If not,
-    any sort order makes it read all values first."""
+    """Whether a range sorted by ascending key reads only up to its limit.
+
+    If not, a range with any sort order reads all values first.
+    """
 
     @property
     def is_known(self) -> bool:
-        """Whether this module knows its minor release."""
+        """Whether this module's tables cover the minor release."""
         return self.minor in _PATCHES
 
     @property
@@ -437,7 +485,7 @@ class Release:
 
     @property
     def apply_rules(self) -> tuple[bool, ...]:
-        """The rules in which members must agree to apply every entry alike."""
+        """The rules that members must share to apply every entry identically."""
         return (
             self.validates_permission_ranges,
             self.authorizes_nested_txns,
@@ -446,7 +494,7 @@ class Release:
 
     @property
     def previous_cluster_version(self) -> str:
-        """Version to which such a cluster can be downgraded."""
+        """The cluster version to which a cluster of this release can downgrade."""
         return f"3.{self.minor - 1}.0"
 
     @property
@@ -457,7 +505,10 @@ class Release:
     def truncation(
         self, snapshot_count: int | None = None, catchup_entries: int | None = None
     ) -> Truncation:
-        """Return the rule of the raft log under these flags; None is the default."""
+        """Return the raft log's truncation rule for these flag values.
+
+        A value of None selects the release's default.
+        """
         return Truncation(
             self.snapshot_count if snapshot_count is None else snapshot_count,
             self.memory_snapshot_count,
@@ -465,20 +516,21 @@ class Release:
         )
 
     def has_flag(self, name: str) -> bool:
-        """Say whether this release knows a flag of etcd, given without dashes.
+        """Return whether this release has an etcd flag, given without dashes.
 
-        Names that no release knows count as known.
+        Returns True for any name that the table does not list, even if no release has
+        it.
         """
         minors = _FLAG_MINORS.get(name)
         return minors is None or self.minor in minors
 
     def has_metric(self, name: str) -> bool:
-        """Say whether this release has a metric of miniet's."""
+        """Return whether this release has one of the metrics that miniet exports."""
         minors = _METRIC_MINORS.get(name)
         return minors is None or self.minor in minors
 
     def successor_of(self, name: str) -> str:
-        """Return what replaces an `experimental-` flag in this release, or nothing."""
+        """Return the replacement of an `experimental-` flag; empty if none."""
         plain = name.removeprefix("experimental-")
         if plain == name:
             return ""
@@ -498,7 +550,7 @@ class _Change:
     fields: Mapping[str, Any]
 
     def is_in(self, minor: int, patch: int) -> bool:
-        """Tell whether release 3.`minor`.`patch` has this change."""
+        """Return whether release 3.`minor`.`patch` has this change."""
         first = self.first_patches.get(minor)
         if first is not None:
             return patch >= first
@@ -552,7 +604,7 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
-    # 3.4.23 is the last patch that is known to lack this.
+    # 3.4.23 is the last patch release that is known to lack this change.
     _Change({4: 24, 5: 0}, {"ignores_token_of_login": True}),
     _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),
     _Change(

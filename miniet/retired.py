@@ -1,7 +1,7 @@
-"""Released names that miniet no longer uses.
+"""Names from earlier releases that miniet no longer uses, kept for compatibility.
 
-`miniet.compat.deprecated` imports them on first use. They need higher layers, so they
-are not in that folder.
+`miniet.compat.deprecated` imports them on first use. They import higher layers, so they
+cannot be in `miniet.compat`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -85,7 +85,7 @@ class UnsupportedConfigurationError(RequestError):
 class PartOf(StrEnum):
     """A part of the resident memory; the value is its name in the legend.
 
-    The parts are in the order of the stack, from the bottom to the top.
+    The parts are in the order of the stacked plot, from the bottom to the top.
     """
 
     BASELINE = "before the first request"
@@ -102,7 +102,7 @@ def split(capture: Capture) -> Mapping[PartOf, int]:
     """Split RSS into known parts and the rest; no part is negative.
 
     The known parts may add up to more than RSS, because some pages are swapped or were
-    never touched. Then the last parts are made smaller.
+    never touched. In that case, the last parts are reduced.
     """
     process = capture.process
     if process is None:
@@ -140,13 +140,13 @@ def figures(run: Run) -> list[Figure]:
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """One row: a part of the resident memory."""
+    """One row of the result of `accounts`: a part of the resident memory."""
 
     name: str
     bytes: int
     """Only the unexplained row may be negative; `note` then has the reason."""
     note: str = ""
-    """What the row consists of."""
+    """A description of the memory in this row."""
 
 
 def accounts(capture: Capture) -> tuple[Account, ...]:

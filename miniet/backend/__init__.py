@@ -1,4 +1,4 @@
-"""The database: etcd's ten buckets in one LMDB file; etcd keeps them in bbolt.
+"""The database: etcd's ten buckets in one LMDB file, where etcd uses bbolt.
 
     mvcc, lease, ... ──put, append, delete──► BatchTx ──┐ one write transaction,
                      ◄──get, range─────────── BatchTx ◄─┤ open all the time
@@ -7,7 +7,8 @@
                                                         ▼         meta page, sync
     hash, snapshot ◄──get, range── ReadTx ◄──────── member/snap/db
 
-Start with `mapped_file`: the map, a put, a get, a commit, and what is resident.
+Start with `mapped_file`, which explains the memory map, a put, a get, a commit, and
+which pages are resident.
 
 Terms. *Bucket*: a named, ordered tree of key-value pairs; `miniet.common.schema` lists
 the buckets. *Uncommitted*: written into the open transaction, but not yet to the file.
@@ -23,8 +24,8 @@ Invariants.
   made before it was opened.
 - Only one `Backend` on the machine has the file open. It takes an exclusive lock on
   the file before it reads anything; `defragment` also locks the new file.
-- After a failed write or commit every call is rejected until the store is opened
-  again. The writes of the open transaction are lost.
+- After a failed write or commit, every call is rejected until the backend is reopened.
+  The writes of the open transaction are lost.
 - Damaged trees are never served: `open` first checks all page and node headers of the
   file (`pages`), because LMDB itself would crash or miss keys. The bytes of
   a value have no checksum, neither here nor in bbolt.

@@ -52,15 +52,16 @@ from miniet.mvcc.kv import KeyValue
 
 
 class Backend(DictLike[tuple[int, int], KeyValue]):
-    """The page store of one server.
+    """The database of one server: an LMDB file and its open write transaction.
 
-    Call every method from the thread that called `open`; only a `ReadTx` may be used
-    on another thread. The driver calls `step_commit`, which may commit on a thread, see
-    `commit_in_background`: the next call that needs the transaction waits for it.
+    Call every method from the thread that called `open`; only a `ReadTx` may be used on
+    another thread. The driver calls `step_commit`, which may commit on a background
+    thread (see `commit_in_background`). The next call that needs the transaction then
+    waits for that commit.
 
-    It reads like a sorted dict of the bucket `key`, from (main, sub) to a copy of the
-    `KeyValue`; a tombstone has only the key. A main revision alone will do if it has
-    only one record.
+    A backend can be read like a sorted dict of the bucket `key`, which maps the
+    revision (main, sub) to a copy of its `KeyValue`. A tombstone's `KeyValue` has only
+    the key. The main revision alone is enough as an index if it has only one record.
     """
 
     def __init__(
@@ -74,16 +75,17 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         map_spare_bytes: int = 1 << 30,
         on_commit: Callable[[float], None] | None = None,
     ) -> None:
-        """Keep the settings; `open` opens the file.
+        """Store the settings; `open` opens the file.
 
         Args:
             path: the file; its directory must exist.
-            quota_bytes: limit for `size_bytes`; 0 or less: no quota. It only decides
-                the size of the memory map: the caller refuses writes over the quota.
+            quota_bytes: limit for `size_bytes`; 0 or less means no quota. It only
+                determines the size of the memory map. The caller rejects writes over
+                the quota.
             batch_limit: number of operations after which `step_commit` commits.
             batch_interval_s: time after which `step_commit` commits.
             durable: whether a commit waits for the disk. If not, a power failure may
-                destroy the file; the end of the process does not.
+                destroy the file; a process crash does not.
             map_spare_bytes: address space reserved in addition to twice the quota.
             on_commit: called after each commit with its duration in seconds.
         """
@@ -95,7 +97,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._map_spare_bytes = map_spare_bytes
         self._on_commit = on_commit
         self.before_commit: Callable[[], None] | None = None
-        """Called before every commit that is not empty; may write more."""
+        """Called before every commit that is not empty; it may add writes to the
+        commit."""
 
         self._batch_tx = BatchTx(self._fail)
         self._batch_tx.refuse(self._closed_error)
@@ -106,11 +109,11 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._databases: dict[bytes, lmdb._Database] = {}
         self._txn: lmdb.Transaction[memoryview] | None = None
         self._committer = Committer(in_background=False)
-        # A set, because other threads remove from it, which is atomic for a set.
+        # A set, because other threads remove entries and `set.discard` is atomic.
         self._open_read_txs: set[ReadTx] = set()
-        # Why the store refuses every call; None while it works.
+        # The failure that makes every call raise an error; None if there is none.
         self._failure: str | None = None
-        # Time on the caller's clock from which the next `step_commit` commits.
+        # When the next periodic commit is scheduled, on the clock of `step_commit`.
         self._commit_due_s = float("-inf")
 
         self._commit_count = 0
@@ -172,7 +175,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
             elif self._durable:
                 self._create()
             if self._durable:
-                # A server that was killed may not have synced the file's name.
+                # A server that was killed may not have synced the directory entry.
                 sync_directory(self._path.parent)
             self._open_environment()
         except BaseException:
@@ -182,8 +185,9 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
     def _create(self) -> None:
         """Replace the empty file, which only holds the lock, by one with all buckets.
 
-        LMDB does not sync a new file's first pages before it writes more. In place, a
-        power loss could leave a file that is neither empty nor valid.
+        LMDB does not sync a new file's first pages before it writes more. If the
+        buckets were created in place, a power loss could leave a file that is neither
+        empty nor valid.
         """
         assert self._fd is not None
         with copy_beside(self._path) as new:
@@ -201,7 +205,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         """Commit and close; a second call does nothing.
 
         Args:
-            commit: False: discard all uncommitted writes.
+            commit: if False, discard all uncommitted writes.
         Raises:
             BackendBusyError: a read transaction is open; nothing was closed. Another
                 thread may still use its views, which point into the memory map.
@@ -211,8 +215,9 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._require_no_read_tx("cannot close the database")
         try:
             if commit and self._failure is None:
-                # `commit` skips the hook without writes, but a restart must not
-                # replay an applied login.
+                # `commit` skips `before_commit` if nothing was written. Call it here so
+                # that the consistent index is saved: a restart must not replay an
+                # applied login.
                 if self.before_commit and not self._batch_tx.operation_count:
                     self.before_commit()
                 self.commit()
@@ -254,7 +259,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         if self._env is not None:
             if self._txn is not None:
                 self._committer.abort(self._txn)
-            # Otherwise the last read transaction closes it, by dropping its reference.
+            # If read transactions are open, the environment closes when the last of
+            # them drops its reference.
             if not self._open_read_txs:
                 self._env.close()
             reader_table(self._path).unlink(missing_ok=True)
@@ -275,7 +281,10 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
 
     @property
     def batch_tx(self) -> BatchTx:
-        """The write transaction, the same across commits; its reads return views."""
+        """The write transaction, one object across commits.
+
+        Reads return memoryviews.
+        """
         return self._batch_tx
 
     def read_tx(self) -> ReadTx:
@@ -318,7 +327,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._committer.start(txn, self._env)
 
     def _finish_commit(self) -> None:
-        """Wait for the running commit, if there is one, and use the next transaction.
+        """Wait for the running commit, if any, and switch to the next transaction.
 
         Raises:
             DataError: the write failed; see `BackendFailedError`.
@@ -337,7 +346,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
             self._on_commit(took_s)
 
     def commit_in_background(self) -> None:
-        """Let `step_commit` commit on a thread, from now on and until `close`."""
+        """Make `step_commit` commit on a background thread until `close`."""
         self.commit()
         assert self._txn is not None
         self._committer.abort(self._txn)
@@ -345,14 +354,16 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._begin()
 
     def step_commit(self, now_s: float) -> bool:
-        """Commit at `batch_interval_s`, `batch_limit` or `Committer.is_due`.
+        """Commit if the batch is old enough or large enough.
 
-        Do nothing while a commit runs in the background.
+        The triggers are `batch_interval_s`, `batch_limit` and `Committer.is_due`. Does
+        nothing while a commit runs in the background.
 
         Args:
             now_s: time of a monotonic clock.
+
         Returns:
-            whether it committed, or began to.
+            whether a commit was made or started.
         """
         if self._committer.is_busy:
             return False
@@ -408,7 +419,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
 
     @property
     def path(self) -> Path:
-        """The file."""
+        """The path of the database file."""
         return self._path
 
     @property
@@ -421,23 +432,23 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._require_usable()
 
     def record_count(self, bucket: bytes) -> int:
-        """Return the number of pairs in a bucket, with uncommitted changes."""
+        """Count a bucket's key-value pairs, including uncommitted changes."""
         self._require_usable()
         assert self._txn is not None
         count: int = self._txn.stat(self._databases[bucket])["entries"]
         return count
 
     def extents(self, bucket: bytes) -> Extents:
-        """Return a reader of a bucket's committed values that maps no pages."""
+        """Return a reader of a bucket's committed values that bypasses the map."""
         if self._fd is None:
             raise self._closed_error()
         return Extents(self._fd, str(self._path), bucket)
 
     def forget_reads(self) -> None:
-        """Start counting `read_bytes_total` from 0.
+        """Reset `read_bytes_total` to 0.
 
-        The server calls this after it has restored its state. Those reads must not
-        count: it has preloaded the whole file anyway.
+        The server calls this after it has restored its state. The reads of the restore
+        must not count, because the server has preloaded the whole file anyway.
         """
         self._read_bytes_before = self._batch_tx.read_bytes
 
@@ -472,13 +483,16 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         Raises:
             BackendBusyError: a read transaction is open; nothing was changed.
             DefragmentError: the copy failed; the old file stays in use.
-        Cost: reads and writes all pairs, 1.6 us for a pair of 300 bytes, and blocks
-            all other calls. The old and the new file need disk space together.
+        Cost: copies all key-value pairs, at 1.6 us for one of 300 bytes, and blocks all
+        other calls. The disk must hold both the old and the new file.
         """
         finish(self.defragment_steps())
 
     def defragment_steps(self) -> Steps[None]:
-        """Run `defragment` in steps; between them, only read, and by `batch_tx`."""
+        """Defragment like `defragment`, but yield so that other work can run.
+
+        Between the steps, the caller may only read, and only through `batch_tx`.
+        """
         self._require_usable()
         self._require_no_read_tx("cannot defragment the database")
         self.commit()
@@ -493,7 +507,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self.reclaimed_bytes_total += before_bytes - self._size_bytes
 
     def replace(self, path: Path) -> None:
-        """Discard all data and use the file at `path`, which gets this file's name.
+        """Discard all data: rename the file at `path` over the database and use it.
 
         Open read transactions keep reading the old file, which stays mapped and keeps
         its disk space until the last of them is closed.
@@ -511,7 +525,10 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._switch_to(fd)
 
     def _switch_to(self, fd: int) -> None:
-        """Open the file that the path names now; the old file is still mapped."""
+        """Switch to the new database file, given its locked descriptor `fd`.
+
+        The new file is already at the backend's path, but the old one is still mapped.
+        """
         try:
             self._close_environment()
             if self._fd is not None:
@@ -544,7 +561,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
             self._release()
             raise
 
-    # Refusals and failures
+    # Rejected calls and failures
 
     def _require_usable(self) -> lmdb.Environment:
         self._finish_commit()
@@ -559,7 +576,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
             raise BackendBusyError(message, len(self._open_read_txs))
 
     def _fail(self, error: lmdb.Error) -> DataError:
-        """Refuse every further call; return the error to raise."""
+        """Reject all further calls, and return the error to raise."""
         translated = self._translate(error)
         self._failure = str(error)
         if isinstance(translated, BackendFailedError):

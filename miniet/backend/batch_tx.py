@@ -13,10 +13,10 @@ from miniet.common.schema import KEY_BYTES_MAX
 from miniet.errors import InvariantError, MinietError
 
 _KEPT_BYTES_MAX: Final = 16 << 20
-"""After this many bytes appended during a commit, the next `append` waits for it."""
+"""Once this many bytes were appended during a commit, `append` waits for the commit."""
 
 _BULK_COUNT: Final = 64
-"""From this many pairs on, `append_all` writes them in one call to LMDB."""
+"""`append_all` writes this many key-value pairs or more in a single LMDB call."""
 
 
 class BatchTx(Reader):
@@ -25,15 +25,15 @@ class BatchTx(Reader):
     The object stays the same across commits: the backend binds it to each new LMDB
     transaction. It counts the written bytes.
 
-    While a commit runs, there is no transaction. `append` does not wait for the next
-    one: its pairs are kept here until then. Every other call waits.
+    While a commit runs, there is no transaction. `append` buffers its key-value pairs
+    until the next transaction begins. Every other call waits for the commit.
     """
 
     __slots__ = ("_kept", "operation_count", "put_bytes")
 
     def __init__(self, on_error: ErrorHandler) -> None:
         super().__init__(on_error)
-        # (bucket, key, value) of the pairs appended during a commit; else None.
+        # The (bucket, key, value) tuples appended during a commit; None at other times.
         self._kept: list[tuple[bytes, bytes, bytes]] | None = None
         self.operation_count = 0
         """Puts and deletes since the last commit, including deletes of missing keys."""
@@ -45,7 +45,7 @@ class BatchTx(Reader):
         txn: "lmdb.Transaction[memoryview]",
         databases: Mapping[bytes, lmdb._Database],
     ) -> None:
-        """Continue with a new transaction; write the pairs kept for it."""
+        """Switch to a new transaction, and write the buffered appends to it."""
         self._buckets = Buckets(txn, databases)
         self.operation_count = 0
         self.put_bytes = 0
@@ -54,16 +54,18 @@ class BatchTx(Reader):
             self.append(*pair)
 
     def refuse(self, make_error: Callable[[], MinietError]) -> None:
-        """Let every call raise an error until the next `begin`."""
+        """Make every call raise `make_error()` until the next `begin`."""
         self._refuse(make_error)
         self._kept = None
         self.operation_count = 0
         self.put_bytes = 0
 
     def suspend(self, resume: Callable[[], None]) -> None:
-        """Let the next call wait: it calls `resume`, which calls `begin`, and goes on.
+        """Detach from the transaction while it is being committed.
 
-        `append` only waits if too much would have to be kept.
+        The next read or write first calls `resume`, which waits for the commit and
+        calls `begin`. `append` buffers its data instead, and waits only if the buffer
+        is full.
         """
         self._buckets, self._on_missing = None, resume
         self._kept = []
@@ -71,7 +73,7 @@ class BatchTx(Reader):
         self.put_bytes = 0
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write one pair.
+        """Write one key-value pair.
 
         Raises:
             KeySizeError: the key is empty or too long; nothing was written.
@@ -85,7 +87,7 @@ class BatchTx(Reader):
         self.put_bytes += len(key) + len(value)
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write one pair whose key sorts after every key of the bucket.
+        """Write one key-value pair whose key sorts after every key of the bucket.
 
         Appended pairs fill pages completely; `put` in random order leaves them half
         empty.
@@ -111,8 +113,8 @@ class BatchTx(Reader):
     def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
         """Append (key, value) pairs in ascending key order; see `append`.
 
-        A long list waits for a running commit. If it were kept, all batches of a large
-        delete would later be written in a single step.
+        With a long list, the call waits for a running commit. If long lists were
+        buffered, all batches of a large delete would later be written in a single step.
         """
         if len(pairs) < _BULK_COUNT:
             for key, value in pairs:
@@ -132,7 +134,7 @@ class BatchTx(Reader):
             )
 
     def delete(self, bucket: bytes, key: bytes) -> None:
-        """Remove one pair; do nothing if the key does not exist."""
+        """Remove one key-value pair; do nothing if the key does not exist."""
         buckets = self._buckets or self._wait()
         try:
             buckets.delete(bucket, key)

@@ -1,4 +1,4 @@
-"""Writes a snapshot of the store as a file of bbolt, the page store of etcd.
+"""Writes a snapshot of the backend in the format of bbolt, etcd's database.
 
 `etcdctl snapshot restore` reads this file, so miniet's data can move to a real etcd.
 
@@ -13,10 +13,10 @@
     (pos: from the start of the element to its key)
 
 The file is written from start to end, with one unfinished page per tree level in
-memory. Its first page already names the root page and the file size, so all pairs are
-read twice: the first pass writes nothing and only computes these two numbers, which
-depend on the sizes of the pairs alone. A value larger than a page continues in the
-pages after it.
+memory. Its first page already names the root page and the file size, so all key-value
+pairs are read twice. The first pass writes nothing and only computes these two numbers,
+which depend on the sizes of the pairs alone. A value larger than a page continues in
+the pages after it.
 
 Differences from etcd's files: no bucket is stored inline, there is no free list, and
 branch pages are filled to two thirds. bbolt rebalances the pages that it changes.
@@ -66,7 +66,7 @@ class BoltSnapshot:
     iterate more than once. The caller closes the transaction afterwards.
 
     Memory: one page per tree level, and two blobs. Cost: the constructor and each
-    iteration read all pairs.
+    iteration read all key-value pairs.
     """
 
     def __init__(self, read_tx: ReadTx) -> None:
@@ -128,7 +128,7 @@ class _Pages:
         self._waiting: deque[memoryview] = deque()
 
     def allocate(self, size_bytes: int) -> tuple[int, int]:
-        """Reserve pages for `size_bytes`; return the first, and how many follow it."""
+        """Reserve pages for `size_bytes`; return (first page, overflow page count)."""
         first = self.page_count
         count = -(-size_bytes // PAGE_SIZE_BYTES)
         self.page_count += count
@@ -146,7 +146,7 @@ class _Pages:
         self.waiting_bytes += size_bytes + len(padding)
 
     def take_blob(self) -> bytes:
-        """Remove and return the next 32 KiB, or all that is left."""
+        """Remove and return the next 32 KiB of the file, or less at its end."""
         missing_bytes = min(BLOB_SIZE_BYTES, self.waiting_bytes)
         self.waiting_bytes -= missing_bytes
         parts = []
@@ -161,7 +161,7 @@ class _Pages:
 
 
 class _Tree:
-    """Builds a B+tree from pairs in key order, from the leaves up."""
+    """Builds a B+tree from key-value pairs in key order, from the leaves up."""
 
     def __init__(self, pages: _Pages, flags: int) -> None:
         self._pages = pages
@@ -181,7 +181,7 @@ class _Tree:
 
     def finish(self) -> int:
         """Write the unfinished pages; return the number of the root page."""
-        # A tree without pairs is one empty leaf.
+        # An empty tree consists of one empty leaf.
         if self._pairs or not self._branches:
             self._end_leaf()
         height = 0
@@ -246,7 +246,7 @@ class _Branch:
     def __init__(self) -> None:
         # (first key below the child, page number of the child)
         self.children: list[tuple[bytes, int]] = []
-        # Bytes of all children but the last two.
+        # Bytes of the elements and keys of all children except the last two.
         self.size = 0
 
     def add(self, first_key: bytes, page: int) -> None:

@@ -1,12 +1,12 @@
-"""Replaces the bbolt file that an etcd left by a file of this store with its pairs.
+"""Converts etcd's bbolt file to an LMDB file with the same key-value pairs.
 
     member/snap/db          bbolt file ──► all pairs, in key order ──► db.tmp.*
     member/snap/db.bbolt    a second name for the bbolt file (hard link)
     member/snap/db          the new file, renamed over the first name
 
 The last step is one rename. So if the process is killed or the power fails, `db` is
-either still the bbolt file, and the next start begins again, or it is the new file.
-The bbolt file itself is never written to and never removed.
+either still the bbolt file, and the next startup repeats the import, or it is the new
+file. The bbolt file itself is never written to and never removed.
 """
 
 import os
@@ -36,13 +36,13 @@ from miniet.common.system import sync_file
 _MAP_SPARE_BYTES: Final = 1 << 30
 
 _BATCH_BYTES: Final = 4 << 20
-"""Size of the bbolt pages whose pairs are written in one transaction."""
+"""The key-value pairs of this many bytes of bbolt pages go into one transaction."""
 
 
 def is_bolt_file(path: Path) -> bool:
-    """Say whether `path` is a bbolt file; False if there is no file.
+    """Return whether `path` is a bbolt file; False if there is no file.
 
-    Cost: reads the two meta pages, whose checksums no other kind of file has.
+    Cost: reads the two meta pages. No other kind of file has valid checksums there.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -63,7 +63,8 @@ def import_bolt_file(
     """Replace the bbolt file at `path` by a file that `Backend` opens.
 
     Args:
-        changed: small buckets that get these pairs, not those of the bbolt file.
+        changed: new contents for small buckets, which replace their contents in the
+            bbolt file.
         sync: wait for the disk. If not, a power failure may destroy the new file; the
             bbolt file stays.
     Returns:
@@ -81,14 +82,15 @@ def import_bolt_file(
         remove_leftovers(path)
         with copy_beside(path) as copy:
             try:
-                # Values of half a page have a page of their own in the new file only.
+                # Twice the size, because a value of half a page takes a whole page in
+                # LMDB, unlike in bbolt.
                 map_bytes = 2 * os.fstat(fd).st_size + _MAP_SPARE_BYTES
                 write_file(copy, map_bytes, _buckets(fd, path, changed))
                 if sync:
                     _sync_file(copy)
                 kept = _keep(path)
                 if sync:
-                    # The second name must be on the disk before the first is reused.
+                    # The hard link must be durable before the rename replaces `path`.
                     sync_directory(path.parent)
                 copy.rename(path)
             except lmdb.BadValsizeError as error:
@@ -116,14 +118,14 @@ def _sync_file(path: Path) -> None:
 
 
 def _keep(path: Path) -> Path:
-    """Give the file a second name, beside the files that earlier imports kept."""
+    """Hard-link the bbolt file to a name that no earlier import has used."""
     for number in count(1):
         suffix = "" if number == 1 else f".{number}"
         kept = path.with_name(f"{path.name}.bbolt{suffix}")
         try:
             kept.hardlink_to(path)
         except FileExistsError:
-            # An import that was interrupted has already named this file.
+            # An interrupted import may already have linked the same file to this name.
             if not kept.samefile(path):
                 continue
         return kept
@@ -133,7 +135,10 @@ def _keep(path: Path) -> Path:
 def _buckets(
     fd: int, path: Path, changed: Mapping[bytes, Mapping[bytes, bytes]]
 ) -> Iterator[tuple[bytes, Iterable[list[Pair]]]]:
-    """Yield all buckets of this store with their pairs; a missing bucket is empty."""
+    """Yield each bucket of the backend with batches of its key-value pairs.
+
+    A bucket that the bbolt file lacks is empty.
+    """
     reader = _BoltReader(fd, path)
     found = dict(pair for batch in reader.batches(reader.state.root) for pair in batch)
     for bucket in BUCKETS:
@@ -149,8 +154,8 @@ def _buckets(
 class _BoltReader:
     """Reads a locked bbolt file in key order, and stops at the first damage.
 
-    `TreeFile` is for files that a server changes meanwhile: it reads backwards and
-    skips damaged pages.
+    `TreeFile`, in contrast, is for files that a running server may change. It reads
+    backwards and skips damaged pages.
     """
 
     def __init__(self, fd: int, path: Path) -> None:
@@ -160,7 +165,7 @@ class _BoltReader:
         self.state: FileState = self._format.read_state(fd, str(path))
 
     def bucket(self, record: bytes) -> Iterable[list[Pair]]:
-        """Return the pairs of the bucket that `record` describes, in batches."""
+        """Return a bucket's key-value pairs in batches, given its bucket record."""
         try:
             root = self._format.open_bucket(record)
         except ValueError as error:
@@ -168,7 +173,7 @@ class _BoltReader:
         return [root.pairs] if isinstance(root, Node) else self.batches(root)
 
     def batches(self, root: int) -> Iterator[list[Pair]]:
-        """Yield the pairs of the tree below page `root`: those of many leaves at once.
+        """Yield the key-value pairs below page `root`, in batches of many leaves.
 
         Memory: `_BATCH_BYTES` and the pages of one leaf.
         """

@@ -26,12 +26,14 @@ _FREE_LIST: Final = 0x10
 _META_END: Final = PAGE.size + META_FIELDS.size + CHECKSUM.size
 _TRANSACTION_ID_OFFSET: Final = PAGE.size + META_FIELDS.size - 8
 _PAGE_SIZES: Final = [1 << power for power in range(10, 17)]
-"""Possible offsets of the second meta page, for files whose first meta page is damaged:
-the page size of the system on which the file was created."""
+"""Page sizes to try as the offset of the second meta page if the first is damaged.
+
+A file has the page size of the system on which it was created.
+"""
 
 
 class BoltFormat:
-    """Files of etcd 3.3 to 3.7, and snapshots of all of them."""
+    """The bbolt format of the databases and snapshots of etcd 3.3 to 3.7."""
 
     name = "bbolt"
 
@@ -42,7 +44,8 @@ class BoltFormat:
         one of the two stays valid when the process is killed.
 
         Raises:
-            BackendDamagedError: both are invalid, or this is another kind of file.
+            BackendDamagedError: both meta pages are invalid, or this is another kind of
+                file.
         """
         first = _read_meta(fd, 0)
         sizes = [first.page_size_bytes] if first else _PAGE_SIZES
@@ -56,7 +59,7 @@ class BoltFormat:
         return max(valid, key=lambda state: state.transaction_id)
 
     def read_node(self, fd: int, number: int, state: FileState) -> Node:
-        """Read one page of a tree, and the pages in which its values continue.
+        """Read one page of a tree, with its overflow pages.
 
         Raises:
             ValueError: page `number` is not a valid page of a tree.
@@ -67,7 +70,7 @@ class BoltFormat:
         if own != number:
             raise ValueError(f"database page {number} has an invalid header")
         if overflow:
-            # The elements on the first page tell how many pages there must be.
+            # Check the overflow count against the elements on the first page.
             if _end(image) <= overflow * size:
                 raise ValueError(f"database page {number} has too many overflow pages")
             image += read_exactly(fd, overflow * size, (number + 1) * size)
@@ -76,7 +79,7 @@ class BoltFormat:
         return node
 
     def next_transaction_id(self, fd: int, state: FileState) -> int:
-        """Return the id in the meta page that the transaction after `state` writes."""
+        """Read the transaction id of the meta page that the next commit writes."""
         page = (state.transaction_id + 1) % 2
         offset = page * state.page_size_bytes + _TRANSACTION_ID_OFFSET
         return int.from_bytes(os.pread(fd, 8, offset), "little")
@@ -142,7 +145,7 @@ def _end(image: bytes) -> int:
 
 
 def _parse(image: bytes) -> Node:
-    """Split a page into its pairs or children.
+    """Parse a leaf page into key-value pairs, or a branch page into children.
 
     Raises:
         ValueError: the elements are not packed end to end, as bbolt packs them.
@@ -160,7 +163,7 @@ def _parse(image: bytes) -> Node:
     elements = struct.unpack_from(f"<{4 * count}I", image, PAGE.size)
     pairs = []
     start = PAGE.size
-    # No function calls in this loop, for speed: a file has millions of pairs.
+    # No function calls in this loop, for speed: a file has millions of records.
     for position, key_bytes, value_bytes in zip(
         elements[1::4], elements[2::4], elements[3::4], strict=True
     ):

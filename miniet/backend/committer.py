@@ -1,4 +1,4 @@
-"""`Committer`: begins and ends LMDB's write transactions, perhaps on a thread."""
+"""`Committer`: begins and ends LMDB's write transactions, optionally on a thread."""
 
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
@@ -11,7 +11,7 @@ from miniet.clock import monotonic
 
 _EARLY_BYTES: Final = 8 << 20
 _LARGE_BYTES: Final = 512 << 10
-"""Commit at once if the uncommitted writes have this size on average."""
+"""Commit immediately if the average uncommitted write has at least this size."""
 
 
 class Committer:
@@ -40,8 +40,9 @@ class Committer:
     def is_due(self, count: int, put_bytes: int) -> bool:
         """Whether the uncommitted writes are large enough to commit before the timer.
 
-        In the background, the disk can then work while the next large values arrive.
-        Small values are committed less often, because a commit blocks reads.
+        Only background commits start early, so that the disk can work while the next
+        large values arrive. Small values are committed less often, because a commit
+        blocks reads.
         """
         enough_bytes = min(count * _LARGE_BYTES, _EARLY_BYTES)
         return self.in_background and put_bytes >= enough_bytes
@@ -52,7 +53,7 @@ class Committer:
         return txn
 
     def start(self, txn: "lmdb.Transaction[memoryview]", env: lmdb.Environment) -> None:
-        """Start to commit `txn`, and to begin the next transaction after it."""
+        """Start committing `txn`; the next transaction begins right after it."""
         self._running = self._executor.submit(_commit, txn, env)
 
     def finish(self) -> "tuple[float, lmdb.Transaction[memoryview]] | None":
@@ -75,12 +76,12 @@ class Committer:
         self._executor.submit(txn.abort).result()
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the background thread."""
         self._executor.shutdown()
 
 
 class _Inline(Executor):
-    """Runs work at once, on the thread of the caller."""
+    """An executor that runs each call immediately, on the caller's thread."""
 
     def submit(
         self, work: Callable[..., Any], /, *args: Any, **kwargs: Any

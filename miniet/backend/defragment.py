@@ -1,4 +1,4 @@
-"""Replaces the store's file by a copy without free space."""
+"""Defragmentation: replaces the database file by a copy without free space."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -12,10 +12,10 @@ from miniet.common.schema import BUCKETS
 from miniet.common.steps import Steps, checkpoint, finish, step_bytes, step_items
 
 _BATCHES_PER_SYNC: Final = 16
-"""A single sync at the end would block the server for a long time."""
+"""Sync the copy this often, because one sync at the end would stall the server."""
 
 Batch = Iterable[tuple[bytes, bytes]] | Iterable[tuple[memoryview, memoryview]]
-"""Pairs that are written in one transaction, in ascending key order."""
+"""Key-value pairs that are written in one transaction, in ascending key order."""
 
 
 def replace_file_steps(
@@ -46,12 +46,12 @@ def _copy_steps(
     target: Path,
     sync: bool,
 ) -> Steps[None]:
-    """Copy the last committed pairs of all buckets into the new file `target`.
+    """Copy the committed key-value pairs of all buckets into the new file `target`.
 
-    This copies pair by pair. LMDB's own compacting copy leaves out free pages, but
+    They are copied individually. LMDB's own compacting copy leaves out free pages, but
     copies pages that are mostly empty, and a compaction of revisions leaves many of
-    them. With 70 of 100 MB deleted in random places, LMDB's copy had 62 MB and took
-    35 ms; this copy has 22 MB and takes 105 ms.
+    them. With 70 of 100 MB deleted in random places, LMDB's copy had 62 MB and took 35
+    ms; this copy has 22 MB and takes 105 ms.
 
     Args:
         databases: the buckets of `source`.
@@ -93,7 +93,7 @@ def write_file(
     Args:
         target: created by this call, but not synced.
         map_bytes: limit for the size of the file.
-        buckets: each with its pairs in ascending key order, in batches.
+        buckets: (name, batches of key-value pairs in ascending key order).
     Raises:
         lmdb.Error, OSError: the file is unfinished; the caller removes it.
     Memory: the pages of one batch.

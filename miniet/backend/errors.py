@@ -1,4 +1,4 @@
-"""Errors of the page store, and what the caller may do about each."""
+"""Errors of the backend, and what the caller can do about each."""
 
 import errno
 import os
@@ -42,13 +42,13 @@ class BackendBusyError(RequestError):
 
 
 class DefragmentError(RequestError):
-    """The compact copy could not be written; the store keeps using the old file.
+    """The compact copy could not be written; the backend keeps using the old file.
 
     Make room on the disk for both the old and the new file, then retry.
     """
 
     def __init__(self, path: str, reason: str) -> None:
-        # Go's wording, which etcd's clients see.
+        # Use Go's wording, because etcd's clients see this message.
         super().__init__(f"write {path}: {reason[:1].lower()}{reason[1:]}")
 
 
@@ -68,7 +68,7 @@ class BackendLockedError(DataError):
 
 
 class BackendDamagedError(DataError):
-    """The file is damaged, or not the file of a backend; it was not changed."""
+    """The file is damaged or is not a backend database; it was not changed."""
 
     def __init__(self, message: str, *, path: str, offset: int | None = None) -> None:
         super().__init__(
@@ -81,7 +81,7 @@ class BackendDamagedError(DataError):
 
 
 class NotADatabaseError(BackendDamagedError):
-    """The file is of another kind; nothing indicates damaged etcd data."""
+    """The file is not a database at all, so there is no sign of damaged etcd data."""
 
     def __init__(self, message: str, *, path: str) -> None:
         super().__init__(message, path=path)
@@ -89,10 +89,10 @@ class NotADatabaseError(BackendDamagedError):
 
 
 class BackendFullError(DataError):
-    """The memory map is full; the store refuses every call until it is reopened.
+    """The memory map is full; the backend rejects every call until it is reopened.
 
-    Committed data is safe, and the log holds the later writes. Reopen the store: the
-    size of the new map is computed from the quota and the size of the file.
+    Committed data is safe, and the WAL holds the later writes. Reopening computes a new
+    map size from the quota and the size of the file.
     """
 
     def __init__(self, path: str, map_size_bytes: int) -> None:
@@ -108,10 +108,10 @@ class BackendFullError(DataError):
 
 
 class BackendFailedError(DataError):
-    """A write or a sync failed; the store refuses every call until it is reopened.
+    """A write or sync failed; the backend rejects every call until it is reopened.
 
-    The last commit before the failure is complete, and the log holds the later writes:
-    once the disk works again, a restart loses nothing.
+    The last commit before the failure is complete, and the WAL holds the later writes.
+    Once the disk works again, a restart loses nothing.
     """
 
     def __init__(self, path: str, reason: str) -> None:
@@ -126,4 +126,4 @@ class BackendFailedError(DataError):
 
 
 class BackendClosedError(InvariantError):
-    """The store, or a read transaction, was used before `open` or after `close`."""
+    """The backend or a read transaction was used before `open` or after `close`."""

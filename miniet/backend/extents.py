@@ -22,7 +22,10 @@ from miniet.backend.pages import (
 
 
 class Extents:
-    """One bucket as of the last commit; valid until the next commit starts."""
+    """Locates the values of one bucket in the file, as of the last commit.
+
+    The object is valid until the next commit starts.
+    """
 
     def __init__(self, fd: int, path: str, bucket: bytes) -> None:
         meta = read_meta(fd, path)
@@ -40,7 +43,8 @@ class Extents:
             page = self._page(number)
             _, _, flags, lower, _ = PAGE.unpack_from(page)
             nodes = memoryview(page)[PAGE.size : lower].cast("H")
-            # The first key of a page may be empty; it stands for all smaller keys.
+            # Skip the page's first key in the search. It may be empty, and its node
+            # covers all keys below the second key.
             node = nodes[bisect_right(nodes, key, 1, key=partial(_key, page)) - 1]
             low, high, kind, key_bytes = NODE.unpack_from(page, node)
             if flags != LEAF:

@@ -1,4 +1,4 @@
-"""The store's file, its lock, and the other files beside it."""
+"""The database file, its lock, and the auxiliary files in its directory."""
 
 import errno
 import os
@@ -34,7 +34,7 @@ DAMAGE: Final = (
     lmdb.VersionMismatchError,
     lmdb.IncompatibleError,
 )
-"""What LMDB raises for a file that is damaged, or not its own."""
+"""The errors that LMDB raises for a file that is damaged or is not an LMDB file."""
 
 _LARGE_FILE_BYTES: Final = 64 << 20
 
@@ -48,7 +48,7 @@ def open_locked(path: Path, flags: int = 0) -> int:
     """Open the file and lock it for this process.
 
     Args:
-        flags: further flags of `os.open`.
+        flags: additional flags for `os.open`.
     Returns:
         a descriptor; the lock lasts until `close_locked`.
     Raises:
@@ -58,7 +58,8 @@ def open_locked(path: Path, flags: int = 0) -> int:
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o600)
     try:
         lock(fd, path)
-        # Another server may have replaced the file by a defragmented copy since.
+        # Another server may have renamed a defragmented copy over the file between the
+        # open and the lock.
         if os.fstat(fd).st_ino != os.stat(path).st_ino:
             raise BackendLockedError(str(path))
     except BaseException:
@@ -82,10 +83,10 @@ def close_locked(fd: int) -> None:
 
 
 def close_replaced(fd: int) -> None:
-    """Close a file that another has replaced; a large one on a thread.
+    """Close a database file that was replaced, on a thread if it is large.
 
-    The kernel then frees its blocks, which can take a second per GiB. On the event
-    loop, that would cause an election.
+    Closing makes the kernel free the file's blocks, which can take a second per GiB.
+    Blocking the event loop for that long would cause an election.
     """
     if os.fstat(fd).st_size < _LARGE_FILE_BYTES:
         close_locked(fd)
@@ -102,8 +103,8 @@ def reserve_reader_table(path: Path) -> None:
     """Reserve disk space for LMDB's reader table.
 
     LMDB only sets the length of this file and then writes to it through a memory map.
-    On a full disk such a write ends the process with SIGBUS, when the store is opened
-    or at any later read.
+    On a full disk such a write kills the process with SIGBUS, either when the backend
+    is opened or at any later read.
 
     Raises:
         BackendFailedError: the disk is full.
@@ -121,8 +122,8 @@ def reserve_reader_table(path: Path) -> None:
 def write_trouble(error: lmdb.Error | OSError, path: Path) -> str:
     """Return the system's error text for a failed write to the directory of `path`.
 
-    LMDB reports an input/output error if a full disk cuts a write short; this returns
-    the text for a full disk instead.
+    LMDB reports an input/output error if a full disk causes a short write. In that
+    case, this returns the text of ENOSPC instead.
     """
     if isinstance(error, OSError):
         return error.strerror or str(error)
@@ -136,9 +137,9 @@ def write_trouble(error: lmdb.Error | OSError, path: Path) -> str:
 
 
 def remove_leftovers(path: Path) -> None:
-    """Remove the unfinished copies of a killed process.
+    """Remove the unfinished database copies that a killed process left behind.
 
-    Keep its reader table: LMDB resets that when the file is next opened.
+    LMDB's reader table is kept, because LMDB resets it when the file is next opened.
     """
     for leftover in path.parent.glob(f"{path.name}.tmp*"):
         leftover.unlink()
@@ -146,7 +147,7 @@ def remove_leftovers(path: Path) -> None:
 
 @contextmanager
 def copy_beside(path: Path) -> Iterator[Path]:
-    """Yield a path for a new file beside `path`; remove the file if it still exists."""
+    """Yield a temporary path next to `path`, and delete any file there on exit."""
     check_can_open()
     temporary = path.with_name(f"{path.name}.tmp.{os.urandom(4).hex()}")
     try:
@@ -156,10 +157,10 @@ def copy_beside(path: Path) -> Iterator[Path]:
 
 
 def move_into_place(complete: Path, path: Path, *, sync: bool) -> int:
-    """Give a complete file the name `path`; return a descriptor that holds its lock."""
+    """Rename the file `complete` to `path`; return a descriptor that holds its lock."""
     fd = os.open(complete, os.O_RDWR | os.O_CLOEXEC)
     try:
-        # Lock before the rename: the file at `path` is always locked.
+        # Lock before the rename, so that the file at `path` is always locked.
         lock(fd, complete)
         if sync:
             sync_file(fd)
@@ -172,11 +173,11 @@ def move_into_place(complete: Path, path: Path, *, sync: bool) -> int:
 
 def map_size_bytes(quota_bytes: int, file_bytes: int, spare_bytes: int) -> int:
     """Return how much address space to reserve for the memory map of a file."""
-    # The map must be much larger than the quota: a full map would refuse deletes
-    # and compactions, too. The quota is compared with the size of the last commit,
-    # so one batch may exceed it, and deletes need new pages as well, because LMDB
-    # copies the pages that they change. Address space costs nothing. The file
-    # counts, too: it may have been written under a larger quota.
+    # The map must be much larger than the quota: a full map would also make deletes and
+    # compactions fail. The quota is compared with the size of the last commit, so one
+    # batch may exceed it, and deletes need new pages as well, because LMDB copies the
+    # pages that they change. Address space costs nothing. The file size is also
+    # considered, because the file may have been written under a larger quota.
     if quota_bytes <= 0:
         return _MAP_UNLIMITED_BYTES
     quota_bytes = min(quota_bytes, _MAP_UNLIMITED_BYTES)

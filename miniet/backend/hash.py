@@ -30,7 +30,10 @@ def hash_buckets(reader: Reader) -> int:
 
 
 def hash_buckets_steps(reader: Reader) -> Steps[int]:
-    """Run `hash_buckets` in steps; use a `ReadTx`, which writes do not disturb."""
+    """Compute `hash_buckets`, but yield after each record so that other work can run.
+
+    Pass a `ReadTx`, which is not affected by writes between the steps.
+    """
     checksum = 0
     for bucket in BUCKETS:
         checksum = crc32c(bucket, checksum)

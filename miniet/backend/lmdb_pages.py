@@ -1,7 +1,7 @@
 """Reads the pages of an LMDB file one at a time; `pages` describes the layout.
 
-LMDB itself cannot do this: without its lock a server may reuse pages while they are
-being read, and LMDB would end the process when it meets a reused page.
+The LMDB library cannot safely read a file without its lock. A running server may reuse
+pages while they are being read, and LMDB would crash on a reused page.
 """
 
 import os
@@ -27,7 +27,7 @@ from miniet.backend.pages import (
 
 
 class LmdbFormat:
-    """Files of miniet."""
+    """The LMDB format of miniet's databases."""
 
     name = "LMDB"
 
@@ -47,7 +47,7 @@ class LmdbFormat:
         )
 
     def read_node(self, fd: int, number: int, state: FileState) -> Node:
-        """Read one page of a tree, and its large values, which have their own pages.
+        """Read one page of a tree, with the overflow pages of its large values.
 
         Raises:
             ValueError: page `number` is not a valid page of a tree.
@@ -83,7 +83,7 @@ class LmdbFormat:
         return node
 
     def next_transaction_id(self, fd: int, state: FileState) -> int:
-        """Return the id in the meta page that the transaction after `state` writes."""
+        """Read the transaction id of the meta page that the next commit writes."""
         page = (state.transaction_id + 1) % META_PAGE_COUNT
         offset = page * state.page_size_bytes + TRANSACTION_ID_OFFSET
         return int.from_bytes(os.pread(fd, 8, offset), "little")
@@ -106,7 +106,7 @@ def _page(root: int) -> int:
 def _read_large(
     fd: int, image: bytes, position: int, value_bytes: int, size: int
 ) -> tuple[bytes, int]:
-    """Return a value that has its own pages, and the number of these pages."""
+    """Return a value that is stored on overflow pages, and its page count."""
     if position + PAGE_NUMBER.size > size:
         raise ValueError("an overflow page number in the database is truncated")
     (first,) = PAGE_NUMBER.unpack_from(image, position)

@@ -14,7 +14,7 @@ NAME_BUCKETS: Final = (AUTH_USERS_BUCKET, AUTH_ROLES_BUCKET)
 def etcd_pairs(
     reader: Reader, bucket: bytes
 ) -> Iterable[tuple[bytes | memoryview, memoryview]]:
-    """Return views of a bucket's pairs, with the keys and order that etcd stores."""
+    """Return views of a bucket's key-value pairs, with etcd's keys and key order."""
     pairs = reader.range(bucket, b"")
     if bucket not in NAME_BUCKETS:
         return pairs

@@ -13,7 +13,7 @@ class FileState:
     transaction_id: int
     page_size_bytes: int
     page_count: int
-    """Pages ever allocated."""
+    """Number of pages ever allocated."""
     root: int
     """Root page of the tree that holds the buckets; -1 if that tree is empty."""
     own_page_count: int
@@ -24,13 +24,13 @@ class FileState:
 
 @dataclass(slots=True)
 class Node:
-    """One page of a tree: a leaf has pairs, a branch has children."""
+    """One page of a tree: a leaf has key-value pairs, and a branch has children."""
 
     pairs: list[Pair]
     children: list[tuple[bytes, int]]
     """(first key that the child may hold, page of the child), in key order."""
     page_count: int = 1
-    """Number of pages, including the pages in which its values continue."""
+    """Number of pages, including the overflow pages of large values."""
 
 
 class CutOffError(ValueError):

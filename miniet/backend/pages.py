@@ -1,11 +1,11 @@
 """Checks that an LMDB file is complete, and counts its pages in use.
 
-LMDB trusts its file: a file that was cut short ends the process with SIGBUS, a page of
-zeros with a failed assertion. So the file is checked before LMDB opens it.
-Its length alone proves nothing: pages that were allocated and freed within one
+LMDB trusts its file. A truncated file kills the process with SIGBUS, and a page of
+zeros kills it with a failed assertion. So the file is checked before LMDB opens it. The
+file's length alone proves nothing. Pages that were allocated and freed within one
 transaction are never written, so a healthy file may end before the last page that its
-meta page counts. The check is that every page in use exists, and that its nodes fill
-it as LMDB packs them: end to end, up to the end of the page.
+meta page counts. The check is that every page in use exists, and that its nodes fill it
+as LMDB packs them: end to end, up to the end of the page.
 
 A file consists of pages of equal size. Pages 0 and 1 are meta pages; the page with the
 higher transaction id is valid. It holds the roots of two trees: the free list (0) and
@@ -19,8 +19,8 @@ the main tree (1), whose leaves hold the roots of the buckets' trees:
     meta:  (page header) magic u32, version u32, address u64, map size u64, two trees,
            last page u64, transaction id u64; pad of the first tree is the page size
 
-LMDB has no checksums. So a flipped bit in a value is not found, and a flipped bit in a
-key only if it puts the keys of the page out of order.
+LMDB has no checksums. So a flipped bit in a value is not detected, and a flipped bit in
+a key is detected only if it puts the keys of the page out of order.
 
 Source: LMDB 0.9 mdb.c, MDB_page, MDB_node, MDB_db, MDB_meta.
 """
@@ -56,7 +56,7 @@ _KEY_BYTES: Final = struct.Struct("<H")
 _TREES_OFFSET: Final = PAGE.size + 24
 _META_END: Final = _TREES_OFFSET + 2 * TREE.size + _META_TAIL.size
 TRANSACTION_ID_OFFSET: Final = _META_END - 8
-"""Offset within a meta page."""
+"""Offset of the transaction id within a meta page."""
 
 
 @dataclass(slots=True)
@@ -107,14 +107,15 @@ def read_meta(fd: int, path: str) -> Meta:
 def check_pages(fd: int, path: str) -> int:
     """Check every page in use and return their number.
 
-    Checks of a page: it lies within the file, its header has the right page number and
-    kind, only one tree uses it, its nodes fill it, and its keys are in the range that
-    the page above it names. Of a tree: it has as many pages and entries as its record
-    says. Of the free list: no page in it is in use or listed twice, since LMDB would
-    overwrite such a page.
+    Each page must lie within the file, have the right page number and type in its
+    header, and belong to only one tree. Its nodes must fill it, and its keys must be in
+    the range that its parent page assigns to it. Each tree must have as many pages and
+    entries as its record states. No page in the free list may be in use or listed
+    twice, since LMDB would overwrite such a page.
 
     Raises:
         BackendDamagedError: one of the checks failed.
+
     Cost: reads every page and node header once. That takes about a third as long as
     rebuilding the key index from the same file.
     """
@@ -174,7 +175,7 @@ def parse_tree(buffer: bytes | mmap.mmap, offset: int) -> Tree:
 
 
 class _Role(Enum):
-    """The use of a tree; the leaves of the main tree hold the roots of the buckets."""
+    """The purpose of a tree. The main tree's leaves hold the roots of the buckets."""
 
     FREE_LIST = auto()
     MAIN = auto()
@@ -200,11 +201,12 @@ class _Walk:
         self._page_size = meta.page_size_bytes
         self._path = path
         # A byte per page: 1 = visited, 2 = free. No page may be visited twice, so the
-        # pass ends even if damaged pages lead in a circle.
+        # pass ends even if damaged pages form a cycle.
         page_end = min(len(view) // meta.page_size_bytes, meta.last_page + 1)
         self._met = bytearray(page_end)
         self._met[:META_PAGE_COUNT] = b"\x01" * META_PAGE_COUNT
-        # The lists of free pages: page of the list's node, offset and size in bytes.
+        # For each record of the free list: (number of the page that holds its node,
+        # file offset of its page numbers, their size in bytes).
         self._free_lists: list[tuple[int, int, int]] = []
 
     @property
@@ -310,7 +312,7 @@ class _Walk:
     def _visit_children(
         self, number: int, height: int, found: _Found
     ) -> tuple[bytes, bytes]:
-        """Check a branch page, the pages below it, and that its keys lead to them."""
+        """Check a branch page, its subtrees, and that its keys separate them."""
         lower, upper = self._check_header(number, BRANCH)
         found.pages[BRANCH] += 1
         places = self._places(number, lower)
@@ -337,7 +339,10 @@ class _Walk:
         return first, last
 
     def _visit_value(self, number: int, node: int, found: _Found) -> None:
-        """Check a value with its own pages, a tree's record or a list of free pages."""
+        """Check a leaf value that refers to other pages.
+
+        That is a value on overflow pages, a tree's record, or a list of free pages.
+        """
         low, high, flags, key_bytes = NODE.unpack_from(self._view, node)
         data = node + NODE.size + key_bytes
         value_bytes = low | high << 16
@@ -384,8 +389,10 @@ class _Walk:
         return self._view[start : start + key_bytes]
 
     def _check_header(self, number: int, kind: int) -> tuple[int, int]:
-        """Check a page's header; return the end of its node offsets and the start of
-        its nodes."""
+        """Check a page's header, and return its fields `lower` and `upper`.
+
+        `lower` is the end of the node offsets, and `upper` is the start of the nodes.
+        """
         self._meet(number, 1)
         base = number * self._page_size
         own, _, flags, lower, upper = PAGE.unpack_from(self._view, base)
@@ -398,7 +405,7 @@ class _Walk:
         return lower, upper
 
     def _check_overflow(self, number: int, value_bytes: int) -> int:
-        """Check the pages of one large value; return their number."""
+        """Check the overflow pages of one large value; return their number."""
         self._meet(number, 1)
         base = number * self._page_size
         own, _, flags, page_count = OVERFLOW_PAGE.unpack_from(self._view, base)

@@ -1,4 +1,4 @@
-"""`Reader`, the reads of every transaction, and `ReadTx`, the read-only transaction."""
+"""`Reader`, the read methods of every transaction, and the read-only `ReadTx`."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -16,11 +16,12 @@ ErrorHandler = Callable[[lmdb.Error], MinietError]
 
 
 class Reader:
-    """Ordered reads of one state of the file.
+    """The read methods that write transactions and read transactions share.
 
-    Every returned view points into the memory map or into LMDB's heap. It is valid
-    until the next write or the end of the transaction, whichever comes first; using it
-    later reads other data or ends the process. Copy the bytes that you keep.
+    Every returned memoryview points into the memory map or into LMDB's heap. It is
+    valid until the next write or the end of the transaction, whichever comes first.
+    Using it later reads other data or crashes the process, so copy the bytes that you
+    keep.
     """
 
     __slots__ = ("_buckets", "_on_error", "_on_missing", "read_bytes", "scanned_count")
@@ -30,19 +31,23 @@ class Reader:
         self.read_bytes = 0
         """Total length of the returned values."""
         self.scanned_count = 0
-        """Total number of the pairs that `batch` has returned."""
+        """Total number of key-value pairs that `batch` has returned."""
         self._buckets: Buckets | None = None
-        # Called while there is no transaction: it waits for the next one, or raises.
+        # Called on an access while there is no transaction. It waits for the next
+        # transaction, or raises an error.
         self._on_missing: Callable[[], None] = lambda: None
 
     def _wait(self) -> Buckets:
-        """Return the buckets of the next transaction, or raise why there is none."""
+        """Wait for the next transaction and return its buckets.
+
+        Raises an error if the transaction is closed or the backend has failed.
+        """
         self._on_missing()
         assert self._buckets is not None
         return self._buckets
 
     def _refuse(self, make_error: Callable[[], MinietError]) -> None:
-        """Release the transaction, and let every call raise an error."""
+        """Release the transaction, and make every call raise `make_error()`."""
 
         def fail() -> None:
             raise make_error()
@@ -50,7 +55,7 @@ class Reader:
         self._buckets, self._on_missing = None, fail
 
     def get(self, bucket: bytes, key: bytes) -> memoryview | None:
-        """Return a view of the value of `key`; None if it is missing or too long."""
+        """Return a view of a key's value; None if the key is missing or too long."""
         buckets = self._buckets or self._wait()
         try:
             value = buckets.get(bucket, key)
@@ -93,15 +98,15 @@ class Reader:
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[tuple[memoryview, memoryview]]:
-        """Yield views of the pairs of [start, end) in key order.
+        """Yield views of the key-value pairs in [start, end), in key order.
 
         Args:
             bucket: one of `schema.BUCKETS`.
             start: first key; empty = start of the bucket.
             end: key after the last key; None = end of the bucket.
-            limit: highest number of pairs; 0 = all.
+            limit: maximum number of key-value pairs; 0 = all.
         Yields:
-            (key, value). Write nothing before the iteration has ended.
+            (key, value). Do not write until the iteration has ended.
         """
         try:
             cursor = self._cursor_at(bucket, start)
@@ -119,10 +124,11 @@ class Reader:
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first views of `range`, and the total size of their values.
+        """Return the first results of `range` as a list, and their value bytes.
 
-        It stops after `limit` pairs, or after the value that reaches `bytes_max`. It is
-        faster than `range`, because it compares only the last keys with `end`.
+        It stops after `limit` key-value pairs, or after the value that brings the total
+        to `bytes_max`. It is faster than `range`, because it compares only the last
+        keys with `end`.
         """
         pairs: list[tuple[memoryview, memoryview]] = []
         size_bytes = 0
@@ -161,7 +167,7 @@ class Reader:
             raise self._on_error(error) from error
 
     def last_keys(self, bucket: bytes, limit: int) -> list[bytes]:
-        """Return the last keys, the very last one first, without reading the values."""
+        """Return a bucket's last keys in descending order, without reading values."""
         buckets = self._buckets or self._wait()
         try:
             keys = buckets.cursor(bucket).iterprev(values=False)
@@ -179,7 +185,7 @@ class Reader:
     def _cursor_at(
         self, bucket: bytes, start: bytes
     ) -> "lmdb.Cursor[memoryview] | None":
-        """Return a cursor at the first key from `start` on; None without such a key."""
+        """Return a cursor at the first key >= `start`; None if there is none."""
         cursor = (self._buckets or self._wait()).cursor(bucket)
         return (
             cursor if (cursor.set_range(start) if start else cursor.first()) else None

@@ -17,12 +17,13 @@ class BackendStatistics:
 
     opened_size_bytes: int
     """`size_bytes` when the file was opened or last defragmented. bbolt reads the whole
-    file into memory at that time; pages written later are mapped when they are read."""
+    file into memory at that time. Pages written later are mapped when they are read."""
 
     read_bytes_total: int
     """Total length of the values read through `batch_tx` since the file was opened or
-    last defragmented. Reads that restore the server's state at a start do not count,
-    nor do read transactions, which serve hashes and snapshots."""
+    last defragmented. Reads that restore the server's state at startup do not count,
+    nor do read transactions, which serve hashes and snapshots.
+    """
 
     uncommitted_operation_count: int
     """Puts and deletes since the last commit."""
@@ -42,10 +43,10 @@ class BackendStatistics:
     """Open read transactions; the pages that they read cannot be reused."""
 
     commit_count: int
-    """Commits since `open`."""
+    """Commits since the backend was first opened."""
 
     defragment_count: int
-    """Defragmentations since `open`."""
+    """Defragmentations since the backend was first opened."""
 
     map_size_bytes: int
     """Address space reserved for the file; it is not memory in use."""

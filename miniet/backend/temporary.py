@@ -1,4 +1,4 @@
-"""`TemporaryBackend`: a backend that leaves no file, even if nobody closes it."""
+"""`TemporaryBackend`: a backend whose files are deleted even if it is never closed."""
 
 from pathlib import Path
 from threading import get_native_id
@@ -13,7 +13,8 @@ from miniet.backend.statistics import BackendStatistics
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import can_map, has_fake_files
 
-# A backend without a quota maps 1 TiB, so 128 of those would use up all addresses.
+# A backend without a quota maps 1 TiB, so 128 such backends would exhaust the address
+# space.
 _MAP_BYTES_MAX: Final = 64 << 30
 _MAP_BYTES_MIN: Final = 16 << 20
 
@@ -22,9 +23,10 @@ _unclosed: Final[dict[Backend, tuple[int, TemporaryDirectory]]] = {}
 
 
 class _CommitsOnRead(Backend):
-    """Commits before it shows its size or its file, so that these include every write.
+    """A backend that commits before it reports its size or path.
 
-    Only the thread that created it may commit. Others see the last commit.
+    The size and the file then include every write. Only the thread that created the
+    backend may commit; other threads see the last commit.
     """
 
     def __init__(self, path: Path) -> None:
@@ -52,7 +54,7 @@ class _CommitsOnRead(Backend):
 
     @property
     def path(self) -> Path:
-        """The file."""
+        """The path of the database file."""
         self._commit_pending()
         return self._path
 
@@ -72,9 +74,9 @@ class _CommitsOnRead(Backend):
 class TemporaryBackend:
     """An open backend in a temporary directory.
 
-    thread_id: the only thread that may use it. A forked child has another ID.
-    close: closes it and deletes its files. It also runs when `owner` is garbage
-        collected, and when Python exits; `close.alive` is false afterwards.
+    thread_id: the only thread that may use the backend. A forked child has another ID.
+    close: closes the backend and deletes its files. It also runs when `owner` is
+        garbage collected, and when Python exits; `close.alive` is false afterwards.
     """
 
     def __init__(self, owner: object) -> None:
@@ -114,8 +116,9 @@ def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> N
     for each, (owner_id, its_directory) in _unclosed.copy().items():
         its_directory.cleanup()
         # The garbage collector can run on any thread, but LMDB's write lock belongs to
-        # one. If another thread unmapped the lock, its owner would later crash.
-        # A collection inside this loop can run it again, and close `each` first.
+        # one thread. If another thread unmapped the lock, the owning thread would later
+        # crash. A garbage collection inside this loop can re-enter this function and
+        # close `each` first.
         if owner_id == get_native_id() and _unclosed.pop(each, False):
             try:
                 each.close(commit=False)

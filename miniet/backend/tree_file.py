@@ -5,13 +5,15 @@
         ...
     file.damages                        what could not be read, and where
 
-The file is read page by page, so a larger file needs no more memory. Pairs come in
-descending order, because the newest revision of a key tells what the older ones are.
+The file is read page by page, so a larger file needs no more memory. Key-value pairs
+are read in descending order, because the newest revision of a key is needed to classify
+the older ones.
 
 A server may write to the file meanwhile. Neither format overwrites a page of its newest
-state. So a page is valid if its state is still the newest after the page was read. If
-not, reading continues in the newest state, after the last pair read. The result may
-then mix several states, but each pair that was not deleted is read exactly once.
+state (its last commit). So a page is valid if its state is still the newest after the
+page was read. If not, reading continues in the newest state, after the last key read.
+The result may then mix several states, but each key-value pair that was not deleted is
+read exactly once.
 """
 
 import os
@@ -30,13 +32,16 @@ from miniet.common.system import read_ahead
 from miniet.errors import DataError
 
 DAMAGES_MAX: Final = 10
-"""Damages reported one by one; a file that lost a part of its disk has thousands."""
+"""Limit on individually reported errors. A failing disk can cause thousands."""
 
 _RETRIES_MAX: Final = 100
-"""States tried for one page. A server commits ten new states a second, rarely more."""
+"""How often to retry a page in a newer state of the file before giving up.
+
+A server commits ten new states per second, rarely more.
+"""
 
 _GAP_PAGES: Final = 8
-"""Gaps of up to this many unwanted pages are read, not skipped."""
+"""Read-ahead includes gaps of up to this many unneeded pages, and skips larger ones."""
 
 
 class PageFormat(Protocol):
@@ -61,7 +66,7 @@ class PageFormat(Protocol):
         ...
 
     def next_transaction_id(self, fd: int, state: FileState) -> int:
-        """Return the id in the meta page that the transaction after `state` writes."""
+        """Read the transaction id of the meta page that the next commit writes."""
         ...
 
     def open_bucket(self, value: bytes) -> int | Node:
@@ -74,16 +79,16 @@ class PageFormat(Protocol):
 
 
 class _PassedError(Exception):
-    """A newer state exists, so the page may have been reused."""
+    """A newer commit exists, so the page that was just read may have been reused."""
 
 
 class TreeFile:
-    """A file open for reading.
+    """A bbolt or LMDB file that is open for reading.
 
-    state: the state being read; replaced by a newer state if a server reuses its pages.
-    damages: the first `DAMAGES_MAX` of the `damage_count` damages found so far.
+    state: the commit being read; replaced if a running server commits again.
+    damages: the first `DAMAGES_MAX` of the `damage_count` errors found so far.
     page_count: pages in use found so far; complete once every bucket was read.
-    restart_count: how often a writing server made it continue in a newer state.
+    restart_count: how often a server's commit forced a switch to a newer state.
     """
 
     def __init__(
@@ -93,7 +98,7 @@ class TreeFile:
         page_format: PageFormat,
         on_read: Callable[[int], None] | None = None,
     ) -> None:
-        """Take ownership of an open file; `open_tree_file` finds out its format."""
+        """Take ownership of an open file; `open_tree_file` detects its format."""
         self._fd = fd
         self._path = path
         self._format = page_format
@@ -102,11 +107,11 @@ class TreeFile:
         self.damage_count = 0
         self._is_cut_off = False
         self.restart_count = 0
-        # States tried since the last pair was read.
+        # Switches to a newer state since the last key-value pair was read.
         self._retries = 0
-        # Buckets whose pages are counted.
+        # Buckets whose pages are already included in `page_count`.
         self._counted: set[bytes] = set()
-        # Page of the last yielded pair.
+        # Page number of the last yielded key-value pair.
         self._page = 0
         self.state = page_format.read_state(fd, str(path))
         self.page_count = self.state.own_page_count
@@ -145,10 +150,10 @@ class TreeFile:
         return self.page_count * self.state.page_size_bytes
 
     def pairs(self, bucket: bytes) -> Iterator[Pair]:
-        """Yield the pairs of a bucket, last key first; nothing if it does not exist.
+        """Yield a bucket's key-value pairs in descending key order.
 
-        Skip pages that cannot be read and add them to `damages`. Finish one bucket
-        before you read the next.
+        A missing bucket yields nothing. Pages that cannot be read are skipped and added
+        to `damages`. Finish one bucket before you read the next.
         """
         page_count = self.page_count
         before: bytes | None = None
@@ -170,13 +175,15 @@ class TreeFile:
         self._counted.add(bucket)
 
     def loose_pairs(self, is_wanted: Callable[[bytes], bool]) -> Iterator[Pair]:
-        """Yield the pairs of all readable leaves, last key first.
+        """Yield the key-value pairs of all readable leaves, in descending order.
 
-        For a file that has lost the branch pages above its leaves. Freed pages are
-        read, too, so some of the pairs may have been deleted; no key comes twice.
+        Use this for a file that has lost the branch pages above its leaves. Freed pages
+        are also read, so some of the keys may have been deleted. No key is yielded
+        twice.
 
         Args:
-            is_wanted: tells by the last key of a leaf whether the leaf is wanted.
+            is_wanted: given the last key of a leaf, returns whether to read the leaf.
+
         Memory: 80 bytes per leaf.
         """
         found = []
@@ -199,19 +206,22 @@ class TreeFile:
                 before = pairs[-1][0]
 
     def check_free_list(self) -> None:
-        """Add a damage if etcd could not load the freelist."""
+        """Add an error to `damages` if etcd could not load the freelist."""
         if has_invalid_free_list(self._fd, self.state) and not self._is_passed():
             page = self.state.free_list_page
             message = f"page {page} is not a valid freelist; etcd cannot open the file"
             self._note(page * self.state.page_size_bytes, message)
 
     def check_length(self) -> None:
-        """Add a damage if the file is truncated, even if it lost only free pages."""
+        """Add an error to `damages` if the file is truncated.
+
+        This applies even if only free pages were lost.
+        """
         if self.disk_bytes < self.size_bytes and not self._is_cut_off:
             self._damage_end()
 
     def report(self, message: str) -> None:
-        """Add a damage: the last yielded pair is not valid."""
+        """Record in `damages` that the last yielded key-value pair is invalid."""
         self._damage(self._page, message)
 
     def _take_newest_state(self) -> None:
@@ -257,7 +267,9 @@ class TreeFile:
     def _leaves(
         self, number: int, first: bytes, end: bytes | None, before: bytes | None
     ) -> Iterator[list[Pair]]:
-        """Yield the leaves below a page whose keys lie in [first, end).
+        """Yield the key-value pairs of each leaf below page `number`, last first.
+
+        The keys below that page are expected to lie in [first, end).
 
         Args:
             before: leave out this key and all later keys.
@@ -278,13 +290,13 @@ class TreeFile:
             low = key if position else first
             yield from self._leaves(page, low, end, before)
             end = key
-        # Count a page only after its children: after a newer state was taken, the
-        # branch pages above the current position are read again.
+        # Count a page only after its children, because a switch to a newer state
+        # rereads the branch pages above the current position.
         if pairs or before is None or children:
             self.page_count += node.page_count
 
     def _node(self, number: int, first: bytes, end: bytes | None) -> Node | None:
-        """Read a page and check it against the page above it; None if it is damaged.
+        """Read a page and check its keys against [first, end); None if damaged.
 
         Raises:
             _PassedError: `self.state` is no longer the newest state.
@@ -314,7 +326,7 @@ class TreeFile:
         return node
 
     def _is_passed(self) -> bool:
-        """Tell whether the file has a newer state than `self.state`."""
+        """Return whether the file has a newer state than `self.state`."""
         own = self.state.transaction_id
         if self._format.next_transaction_id(self._fd, self.state) <= own:
             return False
@@ -328,7 +340,7 @@ class TreeFile:
             self._note(number * self.state.page_size_bytes, message)
 
     def _damage_end(self) -> None:
-        """Report only once that the end of the file is missing, not for each page."""
+        """Record a page beyond the end of the file; report the truncation once."""
         self.damage_count += 1
         if not self._is_cut_off:
             self._is_cut_off = True
@@ -341,9 +353,9 @@ class TreeFile:
         )
 
     def _read_ahead(self, pages: list[int]) -> None:
-        """Tell the system which pages come next, so that it loads them all at once.
+        """Advise the OS which pages are read next, so that it loads them together.
 
-        The system reads ahead by itself only if a file is read forwards.
+        The OS reads ahead by itself only if a file is read forwards.
         """
         if not pages:
             return
@@ -374,7 +386,7 @@ def open_tree_file(
     """Open a backend's file of either format for reading.
 
     Args:
-        on_read: called with the bytes of pages as they are read.
+        on_read: called with the size in bytes of each page that is read.
     Raises:
         BackendDamagedError: the file has neither format, or its meta pages are damaged.
         OSError: the file cannot be opened.

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from typing import Self
 
 ENDPOINT_VARIABLE = "EXAMINED_ENDPOINT"
-"""Shell variable that stands for the endpoint when only files were examined."""
+"""Shell variable that stands in for the endpoint when only files were examined."""
 ASK_PASSWORD = "--password="
-"""Makes etcdctl and miniet prompt for the password instead of using a variable's."""
+"""Makes etcdctl and miniet prompt for the password, ignoring the environment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ def quote(word: str) -> str:
         # zsh expands a leading equals sign, which shlex considers safe.
         quoted = shlex.quote(word)
         return f"'{word}'" if quoted.startswith("=") else quoted
-    body = word.rstrip("\n")  # command substitution would drop these
+    body = word.rstrip("\n")  # command substitution would drop trailing newlines
     pattern = "".join(
         chr(byte) if bytes([byte]).isalnum() or byte in b"/._=:" else f"\\{byte:03o}"
         for byte in body.encode(errors="surrogateescape")
@@ -106,7 +106,7 @@ class Etcdctl:
 
     @classmethod
     def parse(cls, access: str, endpoint: str = "") -> Self:
-        """Read shell-quoted flags; `endpoint` applies if they name none."""
+        """Parse shell-quoted flags; use `endpoint` if they lack `--endpoints`."""
         flags = []
         for word in shlex.split(access):
             if word.startswith("--endpoints="):
@@ -156,7 +156,7 @@ class Etcdctl:
         return command(*words, f"{scheme or 'http'}://{address}{path}")
 
     def _access(self) -> list[str]:
-        """Return the flags, without a user whose password is in ETCDCTL_USER."""
+        """Return the flags, omitting `--user` if ETCDCTL_USER supplies that user."""
         if ASK_PASSWORD in self.flags:
             return list(self.flags)
         user = self.environment.get("ETCDCTL_USER", "").partition(":")[0]
@@ -165,7 +165,7 @@ class Etcdctl:
     def _overrides(self, words: Iterable[Argument]) -> list[str]:
         """Return the `env` prefix that hides conflicting variables, if there are any.
 
-        etcdctl exits if a flag is also set by its variable.
+        etcdctl exits if both a flag and its environment variable are set.
         """
         flags = ["--endpoints", *map(str, words)]
         names = {flag_variable("ETCDCTL", flag) for flag in flags if flag[:2] == "--"}
@@ -188,6 +188,9 @@ def has_other_password(
 
 
 def flag_variable(program: str, flag: str) -> str:
-    """Return a flag's variable: `ETCD_DATA_DIR` for `ETCD` and `--data-dir=x`."""
+    """Return the environment variable that corresponds to a flag.
+
+    For `ETCD` and `--data-dir=x`, that is `ETCD_DATA_DIR`.
+    """
     name = flag.removeprefix("--").partition("=")[0]
     return f"{program}_{name.upper().replace('-', '_')}"

@@ -14,7 +14,8 @@ from importlib.util import find_spec
 INTERPRETED_VARIABLE = "MINIET_INTERPRETED"
 """If this variable is set to any text, a compiled miniet runs its Python sources."""
 SET_BY_RESTART = "restarted"
-"""The variable's value if `restart_interpreted` has set it, and not the user."""
+"""The value of `INTERPRETED_VARIABLE` if `restart_interpreted`, not the user, set
+it."""
 _WANTS_SOURCES = bool(os.environ.get(INTERPRETED_VARIABLE))
 
 
@@ -23,14 +24,14 @@ class CompiledError(RuntimeError):
 
 
 def source_spec(name: str, directory: str) -> ModuleSpec | None:
-    """Find a module's Python source, if `INTERPRETED_VARIABLE` asks for the sources."""
+    """Find a module's Python source if `INTERPRETED_VARIABLE` is set; else None."""
     if not _WANTS_SOURCES:
         return None
     return FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES)).find_spec(name)
 
 
 def is_compiled() -> bool:
-    """Tell whether the core was compiled."""
+    """Return whether miniet's core modules are compiled."""
     spec = find_spec("miniet.common.protowire")
     return spec is not None and str(spec.origin).endswith(tuple(EXTENSION_SUFFIXES))
 

@@ -1,4 +1,4 @@
-"""`DictLike`: the rest of a dict's reads, for a structure with `keys` and `[]`."""
+"""`DictLike`: adds a dict's other read methods to a class with `keys` and `[]`."""
 
 from abc import abstractmethod
 from collections.abc import Iterator
@@ -9,7 +9,10 @@ Value = TypeVar("Value")
 
 
 class DictLike(Generic[Key, Value]):
-    """Unlike `Mapping`, it leaves `get`, `==` and hashing to the structure."""
+    """A base class that derives iteration, `values` and `items` from `keys` and `[]`.
+
+    Unlike `Mapping`, it does not define `get`, `==` or hashing.
+    """
 
     __slots__ = ()
 

@@ -1,6 +1,6 @@
-"""Creates directories: durable ones, and temporary ones that no crash leaves behind.
+"""Creates durable directories, and temporary ones that are removed after a crash.
 
-A new file survives a power failure only if the directory that names it was synced, too.
+A new file survives a power failure only if its parent directory was also synced.
 """
 
 import os
@@ -20,7 +20,7 @@ _MARKER: Final = ".miniet-temporary"
 
 
 def sync_directory(directory: Path) -> None:
-    """Wait until the directory's names are on the disk."""
+    """Wait until the directory's entries are on disk."""
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         sync_file(fd)
@@ -32,8 +32,8 @@ def make_directory(directory: Path, *, sync: bool) -> None:
     """Create a directory and its missing parent directories.
 
     Args:
-        sync: wait until the names of the new directories are on the disk. If not, a
-            power failure may remove them with all their files, even synced files.
+        sync: wait until the new directory entries are on disk. If not, a power failure
+            may remove the directories with all their files, even synced files.
     """
     missing = [path for path in (directory, *directory.parents) if not path.exists()]
     directory.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
@@ -43,7 +43,7 @@ def make_directory(directory: Path, *, sync: bool) -> None:
 
 
 def remove_directory(directory: str | Path) -> None:
-    """Delete a directory completely, even if a signal's handler raises meanwhile."""
+    """Delete a directory completely, even if a signal handler raises an exception."""
     try:
         shutil.rmtree(directory, ignore_errors=True)
     except BaseException:
@@ -54,15 +54,14 @@ def remove_directory(directory: str | Path) -> None:
 class TemporaryDirectory:
     """A directory that is removed by `cleanup`, or when this process ends.
 
-    If the process is killed, the next one that needs a temporary directory removes it.
-    The owner holds a lock on the directory, which the system releases when it dies.
-
-    `tempfile.TemporaryDirectory` also does not fit because a forked child that ends
-    would remove the directory of its parent.
+    If the process is killed, the next process that needs a temporary directory removes
+    it. The owner holds a lock on the directory, which the OS releases when the owner
+    dies. Another reason not to use `tempfile.TemporaryDirectory` is that a forked child
+    would remove its parent's directory on exit.
 
     Args:
         size_bytes: use `/dev/shm` if this much fits there; Docker's has only 64 MB.
-        parent: create it there instead.
+        parent: create the directory in this directory instead.
 
     name: the path.
     """
@@ -97,12 +96,14 @@ def _lock(directory: Path) -> int:
 
 
 def _claim(directory: Path) -> int | None:
-    """Lock a directory, and only then mark it as removable once it is unlocked."""
+    """Lock a directory, then add the marker that allows its removal once unlocked."""
     lock = None
     if IS_UNIX:
-        with suppress(OSError):  # without locks, no other process may remove it
+        # If locking fails, write no marker, so that no other process removes it.
+        with suppress(OSError):
             lock = _lock(directory)
-            # A copy that somebody keeps under another name does not match its marker.
+            # The marker holds the directory's name, so a copy that a user keeps under
+            # another name is not removed.
             (directory / _MARKER).write_text(directory.name)
     return lock
 
@@ -118,7 +119,8 @@ def _remove(path: str, lock: int | None, owner_pid: int) -> None:
 def _remove_abandoned(parent: str) -> None:
     """Remove this user's temporary directories whose process has died."""
     for directory in Path(parent).glob(f"{_PREFIX}*") if IS_UNIX else ():
-        with suppress(OSError):  # unmarked, or its owner is alive
+        # Skip a directory that has no marker, or whose owner still holds the lock.
+        with suppress(OSError):
             if directory.lstat().st_uid == os.getuid() and (
                 directory / _MARKER
             ).read_bytes() == os.fsencode(directory.name):

@@ -20,7 +20,7 @@ def key_text(key: bytes, bytes_max: int = 256) -> str:
     r"""Return a key as one line of printable text.
 
     Bytes that are not printable UTF-8 become `\xff`, and a backslash becomes `\\`. A
-    key longer than `bytes_max` loses its middle: `start...(900 bytes)...end`.
+    key longer than `bytes_max` is shortened in the middle: `start...(900 bytes)...end`.
     """
     if len(key) > bytes_max:
         half = bytes_max // 2

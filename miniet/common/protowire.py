@@ -2,9 +2,9 @@
 
 The protobuf library keeps its messages in native memory, which tracemalloc cannot see.
 So no component may keep such a message, and the core does not import the library.
-Everything that is kept or stored byte for byte (`KeyValue`, WAL records, raft entries)
-is encoded with the functions of this module; requests and replies use `miniet.pb`.
-Tests compare the results of both.
+This module encodes everything that is retained or stored in encoded form (`KeyValue`,
+WAL records, raft entries). Requests and responses use `miniet.pb`. Tests check that
+both produce the same bytes.
 """
 
 from collections.abc import Iterator
@@ -35,7 +35,7 @@ def varint(value: int) -> bytes:
 
 
 def rare_varint(value: int) -> bytes:
-    """Encode a number, 0 or more, without a cache: a checksum rarely repeats."""
+    """Encode a non-negative varint without caching, for values such as checksums."""
     out = bytearray()
     while value > 127:
         out.append(value & 127 | 128)

@@ -58,7 +58,7 @@ CONSISTENT_INDEX_KEY: Final = b"consistent_index"
 """In `META_BUCKET`: index of the last raft entry that was applied to the file."""
 
 TERM_KEY: Final = b"term"
-"""In `META_BUCKET`: term of that entry; written by etcd 3.5 and later."""
+"""In `META_BUCKET`: term of the last applied entry; written by etcd 3.5 and later."""
 
 CONF_STATE_KEY: Final = b"confState"
 """In `META_BUCKET`: `{"voters":[1],"auto_leave":false}`, from etcd 3.5 on."""
@@ -85,8 +85,11 @@ AUTH_ENABLED_KEY: Final = b"authEnabled"
 """In `AUTH_BUCKET`; if it is missing, authentication is off."""
 
 KEY_BYTES_MAX: Final = 511
-"""Longest key of any bucket; LMDB's limit. Only names of users and roles can be too
-long: the server makes all other keys, and they are short."""
+"""Maximum key length in any bucket, which is LMDB's limit.
+
+Only the names of users and roles can exceed it. The server generates all other keys,
+and they are short.
+"""
 
 
 NAME_BYTES_MAX: Final = 32_768

@@ -26,7 +26,8 @@ else:
     IS_UNIX = True
 
 EPHEMERAL_PORT_MIN = 32_768
-"""The system takes ports from here on for connections, and for servers on port 0."""
+"""The first ephemeral port. The OS uses these for connections and for binds to port
+0."""
 _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
 _MADV_POPULATE_READ = 22
@@ -109,7 +110,7 @@ def unlock_wal(fd: int) -> None:
 
 
 def is_wal_locked(fd: int) -> bool | None:
-    """Query a WAL lock without taking it; None if this system cannot."""
+    """Check a WAL lock without taking it; None if this system cannot do that."""
     if not _has_ofd_locks():
         return None
     return _ofd(fd, fcntl.F_OFD_GETLK, fcntl.F_WRLCK) != fcntl.F_UNLCK
@@ -230,7 +231,7 @@ def can_map(size_bytes: int) -> bool:
 
 
 def map_address(path: os.PathLike[str]) -> int | None:
-    """Return where this process has mapped a file; None if that is unknown."""
+    """Return the address at which this process has mapped a file; None if unknown."""
     name = os.fsencode(os.path.realpath(path)).replace(b"\n", rb"\012")
     with suppress(OSError), open("/proc/self/maps", "rb") as maps:
         for line in maps:
@@ -251,12 +252,12 @@ def populate(address: int, size_bytes: int) -> bool:
 
 
 def is_in_memory(path: object) -> bool:
-    """Return whether a path is on tmpfs on any Linux host."""
+    """Return whether a path is in /dev/shm, which is tmpfs on every Linux host."""
     return f"{path}/".startswith(f"{_SHARED_MEMORY}/")
 
 
 def adopt_orphans() -> None:
-    """On Linux, become the parent of each descendant whose own parent ends."""
+    """On Linux, become the parent of any descendant process that is orphaned."""
     if _is_linux():
         import ctypes
 
@@ -298,7 +299,8 @@ def keep_from_forks(own: socket.socket) -> socket.socket:
 
 
 def _release_in_child() -> None:
-    # The descriptors stay valid, because the child's objects still refer to them.
+    # Redirect the descriptors to /dev/null instead of closing them, because the child's
+    # socket objects still refer to them.
     if descriptors := [each.fileno() for each in _unforked if each.fileno() >= 0]:
         nothing = os.open(os.devnull, os.O_RDWR)
         for fd in descriptors:
@@ -312,13 +314,15 @@ if hasattr(os, "register_at_fork"):  # not on Windows
 
 
 def unsent_bytes(connection: socket.socket, *, in_flight: bool = False) -> int:
-    """Return how much output of a TCP socket the kernel has yet to send; 0: unknown.
+    """Return the bytes that the kernel has yet to send on a TCP socket; 0 if unknown.
 
-    `in_flight` adds what another host has not acknowledged, and so may have lost.
+    With `in_flight`, include the bytes that were sent to another host but are not
+    acknowledged, and so may have been lost.
     """
     if _is_linux():
         with suppress(OSError):
-            peer = connection.getpeername()  # raises after a reset; the count stays
+            # This raises after a connection reset, when the kernel's count is stale.
+            peer = connection.getpeername()
             in_flight = in_flight and peer[:1] != connection.getsockname()[:1]
             request = _SIOCOUTQ if in_flight else _SIOCOUTQNSD
             count = fcntl.ioctl(connection, request, bytes(4))
@@ -329,7 +333,7 @@ def unsent_bytes(connection: socket.socket, *, in_flight: bool = False) -> int:
 def reserve_port(port: int) -> socket.socket:
     """Reserve a loopback port for a server, until the returned socket is closed.
 
-    A server can listen on the port meanwhile, but nobody can reserve it again.
+    A server can listen on the port meanwhile, but a second reservation fails.
 
     Raises:
         OSError: the port is in use or reserved.

@@ -1,4 +1,4 @@
-"""Escape outside text before it reaches a terminal or a log.
+"""Escape untrusted text before it reaches a terminal or a log.
 
 Keys, member names, paths and server errors can contain control characters. Printed
 raw, they can move the cursor, hide text or forge a line.

@@ -1,4 +1,4 @@
-"""Sizes, counts and times as text: formatted for reports, and parsed as typed."""
+"""Formats sizes, counts and times for reports, and parses them from user input."""
 
 import re
 import time
@@ -55,7 +55,7 @@ def signed_size(count: float) -> str:
 
 
 def number(count: float) -> str:
-    """Return a number with commas: `105,000`; a fraction has two digits: `1.25`."""
+    """Format a number as `105,000`, or with two decimals if not whole: `1.25`."""
     if isinstance(count, int) or count.is_integer():
         return f"{count:,.0f}"
     return f"{count:,.2f}"
@@ -67,7 +67,7 @@ def counted(count: int, noun: str, plural: str = "") -> str:
 
 
 def percent(share: float) -> str:
-    """Return a share as a percentage with its sign: `+3 %`, `-12 %`."""
+    """Format a fraction as a signed percentage: `+3 %`, `-12 %`."""
     return f"{share * 100:+.0f} %"
 
 
@@ -142,7 +142,10 @@ def format_seconds(seconds: float) -> str:
 
 
 def _scaled(number: str, unit: str | None, base: int) -> "Decimal | None":
-    """Apply a unit; None for `1.000`, which is a thousand in many countries."""
+    """Multiply a number by its unit; None for a decimal that has no unit.
+
+    Such a number is ambiguous: `1.000` means a thousand in many countries.
+    """
     from decimal import Decimal  # slow to import, and most callers only format
 
     if "." in number and "e" not in number and not unit:

@@ -19,7 +19,7 @@ def load_config(source: str | IO[bytes]) -> Any:
 
 
 class StringLoader(yaml.BaseLoader):
-    """Keeps scalars as strings, null as the empty one, and applies merge keys."""
+    """Loads scalars as strings and null as the empty string, and applies merge keys."""
 
     def construct_scalar(self, node: Any) -> Any:
         value = super().construct_scalar(node)

@@ -3,6 +3,6 @@
     deprecated  the tables of what has moved, and the warnings
     importing   the finder that makes old paths importable
 
-Every layer imports this package. `miniet.retired` imports higher layers, so it is
-outside.
+Every layer imports this package. `miniet.retired` is not part of it, because it imports
+higher layers.
 """

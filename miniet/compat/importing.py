@@ -40,11 +40,15 @@ class PackagePath(list[str]):
 
 
 class _Finder:
-    """Adds moved modules and the choice of the build to a directory's usual finder."""
+    """Wraps a directory's standard finder.
+
+    It also finds moved modules, and chooses between compiled modules and their sources.
+    """
 
     def __init__(self, directory: str, usual: Any) -> None:
         self._directory = directory
-        # After a mock has unloaded miniet, its last finder is still in the cache.
+        # Unwrap an earlier `_Finder`, which stays in the cache if a mock has unloaded
+        # miniet.
         self._usual = getattr(usual, "_usual", usual)
 
     def find_spec(self, name: str, target: object = None) -> ModuleSpec | None:
@@ -106,7 +110,8 @@ class _AliasLoader:
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        module.__spec__ = self._own_spec  # Python has replaced it with the alias's
+        # Restore the module's spec, which Python has replaced with the alias's spec.
+        module.__spec__ = self._own_spec
 
     def get_code(self, name: str) -> Any:
         """Return the module's code, for `python -m`."""
@@ -139,7 +144,10 @@ def _warn_if_deprecated(old: str) -> None:
 
 
 def forward_names(package: str, module: ModuleType) -> None:
-    """Make a package read and patch the names of a module whose path it has taken."""
+    """Forward a package's attribute reads and writes to `module`.
+
+    Use this when the package has taken over the module's former import path.
+    """
 
     def forwarded(name: str) -> property:
         return property(

@@ -256,9 +256,9 @@ Operation: TypeAlias = Put | DeleteRange | Range | Txn
 class RangeAnswer:
     """The response to a range.
 
-    ties: set by the model if some pairs are equal in the sort target, so that a server
-        may return them in any order. It has the sorted pairs before the limit applies,
-        with one list for each value of the target.
+    ties: set by the model if some key-value pairs are equal in the sort target, so that
+        a server may return them in any order. It holds the sorted results before the
+        limit applies, grouped into one list for each value of the sort target.
     """
 
     revision: int

@@ -1,11 +1,11 @@
-"""Recognizes what has changed a server beside its history.
+"""Detects changes to a server that did not come from the history under test.
 
-The model knows only the history. A response differs from the model's, although the
-server is correct, if a lease expires, or if the user's `after` or another client
-changes the server. `Interference` raises `ValueError` for these causes.
+The model knows only the history. So a correct server's response differs from the
+model's if a lease expires, or if the user's `after` or another client changes the
+server. `Interference` raises `ValueError` for these causes.
 
-A lease that the history does not depend on may come and go. A lease that disappears
-without one of these causes is still the server's fault.
+A lease that the history does not depend on may be granted and revoked freely. A lease
+that disappears without one of these causes is still the server's fault.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -33,12 +33,12 @@ from miniet.testing.responses import describe
 from miniet.testing.targets import UNUSED_KEY
 
 _TTL_S_MIN = 1
-"""A server raises a shorter TTL to at least this."""
+"""A server rounds a shorter lease TTL up to at least this many seconds."""
 _OVERCOMPACTED = "has compacted more than the history"
 
 
 def leases_used_by(requests: Iterable[Request]) -> set[int]:
-    """Return the IDs of the leases that the requests grant, revoke or put with."""
+    """Return the lease IDs in the requests' grants, revocations and puts."""
     used = set()
     for operation in (each for request in requests for each in operations_of(request)):
         if isinstance(operation, Grant | Revoke):
@@ -49,9 +49,9 @@ def leases_used_by(requests: Iterable[Request]) -> set[int]:
 
 
 class Interference:
-    """Follows one history. Call `completed` after each of its requests.
+    """Tracks one history as it runs. Call `completed` after each of its requests.
 
-    model: has applied the requests that are completed.
+    model: the model with all completed requests applied.
 
     Args:
         list_leases: returns the IDs of the server's leases.
@@ -73,7 +73,8 @@ class Interference:
         self._completed_count = 0
         self._sent_s = now_s()  # the next request is sent no earlier than this
         self._earliest_expiry_s: dict[int, float] = {}
-        self._changed_by_user: set[int] = set()  # leases that came or went
+        # Leases that user code granted or revoked.
+        self._changed_by_user: set[int] = set()
 
     def require_unused_leases(self) -> None:
         """Raise `ValueError` if the server already has one of the history's leases."""
@@ -84,7 +85,7 @@ class Interference:
             )
 
     def completed(self) -> None:
-        """Note that the next request has got the right response."""
+        """Record that the history's next request received the correct response."""
         request = self._history[self._completed_count]
         if self.model.apply(request) is None and isinstance(request, Grant):
             ttl_s = max(request.ttl_s, _TTL_S_MIN)
@@ -94,7 +95,7 @@ class Interference:
 
     @contextmanager
     def user_code(self) -> Iterator[None]:
-        """Note which of the history's leases come or go during a block."""
+        """Record which of the history's leases appear or disappear during a block."""
         before = self._present_leases()
         yield
         self._changed_by_user ^= before ^ self._present_leases()
@@ -115,13 +116,18 @@ class Interference:
     # ---- causes of a wrong response to the next request
 
     def check_leases(self) -> None:
-        """Raise `ValueError` if a lease that the request depends on came or went."""
+        """Raise `ValueError` if a lease explains the unexpected response.
+
+        That is the case if a lease that the request depends on has expired, or if user
+        code has granted or revoked it.
+        """
         self._check_leases(leases_used_by([self._history[self._completed_count]]))
 
     def check_first_compaction(self, found: Violation) -> None:
         """Raise `ValueError` if something else has compacted at revision 0 or 1.
 
-        That fails no ordinary read, so an earlier history or `after` can do it unseen.
+        Such a compaction makes no ordinary read fail, so an earlier history or `after`
+        can cause one unnoticed.
         """
         request, compacted = found.history[-1], self.model.compact_revision
         is_rejected = found.actual == describe(Reason.COMPACTED)
@@ -130,13 +136,14 @@ class Interference:
             if self._target.send(Txn(success=(read,))) is Reason.COMPACTED:
                 _reject_writer(_OVERCOMPACTED)
         elif compacted == 0 and isinstance(request, Compact | HashKV):
-            # No read tells 0 from 1, so the response is the only evidence.
+            # No read distinguishes compact revision 0 from 1, so the response is the
+            # only evidence.
             is_in_hash = found.actual[0].endswith("compact revision 1")
             if is_in_hash or (is_rejected and request.revision == 1):
                 _reject_writer(_OVERCOMPACTED)
 
     def check_writers(self, model: Model) -> None:
-        """Raise `ValueError` if the server has more writes or compactions."""
+        """Raise `ValueError` if the server has writes or compactions beyond `model`."""
         revision = self._revision(model)
         if revision is Reason.COMPACTED:
             _reject_writer(_OVERCOMPACTED)

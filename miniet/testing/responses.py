@@ -24,7 +24,7 @@ from miniet.testing.api import (
 
 
 def describe(outcome: Outcome) -> list[str]:
-    """Return everything in a response that the properties compare."""
+    """Return the parts of a response that are compared, as lines of text."""
     match outcome:
         case None:
             return ["success"]
@@ -52,7 +52,7 @@ def describe(outcome: Outcome) -> list[str]:
 
 
 def with_ties_as_in(actual: Outcome, expected: Outcome) -> Outcome:
-    """Return `expected`, with the ties of its sorted ranges ordered as in `actual`."""
+    """Return `expected`, with equally ranked range results ordered as in `actual`."""
     match expected, actual:
         case RangeAnswer(ties=[_, *_]) as ours, RangeAnswer() as theirs:
             places = {pair.key: place for place, pair in enumerate(theirs.pairs)}

@@ -1,7 +1,8 @@
 """Checks and normalizes a history before any of it is sent.
 
-The model and protobuf would interpret an unusual value differently, such as None, and a
-correct server would get the blame. After `normalized`, each field has its exact type.
+The model and protobuf would interpret an unusual value, such as None, differently, and
+a correct server would fail the check. After `normalized`, each field has its exact
+type.
 
 The limits on a request's size and number of operations depend on a server's flags, so
 only the server can check them.
@@ -58,7 +59,7 @@ def normalized(history: Iterable[Request]) -> History:
     Raises:
         TypeError: a request or a field has the wrong type.
         ValueError: a value is out of range, or the model cannot predict the response.
-        InvalidRequestError: etcd rejects a request, whatever it has stored.
+        InvalidRequestError: etcd rejects a request, regardless of its data.
     """
     if not _is_sequence(history):
         raise TypeError(f"a history is a list of requests, not {history!r:.80}")
@@ -94,7 +95,8 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
         elif value is field.default:
             continue
         elif name == "watcher_id" and isinstance(value, str):
-            values[name] = value  # it is never sent, so a name works too
+            # The ID is never sent to the server, so a string also works.
+            values[name] = value
         elif kind is Txn:
             inner = _KINDS_IN_TXN[name]
             values[name] = tuple(
@@ -106,7 +108,8 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
     if kind in (Watch, OpenWatcher):
         values["key"] = values["key"] or b"\0"  # as in etcd
     if kind is Compact and values["revision"] == 0:
-        values["physical"] = True  # a restart forgets it unless it has finished
+        # A restart forgets a compaction at revision 0 unless it has finished.
+        values["physical"] = True
     request = kind(**values)
     _check_predictable(request, f"{place}: {kind.__name__}")
     if problem := _problem_for_etcd(request):
@@ -147,7 +150,10 @@ def _integer(value: Any, label: str) -> int:
 
 
 def _member(value: Any, enum: type[IntEnum], label: str) -> IntEnum:
-    """Return a member of `enum`. Building the request has converted a valid name."""
+    """Return `value` as a member of `enum`.
+
+    A valid name was already converted when the request was built.
+    """
     is_of_other_enum = type(value) in {*ENUM_OF_FIELD.values()} - {enum}
     if _is_integer(value) and value in [*enum] and not is_of_other_enum:
         return enum(value)
@@ -228,7 +234,7 @@ def _problem_for_etcd(request: Request | Compare) -> str | None:
 
 
 def _check_overlaps(txn: Txn, place: str) -> None:
-    """Reject a txn that writes a key twice, except where etcd overlooks that."""
+    """Reject a txn that writes a key twice, except in the cases that etcd accepts."""
     try:
         validation.check_txn(request_codec.txn_request(wire.message(txn)), sys.maxsize)
     except DuplicateKeyError as error:

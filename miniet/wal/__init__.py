@@ -4,10 +4,10 @@
                                                    0000..00-0000..00.wal   older
            --save----> TTTT-IIII.snap              (membership up to index I)
 
-The files have etcd's format: etcd and miniet read each other's. `Wal` writes the log,
-`read_log` only reads it.
+The files have etcd's format, so etcd and miniet can read each other's files. `Wal`
+writes the log, and `read_log` only reads it.
 
-A server that starts opens its log in this order::
+At startup, a server opens its log like this::
 
     valid = valid_snapshots(wal_directory)
     snapshot = SnapshotFiles(snap_directory).load_newest(valid)
@@ -22,9 +22,9 @@ Terms. *segment*: one file of the log, rotated at 64,000,000 bytes. *record*: on
 message in it: metadata, entry, state, snapshot, or CRC. *torn*: truncated by a crash
 while it was written, so never acknowledged. *damaged*: changed after it was written.
 
-Invariants. A segment file gets its name only after its first records are on the disk.
-Segment numbers have no gaps. One running CRC covers the data of all segments; each
-segment begins with the value that the CRC has reached. The last record of the last
+Invariants. A segment file gets its final name only after its first records are on the
+disk. Segment numbers have no gaps. One running CRC covers the data of all segments;
+each segment begins with the value that the CRC has reached. The last record of the last
 segment is followed by zeros only. `Wal.open` rejects a damaged log, and a torn log
 until it is repaired.
 
@@ -37,8 +37,8 @@ handed to the caller and not kept; raft's codec copies their data, so it is
 attributed to raft.
 
 Differences from etcd. The next segment is preallocated when it is needed, not ahead
-(`Wal._cut`). No write buffer holds records back: `flush` writes all of them. A
-snapshot file is written under a temporary name and renamed, then the directory is
+(`Wal._cut`). There is no write buffer that delays records: `flush` writes all of them.
+A snapshot file is written under a temporary name and renamed, then the directory is
 synced. `reader` and `contents` also check what the CRC does not cover, so they reject
 some damage that etcd ignores or repairs as a torn write. An entry that changes
 membership must have data.

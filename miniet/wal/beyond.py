@@ -1,10 +1,10 @@
-"""Find out whether a record that looks torn was once whole.
+"""Detects whether a record that looks torn was in fact written completely.
 
-A disk may write the sectors of one write in any order, so intact records after a
-torn record prove nothing by themselves. A state record does: its commit index is
-written only after the entries up to that index were synced. If the commit index is
-higher than the last readable entry, the unreadable entries were once on the disk and
-may have been acknowledged: the log is damaged, not torn.
+A disk may write the sectors of one write in any order, so intact records after a torn
+record prove nothing by themselves. An intact state record is evidence, because its
+commit index is written only after the entries up to that index were synced. If the
+commit index is higher than the last readable entry, the unreadable entries were once on
+disk and may have been acknowledged. The log is then damaged, not torn.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
 """The contents of a log: metadata, hard state and entries, built from its records.
 
-The CRC does not cover a record's type, so this module checks it in another way:
-entry, state and metadata records are accepted in their canonical forms only, so none
-of them can be mistaken for another.
+The CRC does not cover a record's type, so this module checks the type indirectly.
+Entry, state and metadata records are accepted only in their canonical forms, so one
+type cannot be mistaken for another.
 
 Source: etcd v3.4.9 wal/wal.go, ReadAll; etcd v3.4.10, ValidSnapshotEntries.
 """
@@ -29,7 +29,7 @@ from miniet.wal.segment import list_segments, segments_from
 
 @dataclass(slots=True, frozen=True)
 class WalSnapshot:
-    """The log's record that a raft snapshot exists; index 0 is the start of the log."""
+    """A WAL record that marks a raft snapshot; index 0 is the start of the log."""
 
     index: int = 0
     term: int = 0
@@ -50,7 +50,10 @@ class WalContents:
 
 
 TakeEntries = Callable[[list[Entry]], None]
-"""Receives entries as soon as they are committed: a log may be larger than memory."""
+"""A callback for committed entries, so that reading need not hold the whole log.
+
+A log may be larger than memory.
+"""
 
 
 def read_log(
@@ -67,9 +70,9 @@ def read_log(
         take: called with the committed entries, in order; the returned contents
             then hold only the entries that are not committed.
     Raises:
-        WalMissingError, WalDamagedError, SnapshotNotFoundError: as `Wal.open`. A
-            torn end is not an error: see `WalContents.torn`.
-    Memory: keeps nothing. Cost: 7 us an entry.
+        WalMissingError, WalDamagedError, SnapshotNotFoundError: as for `Wal.open`. A
+            torn write is not an error; see `WalContents.torn`.
+    Memory: retains nothing. Cost: 7 us per entry.
     """
     path = Path(directory)
     names = segments_from(list_segments(path), at.index, path)
@@ -206,10 +209,10 @@ def check_entry_form(entry: Entry) -> str | None:
 def _place(
     reader: RecordReader, entries: list[Entry], entry: Entry, start: int
 ) -> None:
-    """Put `entry` at its index and remove all entries from that index on.
+    """Put `entry` at its index, replacing all entries from that index on.
 
-    An entry at or before index `start` removes all later entries, too. etcd skips
-    such an entry, and so brings back entries that a later leader had removed.
+    An entry at or before index `start` also removes all later entries. etcd skips such
+    an entry, and so restores entries that a later leader had removed.
     """
     position = entry.index - start - 1
     if position > len(entries):

@@ -19,10 +19,10 @@ class WalDamagedError(DataError):
 
 
 class TornWriteError(DataError):
-    """The last write of the log was cut off; nothing in it was acknowledged.
+    """The log's last write is incomplete; nothing in it was acknowledged.
 
-    Call `repair`, which cuts the file at `offset`, then open the log again. If it
-    raises this error a second time, stop.
+    Call `repair`, which truncates the file at `offset`, then open the log again. If
+    that raises this error a second time, do not retry.
     """
 
 
@@ -48,8 +48,8 @@ class SnapshotNotFoundError(DataError):
 class WalFailedError(DataError):
     """A write or sync failed; records after the last sync may not be on the disk.
 
-    The log refuses every further call. Close it and open it again to read what the
-    disk holds.
+    The log rejects every further call. Close and reopen it to read the records that
+    reached the disk.
     """
 
 

@@ -9,14 +9,15 @@ from miniet.raft.messages import Entry
 from miniet.wal.record import RecordType, frame, frame_around
 
 _LARGE_BYTES: Final = 64 * 1024
-"""An entry's data of this size or more goes to the file without being copied first."""
+"""Entry data of this size or more is written to the file without being copied."""
 
 
 class PendingRecords:
-    """Records in the order of the log, and the running CRC after them.
+    """Framed records that wait to be written, in log order, and the running CRC.
 
-    size_bytes: sum of the records, with their frames.
-    Memory: keeps the data of entries; large data without a copy.
+    size_bytes: total size of the records, including their frames.
+
+    Memory: retains the data of the entries. Large data is referenced, not copied.
     """
 
     __slots__ = ("_parts", "crc", "size_bytes")
@@ -27,11 +28,10 @@ class PendingRecords:
         self.crc = 0
 
     def add_crc(self) -> None:
-        """Add the record that begins a segment: the CRC of all before it."""
+        """Add the CRC record that begins a segment and carries the running CRC."""
         self._add(frame(RecordType.CRC, self.crc, None))
 
     def add(self, kind: RecordType, data: bytes) -> None:
-        """Add a record."""
         self.crc = crc32c(data, self.crc)
         self._add(frame(kind, self.crc, data))
 
@@ -40,12 +40,13 @@ class PendingRecords:
         self.size_bytes += len(framed)
 
     def add_entries(self, entries: Sequence[Entry]) -> None:
-        """Add a record for each entry. Cost: 2 us an entry."""
+        """Add a record for each entry. Cost: 2 us per entry."""
         crc, kind = self.crc, RecordType.ENTRY
         parts: list[bytes] = []
         for entry in entries:
             data = entry.data
-            if len(data) < _LARGE_BYTES:  # a copy costs less than more parts
+            # Copying small data is cheaper than handling three parts.
+            if len(data) < _LARGE_BYTES:
                 encoded = encode_entry(entry)
                 crc = crc32c(encoded, crc)
                 before, after = frame_around(kind, crc, len(encoded))
@@ -60,7 +61,7 @@ class PendingRecords:
         self.size_bytes += sum(map(len, parts))
 
     def chunks(self) -> list[bytes]:
-        """Return all bytes in order: small parts joined, each large part as it is."""
+        """Return all bytes in order, with consecutive small parts joined."""
         chunks: list[bytes] = []
         start, parts = 0, self._parts
         for position, part in enumerate(parts):
@@ -71,6 +72,6 @@ class PendingRecords:
         return chunks
 
     def clear(self) -> None:
-        """Forget the records, which are written now."""
+        """Discard the records after they have been written."""
         self._parts.clear()
         self.size_bytes = 0

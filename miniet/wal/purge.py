@@ -16,7 +16,7 @@ def purge(directory: str | os.PathLike[str], suffix: str, keep: int) -> list[str
     Stop at the first locked file: that file and all newer files are still needed.
 
     Args:
-        suffix: end of the names of the files: `.wal`, `.snap` or `.snap.db`.
+        suffix: the file name suffix: `.wal`, `.snap` or `.snap.db`.
         keep: number of files to keep; 0 keeps all.
     Returns:
         the names of the deleted files, oldest first.

@@ -1,17 +1,18 @@
-"""Reads records from segments, checks their CRCs, and tells torn from damaged.
+"""Reads records from segments, checks their CRCs, and detects torn writes.
 
-Only the end of the last segment may be torn, and only in the way a power failure
-tears it (`has_blank_sector`, or the file ends too soon). Every other error is
-damage, also where etcd would see a torn write or the end of the log:
+Only the end of the last segment may be torn, and only in a way that a power failure
+causes: a sector is blank (`has_blank_sector`), or the file ends too soon. Every other
+error is damage, even in these cases, where etcd would see a torn write or the end of
+the log:
 
 - a length field that is wrong although the record after it is intact;
 - a length field of zero with more data after it in the same sector;
 - a segment that does not begin with its CRC and metadata: both were synced before
-  the segment got its name.
+  the segment got its final name.
 
-Zeros followed by data in later sectors count as torn, so that repair keeps a
-copy; etcd would overwrite that data silently. `beyond` decides with the help of the
-entries whether such an end is damaged after all.
+Zeros followed by data in later sectors count as a torn write, so that `repair` keeps a
+copy; etcd would overwrite that data silently. The module `beyond` then uses later
+records to decide whether the log is in fact damaged.
 
 Source: etcd v3.4.9 wal/decoder.go.
 """
@@ -39,7 +40,7 @@ _FIRST_RECORDS: Final = (RecordType.CRC, RecordType.METADATA)
 
 
 class RecordReader:
-    """Reads the records of consecutive segments, once.
+    """Reads the records of consecutive segments in a single pass.
 
     Keeps one buffer of 256 KiB while it reads.
     """
@@ -62,11 +63,11 @@ class RecordReader:
     def __iter__(self) -> Generator[tuple[int, memoryview], None, None]:
         """Yield (type, data) of every record; a CRC record has empty data.
 
-        Close the generator if you stop before its end: a compiled generator that is
-        only dropped leaves the file open.
+        Close the generator if you stop early. In the compiled build, dropping the
+        generator leaves the file open.
 
         Raises:
-            TornWriteError: the last write was cut off; all records before it were
+            TornWriteError: the last write is incomplete; all records before it were
                 yielded.
             WalDamagedError: the record at `offset` is damaged.
         """
@@ -77,9 +78,9 @@ class RecordReader:
                 yield from self._segment(file)
 
     def has_grown(self) -> bool:
-        """Tell whether the record that could not be read is complete by now.
+        """Return whether the record that could not be read is now complete.
 
-        If so, it was not torn: a running server was just writing it.
+        If so, it was not torn: a running server was still writing it.
         """
         with open(self.path, "rb") as file:
             file.seek(self.offset + LENGTH_BYTES)
@@ -142,7 +143,7 @@ class RecordReader:
         """Add one record to the running CRC.
 
         Raises:
-            ValueError: the record's CRC does not fit.
+            ValueError: the record's CRC does not match.
         """
         if data is None:
             # Reading may begin at any segment, so the first CRC record is trusted.
@@ -158,7 +159,7 @@ class RecordReader:
         self.crc = running
 
     def _check_length(self, fd: int, size: int) -> None:
-        """Refuse a length field that contradicts the intact record after it."""
+        """Raise an error if the record is intact but its length field is wrong."""
         start = self.offset + LENGTH_BYTES
         rest = self._segment_bytes - start
         found = intact_size(os.pread(fd, rest, start), self.crc)
@@ -169,11 +170,11 @@ class RecordReader:
             )
 
     def _check_end(self, fd: int, at_start: bool) -> None:
-        """Refuse a length field of 0 that is not the end of the log."""
+        """Raise an error if a length field of 0 is followed by more data."""
         sector_end = (self.offset // SECTOR_BYTES + 1) * SECTOR_BYTES
         sector = os.pread(fd, sector_end - self.offset, self.offset)
         if any(sector[:LENGTH_BYTES]):
-            return  # A running server has written the record since we read the field.
+            return  # A running server has written the record since the field was read.
         if any(sector):
             raise self.damaged(
                 "a zero length field in the WAL is followed by data in the same sector"

@@ -1,13 +1,13 @@
-"""One record of the log as bytes: length field, protobuf, padding. Pure.
+"""Encodes and parses one WAL record: length field, protobuf, padding. No I/O.
 
     0        8                                   8-aligned
     | length | 08 type 10 crc [1a size data] | 00.. |
       bits 0..55  bytes of the record, without padding
       bits 56..63 0, or 128 + number of padding bytes
 
-The running CRC covers the data alone. The other bytes have one legal form only, and
-`split_length` and `parse` refuse every other form: damage to a type, length or
-padding is found as surely as damage to the data.
+The running CRC covers only the data. The other bytes have exactly one valid encoding,
+and `split_length` and `parse` reject all others. So damage to a type, length or padding
+is detected as reliably as damage to the data.
 
 Source: etcd v3.4.9 wal/encoder.go, wal/decoder.go, wal/walpb/record.proto.
 """
@@ -61,7 +61,9 @@ def frame_around(
         crc: running CRC after the data; for a CRC record, the value it carries.
         data_size: bytes of the data; None for a CRC record only.
     """
-    if crc >= 1 << 28:  # 15 of 16 CRCs; a third faster than the loop in `varint`
+    # 15 of 16 CRCs take five bytes. Unrolling is a third faster than the loop in
+    # `rare_varint`.
+    if crc >= 1 << 28:
         crc_bytes = bytes(
             (
                 crc & 127 | 128,
@@ -83,7 +85,7 @@ def frame_around(
 
 
 def split_length(field: int) -> tuple[int, int]:
-    """Split a length field that is not 0.
+    """Decode a nonzero length field.
 
     Returns:
         (record bytes, padding bytes).
@@ -132,7 +134,7 @@ def intact_size(body: bytes, running_crc: int) -> int | None:
     """Return the size of the record at the start of `body`; None if its CRC is wrong.
 
     The size comes from the record itself, not from its length field. So a damaged
-    length field can be told from a record that was not completely written.
+    length field can be distinguished from a record that was not completely written.
     """
     try:
         _, crc, start, data_size = _parse_head(body)
@@ -145,9 +147,9 @@ def intact_size(body: bytes, running_crc: int) -> int | None:
 
 
 def has_blank_sector(body: bytes, offset: int) -> bool:
-    """Tell whether a sector, or the part of `body` in that sector, is all zero.
+    """Return whether `body` has only zeros in any of the sectors that it spans.
 
-    A write that was cut off by a power failure leaves such sectors: they still hold
+    A write that was interrupted by a power failure leaves such sectors: they still hold
     the zeros of the preallocated file.
 
     Args:

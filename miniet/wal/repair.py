@@ -1,4 +1,4 @@
-"""Repairs a log with a torn end: copies the last segment, then cuts off the torn end.
+"""Repairs a torn write: copies the last segment, then truncates the torn record.
 
 Source: etcd v3.4.9 wal/repair.go.
 """
@@ -20,22 +20,22 @@ from miniet.wal.segment import (
 
 @dataclass(slots=True, frozen=True)
 class RepairReport:
-    """What a repair did."""
+    """The result of `repair`."""
 
     path: Path
-    """The segment that was cut."""
+    """The segment that was truncated."""
     broken_path: Path
-    """The copy of the segment, made before the cut."""
+    """The copy of the segment, made before it was truncated."""
     kept_bytes: int
     """New size of the segment: the end of its last good record."""
     cut_bytes: int
-    """Bytes that were cut off, preallocated space included."""
+    """Number of bytes removed, including preallocated space."""
 
 
 def repair(directory: str | os.PathLike[str]) -> RepairReport | None:
-    """Cut off the torn end of the last segment; return None if it is not torn.
+    """Truncate a torn write from the last segment; return None if there is none.
 
-    Call this after a `TornWriteError`, at most once per start: a second error is not
+    Call this after a `TornWriteError`, at most once per startup: a second error is not
     a torn write.
 
     Raises:

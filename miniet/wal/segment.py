@@ -1,6 +1,6 @@
 """Segments as files: their names, locks, preallocation, and syncing.
 
-This module does not look into records.
+This module does not parse records.
 
 Source: etcd v3.4.9 wal/util.go, wal/file_pipeline.go, pkg/fileutil.
 """
@@ -20,12 +20,12 @@ from miniet.compat.deprecated import keep_old_names
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
 SEGMENT_BYTES: Final = 64_000_000
-"""A segment ends at this size, and the next segment is preallocated to it."""
+"""The size at which a segment is rotated, and to which the next is preallocated."""
 
 FILE_MODE: Final = 0o600
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
-_CHUNKS_MAX: Final = 1024  # of one write: IOV_MAX on Linux and macOS
+_CHUNKS_MAX: Final = 1024  # buffers per write: IOV_MAX on Linux and macOS
 _SCAN_BYTES: Final = 1 << 20
 
 _log = get_logger(__name__)

@@ -15,7 +15,7 @@ from miniet.wal.record import LENGTH_BYTES, RecordType, split_length
 from miniet.wal.segment import list_segments, segments_from
 
 _HEAD_BYTES: Final = 64
-"""The fields before an entry's data are never longer than this."""
+"""Maximum size of a record's frame and fields before the entry's data."""
 _TYPE_TAG: Final = 0x08
 _INDEX_TAG: Final = 0x18
 _DATA_TAG: Final = 0x22
@@ -43,7 +43,8 @@ def entry_heads(
     """Yield (index, data size, first `data_bytes` of the data) in the order written.
 
     The data is empty for a membership change, which is not a request.
-    Errors are those of `entry_sizes`. Consume the iterator, so that it closes its file.
+    It raises the same errors as `entry_sizes`. Consume the iterator, so that it closes
+    its file.
     """
     path = Path(directory)
     for name in segments_from(list_segments(path), after, path):

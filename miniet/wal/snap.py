@@ -35,7 +35,7 @@ def snapshot_name(term: int, index: int) -> str:
 class SnapshotFiles:
     """The `.snap` files of one directory; keeps nothing in memory.
 
-    Not for use by two threads at once.
+    Not thread-safe.
     """
 
     __slots__ = ("_directory", "_on_fsync", "_sync")
@@ -47,10 +47,10 @@ class SnapshotFiles:
         sync: bool = True,
         on_fsync: Callable[[float], None] | None = None,
     ) -> None:
-        """Remember the directory; `save` creates it.
+        """Store the settings. The directory may be missing; `save` creates it.
 
         Args:
-            sync: False: never wait for the disk.
+            sync: if False, never wait for the disk.
             on_fsync: called after each sync of a file with its duration in seconds.
         """
         self._directory = Path(directory)
@@ -71,8 +71,8 @@ class SnapshotFiles:
     def save(self, snapshot: Snapshot) -> Path:
         """Write a snapshot to a new file and return the path.
 
-        The file gets its name only after its data is on the disk. Record the snapshot
-        in the log after this call, not before (`Wal.save_snapshot`).
+        The file gets its final name only after its data is on the disk. Record the
+        snapshot in the log after this call, not before (`Wal.save_snapshot`).
 
         Raises:
             OSError: the snapshot was not written; no file is left behind.
@@ -98,7 +98,10 @@ class SnapshotFiles:
         return path
 
     def remove_unfinished(self) -> None:
-        """Remove what a crash during `save` has left; hold the WAL's lock for this."""
+        """Remove the temporary files that a crash during `save` left behind.
+
+        The caller must hold the WAL's lock.
+        """
         for path in self._directory.glob("*.snap.tmp"):
             path.unlink()
 
@@ -110,7 +113,8 @@ class SnapshotFiles:
         Args:
             valid: the result of `valid_snapshots`.
         Returns:
-            the snapshot; None if no file matches: then read the log from its start.
+            the snapshot, or None if no file matches. In that case, read the log from
+            its start.
         """
         for name in self.names():
             path = self._directory / name
@@ -137,7 +141,7 @@ def read_snapshot(path: Path) -> Snapshot:
     """Read one snapshot file.
 
     Raises:
-        SnapshotDamagedError: the file is empty or cut off, or its CRC is wrong.
+        SnapshotDamagedError: the file is empty or truncated, or its CRC is wrong.
     """
     crc, data = 0, memoryview(b"")
     try:

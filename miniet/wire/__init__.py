@@ -7,7 +7,7 @@
     transport.writelines(chunks)                     # bytes for the client
 
 A `Connection` never waits, reads no clock, and raises no error for bytes that a client
-sends. A client that breaks the protocol loses only the stream (RST_STREAM) or its
+sends. A protocol violation closes only the client's stream (RST_STREAM) or its
 connection (GOAWAY, then `ConnectionEnded`), as in RFC 9113.
 
 The frames of a call, the events that they cause, and the methods that respond:
@@ -22,7 +22,8 @@ The frames of a call, the events that they cause, and the methods that respond:
     end(stream_id, status)        trailers
 
 Only complete frames are processed, so the events do not depend on how the network
-splits the bytes. The messages of a call come in order, and each message is complete.
+splits the bytes. The messages of a call are delivered in order, and each message is
+complete.
 
 Flow control
     To the client: a message is framed immediately if it fits into one frame and
@@ -30,10 +31,11 @@ Flow control
     the windows have room and `take_output` is called. `pending_bytes(stream_id)` is the
     size of that queue; `take_output` also returns the streams that it has drained.
     Waiting messages are sent as views of the caller's bytes, without a copy.
-    From the client: the client may send more as soon as the bytes of an incomplete
-    message arrive, but for complete messages only after `taken` shows that the handler
-    has them. So a stream keeps at most two messages and a window, a connection at most
-    `Limits.received_bytes_max` and the messages completed by the last frames.
+    From the client: the window is replenished as soon as the bytes of an incomplete
+    message arrive. For complete messages, it is replenished only after `taken` reports
+    that the handler has consumed them. So a stream holds at most two messages and a
+    window. A connection holds at most `Limits.received_bytes_max` and the messages
+    completed by the last frames.
 
 Memory. Per connection: its buffers (at most one incomplete frame), the client's header
 table (4 KiB at most) and up to 64 decoded header blocks. Per stream: a `Stream` and its

@@ -14,7 +14,7 @@ _TIMEOUT_DIGITS_MAX: Final = 8
 
 @dataclass(slots=True, frozen=True)
 class Call:
-    """The checked headers of a call.
+    """The validated request headers of a gRPC call.
 
     Calls whose headers are the same bytes share one `Call`.
 
@@ -22,9 +22,10 @@ class Call:
     encoding: compression of the messages, `identity` for none.
     timeout_s: seconds until the client's deadline; None without a deadline.
     content_length: bytes of DATA that the client announced; None if it did not.
-    metadata: all headers but those that begin with a colon, by lower-case name; if a
-        name is repeated, its first value, as etcd reads them.
-    names_proto: whether the content type ends in `+proto`; the response repeats that.
+    metadata: all headers except the pseudo-headers, by lower-case name. A repeated name
+        has its first value, as in etcd.
+    names_proto: whether the content type ends in `+proto`; if so, the response's does
+        too.
     """
 
     path: str

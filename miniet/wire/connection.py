@@ -1,4 +1,4 @@
-"""`Connection`: reads the bytes of one client, and makes the bytes that answer them."""
+"""`Connection`: parses the bytes from one client, and produces the response bytes."""
 
 from typing import Final
 
@@ -26,7 +26,7 @@ _OUTPUT_BYTES_MAX: Final = 1 << 20
 
 
 class Connection:
-    """One client's connection; see the package note for its use.
+    """One client's connection; the package docstring shows how to use it.
 
     Args:
         limits: limits for the client.
@@ -64,14 +64,14 @@ class Connection:
         """Whether the connection has ended: it ignores all further bytes."""
         return self._is_ended
 
-    # ---- what comes in
+    # ---- input
 
     def receive(self, data: bytes, now_s: float) -> list[Event]:
         """Process bytes from the client and return their events.
 
         Args:
-            data: bytes in any portions, as the socket delivers them.
-            now_s: time of a clock that never goes back.
+            data: a chunk of any size, as the socket delivers them.
+            now_s: time of a monotonic clock.
         """
         session = self._session
         events = session.events = []
@@ -82,7 +82,8 @@ class Connection:
         try:
             at = 0
             if self._left:
-                # Complete only the frame that has begun: the rest need not be copied.
+                # Append only the bytes that complete the partial frame, so that the
+                # rest of `data` is not copied.
                 at = _missing_bytes(self._left, data)
                 begun = self._left + data[:at]
                 self._left = begun[self._consume(begun, 0) :]
@@ -131,12 +132,12 @@ class Connection:
         session.sender.control(frames.goaway(session.last_stream_id, code, text))
         session.events.append(ConnectionEnded(code, text))
 
-    # ---- what goes out
+    # ---- output
 
     def respond(self, stream_id: int, message: bytes) -> None:
-        """Answer a unary call: send headers, the message and trailers.
+        """Respond to a unary call: send headers, the message and trailers.
 
-        Do nothing if the call is over.
+        Do nothing if the call has ended.
         """
         session = self._session
         stream = session.streams.get(stream_id)
@@ -157,7 +158,7 @@ class Connection:
                 session.finish(stream, TRAILERS_OK)
 
     def send(self, stream_id: int, *messages: bytes) -> None:
-        """Send messages of a streaming call; do nothing if the call is over."""
+        """Send messages of a streaming call; do nothing if the call has ended."""
         stream = self._session.streams.get(stream_id)
         if stream is not None:
             self._session.sent(len(messages))
@@ -168,20 +169,23 @@ class Connection:
 
         Args:
             status: a gRPC status code; 0 for success.
-            text: the reason of a failure.
+            text: the error message.
         """
         stream = self._session.streams.get(stream_id)
         if stream is not None:
             self._session.end(stream, status, text)
 
     def taken(self, stream_id: int) -> None:
-        """Tell that the handler has all received messages: the client may send more."""
+        """Report that the handler has consumed all received messages of a stream.
+
+        This replenishes the flow-control window, so that the client may send more.
+        """
         stream = self._session.streams.get(stream_id)
         if stream is not None:
             self._session.receiver.taken(stream)
 
     def pending_bytes(self, stream_id: int) -> int:
-        """Return how many bytes wait on a stream until the client has room for them."""
+        """Return the bytes that flow control has queued on a stream."""
         stream = self._session.streams.get(stream_id)
         return stream.pending_bytes if stream is not None else 0
 
@@ -190,11 +194,14 @@ class Connection:
         return self._session.sender.waiting_bytes()
 
     def ping(self, payload: bytes) -> None:
-        """Send a PING with eight bytes, which a living client sends back."""
+        """Send a PING with an eight-byte payload, which a live client echoes."""
         self._session.sender.control(frames.ping(payload))
 
     def drain(self) -> None:
-        """Ask the client to open no more calls; ignore calls that it opens later."""
+        """Send GOAWAY, so that the client opens no more calls.
+
+        Calls that it opens after acknowledging the accompanying PING are ignored.
+        """
         self._session.sender.control(frames.goaway(WINDOW_MAX, ErrorCode.NO_ERROR))
         self._session.sender.control(frames.ping(DRAIN_PING))
 
@@ -206,9 +213,10 @@ class Connection:
     def take_output(
         self, bytes_max: int = _OUTPUT_BYTES_MAX
     ) -> tuple[list[Chunk], list[int]]:
-        """Return the bytes to send now, and the streams that have nothing left to send.
+        """Return the bytes to send now, and the IDs of the drained streams.
 
-        Streams whose messages never had to wait are not listed.
+        A stream is drained when its last queued message has been framed. Streams whose
+        messages were never queued are not listed.
 
         Args:
             bytes_max: make no more DATA frames after this many bytes; call again for
@@ -229,7 +237,7 @@ class Connection:
 
 
 def _missing_bytes(left: bytes, data: bytes) -> int:
-    """Return how many bytes the frame that begins with `left` needs of `data`.
+    """Return how many bytes of `data` complete the partial frame in `left`.
 
     The result may exceed the length of `data`.
     """

@@ -1,6 +1,6 @@
-"""HTTP/2's error codes, and the errors for clients that break the protocol.
+"""HTTP/2's error codes, and the errors for clients that violate the protocol.
 
-`Connection.receive` catches all these errors and answers them on the wire.
+`Connection.receive` catches all these errors and reports them to the client.
 """
 
 from enum import IntEnum
@@ -28,7 +28,7 @@ class ErrorCode(IntEnum):
 
 
 class PeerError(MinietError):
-    """The client broke the protocol, so its connection ends."""
+    """A connection error: the client violated the protocol, so its connection ends."""
 
     def __init__(self, code: ErrorCode, text: str) -> None:
         super().__init__(text)
@@ -36,7 +36,7 @@ class PeerError(MinietError):
 
 
 class StreamError(MinietError):
-    """The client broke the protocol on one stream, so that stream ends."""
+    """A stream error: the client violated the protocol, so that one stream ends."""
 
     def __init__(self, stream_id: int, code: ErrorCode) -> None:
         super().__init__(f"stream {stream_id}: {code.name}")
@@ -45,7 +45,7 @@ class StreamError(MinietError):
 
 
 class CallRefusedError(MinietError):
-    """The call is refused: it ends with this gRPC status, not with its handler's."""
+    """The call is rejected with this gRPC status, instead of its handler's status."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)

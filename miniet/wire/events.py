@@ -1,4 +1,4 @@
-"""The events that `Connection.receive` returns; see the package note.
+"""The events that `Connection.receive` returns; see the package docstring.
 
 The dataclasses are not frozen: every call makes two events, and making a frozen object
 takes three times as long. `CallStarted` and `MessageReceived` define `__init__`
@@ -51,18 +51,21 @@ class RequestEnded:
 
 @dataclass(slots=True)
 class CallAborted:
-    """A call was aborted before it was answered; nothing more can be sent on it."""
+    """A call was aborted before its response was complete; nothing more can be sent."""
 
     stream_id: int
     code: ErrorCode | int
     """The error code that the client or this server sent."""
     status: int | None = field(default=None, compare=False)
-    """The gRPC status, if the client got one: a message was refused."""
+    """The gRPC status that was sent if the server rejected a message; else None."""
 
 
 @dataclass(slots=True)
 class ConnectionEnded:
-    """The client broke the protocol or a limit: send the remaining output and close."""
+    """The client violated the protocol or a limit.
+
+    The caller must send the remaining output and close the socket.
+    """
 
     code: ErrorCode
     text: str

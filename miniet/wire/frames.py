@@ -13,10 +13,12 @@ from typing import Final
 
 HEADER_BYTES: Final = 9
 PAYLOAD_BYTES_MAX: Final = 16_384
-"""Largest payload of a frame that is sent: every client accepts it."""
+"""Maximum payload of a sent frame. Every client must accept this size."""
 RECEIVED_BYTES_MAX: Final = 1 << 18
-"""Largest payload of a frame that is received. Some clients, such as grpcio, use it to
-send a large request in few frames."""
+"""Maximum payload of a received frame.
+
+Some clients, such as grpcio, use this limit to send a large request in few frames.
+"""
 WINDOW_MAX: Final = 2**31 - 1
 STREAM_ID_MASK: Final = 2**31 - 1
 """The highest bit of a stream id is reserved and must be ignored."""
@@ -24,7 +26,7 @@ STREAM_ID_MASK: Final = 2**31 - 1
 _HEADER: Final = Struct(">HBBBL")
 _pack_header: Final = _HEADER.pack
 read_header: Final = _HEADER.unpack_from
-"""Reads the length (high and low part), type, flags, and stream with reserved bit."""
+"""Unpacks (length's high 16 bits, low 8 bits, type, flags, unmasked stream ID)."""
 _UINT32: Final = Struct(">L")
 _SETTING: Final = Struct(">HL")
 
@@ -73,7 +75,7 @@ def frame_header(length: int, kind: FrameType, flags: int, stream_id: int) -> by
 
 
 def read_uint32(data: bytes | memoryview) -> int:
-    """Read the first four bytes."""
+    """Read a big-endian unsigned integer from the first four bytes."""
     value: int = _UINT32.unpack_from(data)[0]
     return value
 

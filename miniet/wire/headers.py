@@ -1,8 +1,8 @@
-"""Decodes and checks the header blocks of clients, and writes those of the server.
+"""Decodes and validates request header blocks, and encodes response header blocks.
 
 A client sends nearly the same headers with every call, and HPACK encodes them as the
-same bytes once its table holds all of them. So `HeaderReader` remembers the blocks that
-did not change the table, until another block changes it.
+same bytes once its dynamic table holds all of them. So `HeaderReader` caches the blocks
+that did not change the table, until another block changes it.
 """
 
 from typing import Any, Final
@@ -14,7 +14,7 @@ from miniet.wire.call import Call, Header, timeout_s
 from miniet.wire.errors import CallRefusedError, ErrorCode, PeerError, StreamError
 
 _BLOCKS_MAX: Final = 64
-"""Header blocks remembered per connection: a client uses a few methods."""
+"""Header blocks cached per connection. A client uses only a few methods."""
 
 _PSEUDO: Final = {b":method", b":scheme", b":path", b":authority"}
 _CONNECTION_SPECIFIC: Final = {
@@ -43,7 +43,8 @@ class HeaderReader:
         """Decode the headers that open a call.
 
         Raises:
-            PeerError: the block cannot be decoded, so the table is no longer valid.
+            PeerError: the block cannot be decoded, so the HPACK table is no longer
+                valid.
             StreamError: the headers are not valid headers of a request.
             HttpRefusalError: the request is valid HTTP/2, but not a valid gRPC call.
         """
@@ -69,7 +70,7 @@ class HeaderReader:
             raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
 
     def skip(self, block: bytes) -> None:
-        """Decode headers that are not needed, to keep the table equal to the client's.
+        """Decode and discard headers, to keep the HPACK table in sync.
 
         Raises:
             PeerError: as `read_call`.
@@ -79,8 +80,9 @@ class HeaderReader:
 
     def _decode(self, block: bytes) -> tuple[list[Header], bool]:
         table = self._decoder.header_table
-        # A new entry is a new object, even with equal contents, so `is` finds it. The
-        # type is `Any`, because compiled code might otherwise compare copies.
+        # A new table entry is a new object, even if its contents equal an older
+        # entry's, so `is` detects the change. The type is `Any`, because compiled code
+        # might otherwise compare copies.
         entries: Any = table.dynamic_entries
         newest = entries[0] if entries else None
         sizes = (len(entries), table.maxsize)
@@ -175,7 +177,7 @@ def _string(text: bytes) -> bytes:
     return bytes(prefix) + text
 
 
-_STATUS_200: Final = b"\x88"  # an entry of the static table
+_STATUS_200: Final = b"\x88"  # an entry of HPACK's static table
 _CONTENT_TYPE: Final = _literal(b"content-type", b"application/grpc")
 RESPONSE_BLOCK: Final = _STATUS_200 + _CONTENT_TYPE
 _PROTO_RESPONSE_BLOCK: Final = _STATUS_200 + _literal(b"content-type", _PROTO_TYPE)
@@ -202,7 +204,10 @@ def http_refusal(error: HttpRefusalError) -> bytes:
 
 
 def _percent_encoded(text: str) -> bytes:
-    """Encode a status text as gRPC does: UTF-8, all but printable ASCII as %XX."""
+    """Encode a status text as gRPC does: UTF-8, with unprintable bytes as %XX.
+
+    Bytes outside ASCII and the percent sign are also encoded.
+    """
     return b"".join(
         bytes((byte,)) if 0x20 <= byte <= 0x7E and byte != 0x25 else b"%%%02X" % byte
         for byte in text.encode("utf-8", "replace")

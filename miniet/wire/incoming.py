@@ -21,7 +21,8 @@ from miniet.wire.session import Session
 from miniet.wire.stream import Stream
 
 DRAIN_PING: Final = b"draining"
-"""Payload of the PING after a GOAWAY; a client that answers it has read the GOAWAY."""
+"""Payload of the PING after a GOAWAY. Its ACK proves that the client read the
+GOAWAY."""
 _SMALL_INCREMENT_BYTES: Final = 1_024
 _TABLE_BYTES_DEFAULT: Final = 4_096
 
@@ -32,7 +33,7 @@ def take_frame(
     """Process one complete frame.
 
     Raises:
-        PeerError: the client broke the protocol, so the connection must end.
+        PeerError: the client violated the protocol, so the connection must end.
     """
     if session.block_stream_id and (
         kind != FrameType.CONTINUATION or stream_id != session.block_stream_id
@@ -101,7 +102,10 @@ def _on_continuation(
 
 
 def _take_block(session: Session, stream_id: int, block: bytes) -> None:
-    """Decode every block, even an unwanted one: it may change the HPACK table."""
+    """Process a complete header block.
+
+    Even an unwanted block is decoded, because it may change the HPACK table.
+    """
     if session.is_block_invalid:
         session.headers.skip(block)
         if not session.is_final:
@@ -203,8 +207,9 @@ def _on_rst_stream(
         return
     session.close(stream)
     session.events.append(CallAborted(stream_id, frames.read_uint32(payload)))
-    # Only a reset that arrives with its call can be a flood. A later one is a timeout
-    # or a cancellation, and costs no more than a call that completes.
+    # Only a reset that arrives in the same read as its call can be a rapid reset
+    # attack. A later reset is a timeout or a cancellation, and costs no more than a
+    # call that completes.
     if stream_id > session.earlier_stream_id:
         session.spend_reset()
 
@@ -334,7 +339,7 @@ def _check_not_idle(session: Session, stream_id: int) -> None:
 
 
 def _tell_to_stop(session: Session, stream_id: int) -> None:
-    """Tell a client that is still sending to stop: its call is already answered."""
+    """Reset the stream if the client is still sending after the response."""
     if not session.block_flags & END_STREAM:
         session.tell_reset(stream_id, ErrorCode.NO_ERROR)
 

@@ -5,7 +5,7 @@
 
 A message may begin and end anywhere in a frame. The error texts are those of grpc-go,
 because etcd's clients show them to their users. As in etcd, a message may be compressed
-by gzip, and by nothing else.
+only with gzip.
 """
 
 import zlib
@@ -20,8 +20,10 @@ _RESOURCE_EXHAUSTED, _UNIMPLEMENTED, _INTERNAL = 8, 12, 13
 _GZIP_WINDOW_BITS: Final = 31
 """Tells zlib to expect the header and the checksum of gzip."""
 _PART_BYTES_MIN: Final = 1024
-"""Shorter parts of a message are joined with the next: a `bytes` of its own takes 33
-bytes more, and a client may send one byte per frame."""
+"""A message part shorter than this is joined with the next part.
+
+Each `bytes` object has 33 bytes of overhead, and a client may send one byte per frame.
+"""
 
 prefix: Callable[[int], bytes] = Struct(">xL").pack
 """Returns the five bytes before an uncompressed message of the given size."""
@@ -30,7 +32,7 @@ prefix: Callable[[int], bytes] = Struct(">xL").pack
 def whole_message(data: bytes) -> bytes | None:
     """Return the message if `data` is exactly one uncompressed message, else None.
 
-    Nearly every DATA frame is.
+    This is the fast path: nearly every DATA frame holds exactly one such message.
     """
     size = len(data) - PREFIX_BYTES
     if size < 0 or data[0] or int.from_bytes(data[1:PREFIX_BYTES], "big") != size:
@@ -57,11 +59,11 @@ class MessageReader:
         self._bytes_max = bytes_max
         self._encoding = encoding
         self._head = b""  # the received part of the prefix
-        self._missing_bytes = 0  # of the message after a complete prefix
+        self._missing_bytes = 0  # message bytes still expected after the prefix
         # The received parts of the message. They are joined once: a buffer that grows
         # with each frame would be copied several times.
         self._parts: list[bytes] = []
-        self._part_bytes = 0  # of all parts
+        self._part_bytes = 0  # total length of `_parts`
 
     @property
     def held_bytes(self) -> int:

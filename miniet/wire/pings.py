@@ -7,7 +7,7 @@ from miniet.wire.limits import Limits
 
 
 class PingPolicy:
-    """Counts pings that come too early ("strikes")."""
+    """Counts pings that arrive too early ("strikes")."""
 
     __slots__ = ("_last_s", "_limits", "_strikes", "has_sent")
 

@@ -15,7 +15,7 @@ _WINDOW_DEFAULT: Final = 65_535
 class Receiver:
     """The receive windows of one connection.
 
-    The client gets a WINDOW_UPDATE when at least half of a window can be given back.
+    A WINDOW_UPDATE is sent when it can replenish at least half of a window.
 
     partial_bytes: size of the incomplete messages of all streams.
     complete_bytes: size of the complete messages that no handler has taken yet.
@@ -61,7 +61,10 @@ class Receiver:
             )
 
     def give_back(self, size: int) -> None:
-        """Let the client send `size` more bytes, unless too many are already kept."""
+        """Return `size` bytes to the connection's window.
+
+        The WINDOW_UPDATE is withheld while more than `received_bytes_max` are buffered.
+        """
         self._unreturned_bytes += size
         limits = self._limits
         if (
@@ -80,7 +83,7 @@ class Receiver:
         Args:
             size: payload size with padding, which counts against the windows.
         Raises:
-            StreamError: the frame exceeds the stream's window, or comes after its end.
+            StreamError: the frame exceeds the stream's window, or follows END_STREAM.
             CallRefusedError: a message is too large, or cannot be decompressed.
         """
         self.give_back(size)
@@ -111,14 +114,14 @@ class Receiver:
         held = reader.held_bytes
         try:
             messages = list(reader.feed(data))
-        finally:  # a refused message is no longer held
+        finally:  # a rejected message is no longer held
             self.partial_bytes += reader.held_bytes - held
         if self.partial_bytes * 2 > limits.received_bytes_max:
             raise StreamError(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM)
         return messages
 
     def taken(self, stream: Stream) -> None:
-        """Note that the handler has taken all complete messages of a stream."""
+        """Record that the handler has consumed all complete messages of a stream."""
         self.complete_bytes -= stream.untaken_bytes
         stream.untaken_bytes = 0
         self.give_back(0)
@@ -127,7 +130,7 @@ class Receiver:
             self._give_back_on(stream, size)
 
     def forget(self, stream: Stream) -> None:
-        """Stop counting the messages of a stream that is over."""
+        """Stop counting the buffered messages of a closed stream."""
         self.complete_bytes -= stream.untaken_bytes
         if stream.reader is not None:
             self.partial_bytes -= stream.reader.held_bytes

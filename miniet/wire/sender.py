@@ -54,7 +54,8 @@ class Sender:
         next header block must confirm that (RFC 9113, section 4.3.1).
 
     Invariant: only `take` makes DATA frames from waiting messages. So its caller limits
-    the size of the output, and the callers of `send` limit how much waits.
+    the size of the output, and the callers of `send` limit the size of the waiting
+    messages.
     """
 
     __slots__ = (
@@ -85,11 +86,11 @@ class Sender:
         )
 
     def waiting_bytes(self) -> int:
-        """Return the size of the messages that wait in their streams."""
+        """Return the total bytes of the messages queued in the streams."""
         return sum(stream.pending_bytes for stream in self._waiting.values())
 
     def control(self, frame: bytes) -> None:
-        """Queue a frame to which no window applies."""
+        """Queue a frame that is not subject to flow control."""
         self._out.append(frame)
         self._out_bytes += len(frame)
 
@@ -97,7 +98,8 @@ class Sender:
         """Send a complete unary response if it fits into one frame and the windows.
 
         Returns:
-            False: it does not fit, or needs other headers; nothing was sent.
+            False if nothing was sent, because the response does not fit or needs other
+            than the default headers.
         """
         size = len(message)
         length = size + PREFIX_BYTES
@@ -128,7 +130,7 @@ class Sender:
         return True
 
     def send(self, stream: Stream, *messages: bytes) -> None:
-        """Queue messages on a stream; send the response's headers before the first.
+        """Queue messages on a stream, after the response headers if still unsent.
 
         Messages that fit into one frame together share the frame.
 
@@ -176,20 +178,21 @@ class Sender:
         self.control(frames.frame(FrameType.HEADERS, flags, stream_id, block))
 
     def forget(self, stream: Stream) -> None:
-        """Drop the waiting messages of a stream that is over."""
+        """Drop the queued messages of a closed stream."""
         self._waiting.pop(stream.stream_id, None)
 
     def take(self, bytes_max: int) -> tuple[list[Chunk], list[Stream]]:
-        """Return the bytes to send now, and the streams that have nothing left to send.
+        """Return the bytes to send now, and the streams whose queues became empty.
 
         Args:
             bytes_max: make no more DATA frames after this many bytes. The result may be
-                longer by a round of frames, or by output that was queued before.
+                longer by one frame per stream, or by output that was queued before.
         """
         drained: list[Stream] = []
         while self._waiting and self.window > 0 and self._out_bytes < bytes_max:
             moved = False
-            # Send one frame of each stream in turn: a long response delays no other.
+            # Send one frame of each stream in turn, so that a long response does not
+            # delay the other streams.
             for stream in list(self._waiting.values()):
                 if stream.send_window > 0 and self.window > 0:
                     moved = True

@@ -28,7 +28,7 @@ class Session:
     is_block_invalid: the block's stream is to be reset once the block is decoded.
     last_stream_id: stream of the newest call; streams with higher ids are idle.
     earlier_stream_id: `last_stream_id` before the last bytes were received.
-    recently_ended: streams that were reset last; their late frames are ignored.
+    recently_ended: the most recently reset streams; their late frames are ignored.
     is_final: new calls are ignored, because the connection is ending.
     now_s: time at which the last bytes were received.
     """
@@ -80,10 +80,11 @@ class Session:
         self.now_s = 0.0
 
     def sent(self, count: int = 1) -> None:
-        """Note that `count` messages, or frames of a long message, were sent.
+        """Record that `count` messages, or frames of a long message, were sent.
 
-        The client may then send more pings and window updates: while it receives data,
-        it measures the connection with pings, and gives back room for what it has read.
+        The client may then send more pings and window updates. While it receives data,
+        it measures the connection with pings, and replenishes its windows for the data
+        that it has read.
         """
         self.pings.has_sent = True
         frame_count = count * self.limits.idle_frames_per_message
@@ -91,15 +92,15 @@ class Session:
         self._cheap_frames += frame_count
 
     def opened(self, stream_id: int) -> None:
-        """Note a new call, for which grpcio sends two small window updates."""
+        """Record a new call, and allow for grpcio's two small window updates."""
         self.last_stream_id = stream_id
         self._cheap_frames += self.limits.idle_frames_per_message
 
     def spend_cheap(self) -> None:
-        """Count a window update, or a frame that crossed the end of its call.
+        """Count a window update, or a frame that arrived after its call ended.
 
-        Such a frame costs less than the call or message that allows it, so the
-        allowance has no upper limit: after a pause, they all arrive together.
+        Such a frame costs less than the call or message that allows it. The allowance
+        has no upper limit, because after a pause all these frames arrive together.
 
         Raises:
             PeerError: as `spend`.
@@ -125,7 +126,7 @@ class Session:
             )
 
     def spend_reset(self) -> None:
-        """Count a call that the client reset immediately, or that broke the protocol.
+        """Count a call that was reset immediately or violated the protocol.
 
         Raises:
             PeerError: too many calls were reset.
@@ -147,18 +148,18 @@ class Session:
         self.finish(stream, block)
 
     def finish(self, stream: Stream, block: bytes) -> None:
-        """Send the trailers and forget the call."""
+        """Send the trailers and close the stream."""
         self.sender.headers(stream.stream_id, block, END_HEADERS | END_STREAM)
         self.finished(stream)
 
     def finished(self, stream: Stream) -> None:
-        """Forget an answered call; tell a client that is still sending to stop."""
+        """Close a stream after its response; reset it if the client still sends."""
         self.close(stream)
         if not stream.is_remote_ended:
             self.tell_reset(stream.stream_id, ErrorCode.NO_ERROR)
 
     def reset(self, stream_id: int, code: ErrorCode) -> None:
-        """Reset a stream on which the client broke the protocol.
+        """Reset a stream on which the client violated the protocol.
 
         Raises:
             PeerError: too many calls were reset.
@@ -177,7 +178,7 @@ class Session:
         self.recently_ended.append(stream_id)
 
     def close(self, stream: Stream) -> None:
-        """Forget a call and everything kept for it."""
+        """Remove a stream and release its buffered messages."""
         del self.streams[stream.stream_id]
         self.sender.forget(stream)
         self.receiver.forget(stream)

@@ -21,15 +21,14 @@ class Stream:
     send_window: bytes of DATA that the client still accepts; negative if the client
         has made its windows smaller.
     receive_window: bytes of DATA that the client may still send.
-    unreturned_bytes: bytes that are processed, but not yet given back to the client's
-        window.
+    unreturned_bytes: processed bytes that no WINDOW_UPDATE has returned yet.
     untaken_bytes: size of the complete messages that the handler has not taken.
-    withheld_bytes: window bytes of these messages; given back when they are taken.
+    withheld_bytes: window bytes of those messages; returned when they are taken.
     received_bytes: all received bytes of DATA; must equal the announced content length.
-    reader: reassembles messages split across frames; None before the first of them.
-    pending: DATA payloads that wait for room, in order; None before the first of them.
+    reader: reassembles messages split across frames; None until needed.
+    pending: DATA payloads queued by flow control, in order; None until needed.
     pending_bytes: total length of `pending`.
-    trailers: header block to send once nothing is pending; None while the call goes on.
+    trailers: header block to send once nothing is pending; None until the call ends.
     """
 
     __slots__ = (

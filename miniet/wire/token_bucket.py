@@ -1,11 +1,11 @@
-"""`TokenBucket`: limits how often a client may do something that costs the server."""
+"""`TokenBucket`: rate-limits client actions that are expensive for the server."""
 
 
 class TokenBucket:
-    """Holds tokens, which come back at a steady rate up to a limit.
+    """A token bucket, which refills at a steady rate up to its capacity.
 
-    burst: number of tokens at the start, and the highest number.
-    per_s: number of tokens that come back per second.
+    burst: the capacity, and the initial number of tokens.
+    per_s: number of tokens added per second.
     """
 
     __slots__ = ("_burst", "_filled_s", "_per_s", "_tokens")
@@ -16,13 +16,13 @@ class TokenBucket:
         self._filled_s: float | None = None
 
     def earn(self, count: float) -> None:
-        """Put back `count` tokens, up to the limit."""
+        """Add `count` tokens, up to the capacity."""
         self._tokens = min(self._burst, self._tokens + count)
 
     def spend(self, now_s: float) -> bool:
         """Take one token; return False if no token was left.
 
-        now_s: time of a clock that never goes back.
+        now_s: time of a monotonic clock.
         """
         if self._filled_s is not None:
             self.earn((now_s - self._filled_s) * self._per_s)
