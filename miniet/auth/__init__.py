@@ -5,13 +5,13 @@
     AuthStore: user ──► roles ──► permissions ──► KeyRanges to read, KeyRanges to write
 
 Terms: a *permission* lets a role read or write one key, or a range of keys. The
-*auth revision* counts the changes of users and roles; it has nothing to do with the
-revision of the keys. An *identity* is a user together with the auth revision at which
-the server last trusted its token. A write whose identity is older than the last change
-is rejected when it is applied, so that all members decide alike. The role `root` has
-every permission.
+*auth revision* counts changes to users and roles; it is unrelated to the key-value
+store's revision. An *identity* is a user together with the auth revision at which the
+server last validated the user's token. A write whose identity is older than the last
+change is rejected when it is applied, so that all members make the same decision. The
+role `root` has every permission.
 
-Invariants: users and roles change only when an entry of the log is applied. A rejected
+Invariants: users and roles change only when a raft log entry is applied. A rejected
 change has no effect. A range is allowed as a whole or not at all; results are never
 filtered.
 

@@ -1,4 +1,4 @@
-"""`Access`: decides whether a user may do what a call asks for."""
+"""`Access`: checks whether a user has permission for a request."""
 
 from dataclasses import dataclass
 
@@ -17,7 +17,7 @@ from miniet.auth.tokens import Identity
 
 @dataclass(slots=True, frozen=True)
 class _Rights:
-    """What a user may do, merged over all roles."""
+    """A user's permissions, merged over all of the user's roles."""
 
     roles: tuple[str, ...]
     readable: KeyRanges
@@ -26,9 +26,9 @@ class _Rights:
 
 
 class Access:
-    """Decides whether a user may do what a call asks for.
+    """Checks whether a user has permission for a request.
 
-    While authentication is off, everybody may do everything.
+    While authentication is off, every request is allowed.
 
     Memory: the merged permissions of each user who has made a call since users or roles
         last changed.
@@ -36,16 +36,16 @@ class Access:
 
     def __init__(self, store: AuthStore) -> None:
         self._store = store
-        # Rights by user, as of one auth revision; later ones start with an empty map.
+        # Cache of rights by user name. It is cleared when the auth revision changes.
         self._rights: dict[str, _Rights] = {}
         self._rights_revision = 0
 
     def reset(self) -> None:
-        """Forget all rights, because auth revisions begin again at 1."""
+        """Clear the cached rights, because the auth revision restarts at 1."""
         self._rights.clear()
 
     def identify(self, token: str) -> Identity:
-        """Return the user of a token.
+        """Return the identity that a token belongs to.
 
         Raises:
             InvalidTokenError: the token is unknown or has expired.
@@ -61,7 +61,7 @@ class Access:
         return Identity(ROOT, store.revision) if store.is_enabled else None
 
     def check_user(self, identity: Identity | None) -> None:
-        """Refuse a call without a user.
+        """Reject a call that has no user, if auth is on.
 
         Raises:
             NoUserError
@@ -70,14 +70,14 @@ class Access:
             raise NoUserError
 
     def is_root(self, identity: Identity | None) -> bool:
-        """Tell whether a user may do everything; while auth is off, everybody may."""
+        """Return whether the user has the role `root`; always True if auth is off."""
         if not self._store.is_enabled:
             return True
         rights = self._rights_of(identity.user) if identity is not None else None
         return rights is not None and rights.is_root
 
     def check_root(self, identity: Identity | None) -> None:
-        """Refuse a call of a user without the role `root`.
+        """Reject the call unless its user has the role `root`.
 
         Raises:
             NoUserError, UserNotFoundError, PermissionDeniedError
@@ -85,7 +85,7 @@ class Access:
         self.check_role(identity, ROOT)
 
     def check_role(self, identity: Identity | None, role: str) -> None:
-        """Refuse a call of a user who has neither this role nor the role `root`.
+        """Reject the call unless its user has `role` or the role `root`.
 
         Raises:
             NoUserError, UserNotFoundError, PermissionDeniedError
@@ -102,7 +102,7 @@ class Access:
     def check_read(
         self, identity: Identity | None, key: bytes, range_end: bytes = b""
     ) -> None:
-        """Refuse to read a key, or a range that the user may not read as a whole.
+        """Reject a read unless the user may read the key or the whole range.
 
         Raises:
             NoUserError, OldAuthRevisionError, PermissionDeniedError
@@ -113,9 +113,10 @@ class Access:
                 raise PermissionDeniedError
 
     def check_present(self, identity: Identity | None) -> None:
-        """Refuse to read with an identity that is not of the present auth revision.
+        """Reject a read whose identity is not at the current auth revision.
 
-        A signed token can even be from a later revision than a restored backup.
+        After a backup is restored, a signed token's revision can even be higher than
+        the current one.
 
         Raises:
             OldAuthRevisionError
@@ -126,7 +127,10 @@ class Access:
     def check_write(
         self, identity: Identity | None, key: bytes, range_end: bytes = b""
     ) -> None:
-        """Refuse to write a key or range; the errors are those of `check_read`."""
+        """Reject a write unless the user may write the key or the whole range.
+
+        Raises the same errors as `check_read`.
+        """
         if self._store.is_enabled:
             rights = self._current_rights(identity)
             if not rights.is_root and not rights.writable.covers(key, range_end):
@@ -143,7 +147,7 @@ class Access:
         return rights
 
     def _rights_of(self, name: str) -> _Rights | None:
-        """Return what a user may do; None if there is no such user."""
+        """Return a user's merged permissions, or None if there is no such user."""
         if self._rights_revision != self._store.revision:
             self._rights_revision = self._store.revision
             self._rights.clear()

@@ -1,8 +1,8 @@
-"""Errors with which calls are refused because of their user, or of users and roles."""
+"""Errors for rejected calls: missing permissions, or invalid user and role changes."""
 
 from miniet.errors import RequestError
 
-# The caller may not do this.
+# Errors of authentication and authorization.
 
 
 class NoUserError(RequestError):
@@ -18,7 +18,7 @@ class OldAuthRevisionError(RequestError):
 
 
 class PermissionDeniedError(RequestError):
-    """The user may not do this. Ask for a role that may."""
+    """The user lacks permission for this call. Request a role that grants it."""
 
 
 class AuthenticationFailedError(RequestError):
@@ -30,14 +30,14 @@ class PasswordForbiddenError(RequestError):
 
 
 class VerifyOnlyKeyError(RequestError):
-    """The server has only a public key: it checks tokens that another server signs."""
+    """The server has only a public key, so it can verify tokens but not sign them."""
 
 
 class AuthNotEnabledError(RequestError):
     """Authentication is off, so there are no tokens. Call without one."""
 
 
-# The change of users and roles is impossible.
+# Errors for invalid changes to users and roles.
 
 
 class RootUserMissingError(RequestError):
@@ -49,11 +49,11 @@ class RootRoleMissingError(RequestError):
 
 
 class InvalidManagementError(RequestError):
-    """The change would lock out `root`, or the range of the permission is invalid."""
+    """The change would lock out `root`, or the permission's key range is invalid."""
 
 
 class UserExistsError(RequestError):
-    """There is a user with this name already."""
+    """A user with this name already exists."""
 
 
 class UserNotFoundError(RequestError):
@@ -65,7 +65,7 @@ class RoleEmptyError(RequestError):
 
 
 class RoleExistsError(RequestError):
-    """There is a role with this name already."""
+    """A role with this name already exists."""
 
 
 class RoleNotFoundError(RequestError):

@@ -9,7 +9,7 @@ from itertools import pairwise
 from miniet.errors import InvariantError
 
 FROM_KEY = b"\x00"
-"""The range end that means: no upper end."""
+"""The `range_end` value that means the range has no upper bound."""
 
 
 class PermissionType(IntEnum):
@@ -24,7 +24,7 @@ class PermissionType(IntEnum):
 class Permission:
     """Lets a role read or write the keys of a range.
 
-    range_end: empty for the single key `key`; one zero byte: no upper end.
+    range_end: empty for the single key `key`; a single zero byte for no upper bound.
     """
 
     type: int
@@ -33,17 +33,18 @@ class Permission:
 
     @property
     def is_valid(self) -> bool:
-        """Whether the range has a key, and its end, if any, is above the key."""
+        """Whether the key is non-empty and the range end, if any, is above the key."""
         end = self.range_end
         return bool(self.key) and (not end or end == FROM_KEY or end > self.key)
 
 
 class KeyRanges:
-    """A set of keys, as ranges that neither overlap nor touch.
+    """A set of keys, stored as ranges that neither overlap nor touch.
 
-    So a range of keys is in the set if and only if one of the ranges covers it.
+    A range of keys is therefore in the set if and only if a single stored range covers
+    it.
 
-    Memory: two list items and two keys per range. Cost: O(log n) for a question.
+    Memory: two list items and two keys per range. Cost: O(log n) per lookup.
     """
 
     __slots__ = ("_begins", "_ends")
@@ -63,7 +64,7 @@ class KeyRanges:
         return f"KeyRanges({len(self._begins)} ranges)"
 
     def _add(self, begin: bytes, end: bytes | None) -> None:
-        """Add a range that begins at or after the last one."""
+        """Add a range that starts at or after the start of the last stored range."""
         if self._ends:
             last = self._ends[-1]
             if last is None or begin <= last:
@@ -74,7 +75,7 @@ class KeyRanges:
         self._ends.append(end)
 
     def covers(self, key: bytes, range_end: bytes) -> bool:
-        """Tell whether the first key and every other key of a range are in the set.
+        """Return whether `key` and all other keys of the range are in the set.
 
         Args:
             range_end: as in `Permission`.
@@ -86,7 +87,7 @@ class KeyRanges:
         return last is None or (end is not None and key < last and end <= last)
 
     def _check(self) -> None:
-        """Verify that the ranges are sorted and apart from each other."""
+        """Verify that the ranges are sorted and neither overlap nor touch."""
         for end, begin in zip(self._ends, self._begins[1:], strict=False):
             if end is None or end >= begin:
                 raise InvariantError(
@@ -102,7 +103,7 @@ class KeyRanges:
 
 
 def end_of(key: bytes, range_end: bytes) -> bytes | None:
-    """Return the first key after a range; None: there is none."""
+    """Return the first key after a range, or None if the range has no upper bound."""
     if range_end == FROM_KEY:
         return None
     return range_end or key + b"\x00"

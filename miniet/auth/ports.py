@@ -1,4 +1,4 @@
-"""`AuthBackend`: the backend as the auth store uses it."""
+"""`AuthBackend`: the part of the backend's interface that the auth store uses."""
 
 from collections.abc import Iterator
 from typing import Protocol
@@ -14,20 +14,20 @@ class AuthTx(Protocol):
     def range(
         self, bucket: bytes, start: bytes
     ) -> Iterator[tuple[memoryview, memoryview]]:
-        """Yield the pairs from `start` on, in key order."""
+        """Yield the key-value pairs from `start` onward, in key order."""
         ...
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write one pair."""
+        """Write one key-value pair."""
         ...
 
     def delete(self, bucket: bytes, key: bytes) -> None:
-        """Delete one pair."""
+        """Delete one key-value pair."""
         ...
 
 
 class AuthBackend(Protocol):
-    """The page store."""
+    """The backend, in which the auth store keeps users and roles."""
 
     @property
     def batch_tx(self) -> AuthTx:

@@ -1,4 +1,4 @@
-"""`User` and `Role`, and their bytes in the backend: etcd's `authpb` messages."""
+"""`User` and `Role`, and their encoding in the backend as etcd's `authpb` messages."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ _NUMBER_1: Final = b"\x08"
 class User:
     """A user.
 
-    password_hash: as bcrypt writes it; empty: nobody can log in with a password.
+    password_hash: the bcrypt hash; if it is empty, no password is accepted.
     has_no_password: the user was added to log in with a certificate only.
     roles: sorted.
     """
@@ -31,7 +31,10 @@ class User:
     has_no_password: bool = False
 
     def encode(self) -> bytes:
-        """Return the encoded `authpb.User`; like etcd, with options even if empty."""
+        """Return the encoded `authpb.User`.
+
+        As in etcd, the options field is written even if it is empty.
+        """
         options = _NUMBER_1 + b"\x01" if self.has_no_password else b""
         return b"".join(
             (
@@ -44,7 +47,7 @@ class User:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> "User":
-        """Read a user.
+        """Decode an `authpb.User`.
 
         Raises:
             ValueError: `data` is not an encoded user.
@@ -78,7 +81,7 @@ class Role:
 
     @classmethod
     def decode(cls, data: bytes | memoryview) -> "Role":
-        """Read a role.
+        """Decode an `authpb.Role`.
 
         Raises:
             ValueError: `data` is not an encoded role.

@@ -1,4 +1,4 @@
-"""`AuthStore`: the users and roles, the switch of authentication, the auth revision."""
+"""`AuthStore`: users, roles, the auth revision, and whether auth is enabled."""
 
 from bisect import bisect_left
 from collections.abc import Callable
@@ -38,7 +38,7 @@ from miniet.common.schema import (
 from miniet.errors import DataError
 
 ROOT: Final = "root"
-"""The user that must exist, and the role that may do everything."""
+"""Name of the user that auth requires, and of the role that has every permission."""
 
 Record = TypeVar("Record")
 
@@ -46,8 +46,8 @@ Record = TypeVar("Record")
 class AuthStore:
     """Users, roles and the auth revision, stored in the backend.
 
-    Call the methods that change something only while applying the log. A refused change
-    changes nothing.
+    Call the methods that modify the store only while applying the raft log. A rejected
+    change has no effect.
 
     Source: etcd v3.6.14 server/auth/store.go.
     """
@@ -59,17 +59,20 @@ class AuthStore:
         self._backend = backend
         self.tokens = tokens
         self.is_enabled = False
-        """Whether calls need a user. Invariant: as in the backend."""
+        """Whether calls require a user. Invariant: equal to the value in the
+        backend."""
         self.revision = 1
-        """The auth revision. Invariant: as in the backend."""
-        # The password hash of each user's latest login.
+        """The auth revision. Invariant: equal to the value in the backend."""
+        # Each user's password hash at the latest login, so `restore` can detect a
+        # change.
         self._logins: dict[str, bytes] = {}
 
     def restore(self) -> None:
         """Read the state from the backend; write the first auth revision if needed.
 
-        As in etcd, tokens outlive a leader's snapshot. Unlike there, they end if the
-        snapshot has deleted their user or changed the password.
+        As in etcd, tokens stay valid when a snapshot from the leader is applied. Unlike
+        in etcd, a token is invalidated if the snapshot deleted its user or changed the
+        user's password.
         """
         tx, old_revision = self._backend.batch_tx, self.revision
         self.is_enabled = bytes(tx.get(AUTH_BUCKET, AUTH_ENABLED_KEY) or b"") == b"\x01"
@@ -89,7 +92,7 @@ class AuthStore:
     # ---- login
 
     def password_hash(self, name: str) -> bytes:
-        """Return the hash to compare a password with; empty: no password fits.
+        """Return a user's password hash; if it is empty, no password matches.
 
         Raises:
             AuthNotEnabledError: authentication is off.
@@ -132,7 +135,7 @@ class AuthStore:
     # ---- switching
 
     def enable(self) -> None:
-        """Make all calls need a user; do nothing if they do already.
+        """Enable auth, so that calls require a user; do nothing if it is on.
 
         Raises:
             RootUserMissingError, RootRoleMissingError
@@ -147,7 +150,7 @@ class AuthStore:
         self._save_enabled(True)
 
     def disable(self) -> None:
-        """Let everybody do everything; all tokens end. Do nothing if auth is off."""
+        """Disable auth and invalidate all tokens; do nothing if auth is off."""
         if self.is_enabled:
             self._save_enabled(False)
             self._log_out_all()
@@ -160,7 +163,7 @@ class AuthStore:
         return self._names(AUTH_USERS_BUCKET, User.decode)
 
     def find_user(self, name: str) -> User | None:
-        """Return a user, None if there is none with this name."""
+        """Return the user with this name, or None if there is none."""
         return self._find(AUTH_USERS_BUCKET, name, User.decode)
 
     def roles_of(self, name: str) -> list[str]:
@@ -188,10 +191,10 @@ class AuthStore:
         self._changed()
 
     def delete_user(self, name: str) -> None:
-        """Delete a user and end its tokens.
+        """Delete a user and invalidate its tokens.
 
         Raises:
-            InvalidManagementError: it is `root`, and auth is on.
+            InvalidManagementError: the user is `root`, and auth is on.
             UserNotFoundError
         """
         self._refuse_locking_out(name == ROOT)
@@ -201,7 +204,7 @@ class AuthStore:
         self._changed()
 
     def change_password(self, name: str, password_hash: bytes | None) -> None:
-        """Replace the password of a user and end its tokens.
+        """Replace the password of a user and invalidate its tokens.
 
         A user who was added without a password stays without one.
 
@@ -218,7 +221,7 @@ class AuthStore:
         self._changed()
 
     def grant_role(self, name: str, role: str) -> None:
-        """Give a user a role; do nothing if the user has it.
+        """Grant a role to a user; do nothing if the user already has it.
 
         The role `root` need not exist.
 
@@ -235,10 +238,10 @@ class AuthStore:
         self._changed()
 
     def revoke_role(self, name: str, role: str) -> None:
-        """Take a role from a user.
+        """Revoke a role from a user.
 
         Raises:
-            InvalidManagementError: it is the role `root` of `root`, and auth is on.
+            InvalidManagementError: both user and role are `root`, and auth is on.
             UserNotFoundError, RoleNotGrantedError
         """
         self._refuse_locking_out(name == ROOT and role == ROOT)
@@ -256,13 +259,14 @@ class AuthStore:
         return self._names(AUTH_ROLES_BUCKET, Role.decode)
 
     def find_role(self, name: str) -> Role | None:
-        """Return a role, None if there is none with this name."""
+        """Return the role with this name, or None if there is none."""
         return self._find(AUTH_ROLES_BUCKET, name, Role.decode)
 
     def permissions_of(self, name: str) -> list[Permission]:
         """Return the permissions of a role, sorted by key.
 
-        Like etcd 3.6, show that `root` may do everything, whatever the role has.
+        As in etcd 3.6, the role `root` is reported as having read and write access to
+        all keys, regardless of its stored permissions.
         """
         permissions = self._role(name).permissions
         if name == ROOT:
@@ -283,10 +287,10 @@ class AuthStore:
         self._changed()
 
     def delete_role(self, name: str) -> None:
-        """Delete a role, and take it from all users.
+        """Delete a role, and revoke it from all users.
 
         Raises:
-            InvalidManagementError: it is `root`, and auth is on.
+            InvalidManagementError: the role is `root`, and auth is on.
             RoleNotFoundError
         """
         self._refuse_locking_out(name == ROOT)
@@ -299,7 +303,7 @@ class AuthStore:
         self._changed()
 
     def grant_permission(self, name: str, permission: Permission | None) -> None:
-        """Add a permission to a role, or change the type of the one for this range.
+        """Add a permission to a role, or replace its permission for that range.
 
         Raises:
             PermissionMissingError, RoleNotFoundError
@@ -323,7 +327,7 @@ class AuthStore:
         self._changed()
 
     def revoke_permission(self, name: str, key: bytes, range_end: bytes) -> None:
-        """Take the permission for exactly this range from a role.
+        """Revoke a role's permission for exactly this key range.
 
         Raises:
             RoleNotFoundError, PermissionNotGrantedError
@@ -399,5 +403,5 @@ class AuthStore:
         self.revision = revision
 
     def _changed(self) -> None:
-        """Count a change; identities and merged permissions from before it are old."""
+        """Increment the auth revision; older identities and rights become stale."""
         self._save_revision(self.revision + 1)

@@ -17,14 +17,14 @@ class Identity:
     user: str
     revision: int
 
-    # Written out, because mypyc does not compile the one that dataclass generates.
+    # Explicit, because mypyc does not compile the `__init__` that dataclass generates.
     def __init__(self, user: str, revision: int) -> None:
         self.user = user
         self.revision = revision
 
 
 class Tokens(Protocol):
-    """A kind of tokens: `--auth-token`."""
+    """A token provider, as selected by `--auth-token`."""
 
     @property
     def uses_prefix(self) -> bool:
@@ -39,12 +39,12 @@ class Tokens(Protocol):
             prefix: random letters from the log entry, the same on every member.
             index: index of the log entry.
         Raises:
-            RequestError: this member cannot make tokens.
+            RequestError: this member cannot issue tokens.
         """
         ...
 
     def identity(self, token: str, revision: int) -> Identity | None:
-        """Return whose token it is; None: nobody's, or it has expired.
+        """Return the token's identity, or None if it is unknown or expired.
 
         Args:
             revision: the current auth revision.
@@ -52,11 +52,11 @@ class Tokens(Protocol):
         ...
 
     def forget_user(self, user: str) -> None:
-        """End the tokens of a user."""
+        """Invalidate all tokens of a user."""
         ...
 
     def clear(self) -> None:
-        """End all tokens."""
+        """Invalidate all tokens."""
         ...
 
     def expire(self) -> None:
@@ -65,7 +65,7 @@ class Tokens(Protocol):
 
 
 class SimpleTokens:
-    """Random tokens; each use starts the time to live again.
+    """Random tokens; each use of a token resets its TTL.
 
     Memory: an entry per token, until it expires.
     """
@@ -75,21 +75,21 @@ class SimpleTokens:
     def __init__(self, clock: Clock, ttl_s: float = SIMPLE_TOKEN_TTL_S) -> None:
         self._now_s = clock.monotonic_s
         self._ttl_s = ttl_s
-        # Token -> (user, when it expires). Invariant: the next to expire comes first,
-        # because all tokens live equally long and a used token moves to the end.
+        # Token -> (user, expiry time). Invariant: ordered by expiry, earliest first,
+        # because all tokens have the same TTL and a used token moves to the end.
         self._tokens: dict[str, tuple[str, float]] = {}
 
     def __len__(self) -> int:
         return len(self._tokens)
 
     def assign(self, user: str, revision: int, prefix: str, index: int) -> str:
-        """Return a new token: the prefix, a dot, the index."""
+        """Return a new token of the form `<prefix>.<index>`."""
         token = f"{prefix}.{index}"
         self._tokens[token] = (user, self._now_s() + self._ttl_s)
         return token
 
     def identity(self, token: str, revision: int) -> Identity | None:
-        """Return whose token it is, and let it live longer."""
+        """Return the token's identity and reset its TTL; None if it is invalid."""
         found = self._tokens.pop(token, None)
         if found is None:
             return None
@@ -101,13 +101,13 @@ class SimpleTokens:
         return Identity(user, revision)
 
     def forget_user(self, user: str) -> None:
-        """End the tokens of a user. Cost: O(tokens)."""
+        """Invalidate all tokens of a user. Cost: O(tokens)."""
         gone = [token for token, (owner, _) in self._tokens.items() if owner == user]
         for token in gone:
             del self._tokens[token]
 
     def clear(self) -> None:
-        """End all tokens."""
+        """Invalidate all tokens."""
         self._tokens.clear()
 
     def expire(self) -> None:
@@ -121,12 +121,12 @@ class SimpleTokens:
 
 
 class NoTokens:
-    """The tokens of `--auth-token=''`: there are none, so only certificates count."""
+    """The provider for `--auth-token=''`: only certificates can authenticate users."""
 
     uses_prefix = False
 
     def assign(self, user: str, revision: int, prefix: str, index: int) -> str:
-        """Refuse."""
+        """Raise `AuthenticationFailedError`: this provider issues no tokens."""
         raise AuthenticationFailedError
 
     def identity(self, token: str, revision: int) -> Identity | None:

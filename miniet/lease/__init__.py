@@ -1,4 +1,4 @@
-"""Leases: keys that are deleted when their owner stops renewing the lease.
+"""Leases, whose attached keys are deleted when the owner stops renewing them.
 
 ```
 grant, revoke ──► Lessor ──► leases: id -> Lease ──► its keys ◄─┐ the same bytes
@@ -8,8 +8,8 @@ renew ──────────►    │   ──► LeaseExpiredNotifier:
                      └─────► checkpoint heap ──► take_checkpoints()
 ```
 
-**Lifecycle.** A lease stores only its expiry time. Its state follows from
-that time, the clock, and whether this member is primary.
+**Lifecycle.** A lease has no state field. Its state follows from its expiry time, the
+clock, and whether this member is primary.
 
 ```
         grant             TTL elapses
@@ -35,7 +35,7 @@ changes.
 - A key is attached to at most one lease, and both maps agree on it.
 - On the primary, every lease has exactly one heap element. Its time is the lease's
   expiry, or later while the lease waits to be revoked. On other members, both heaps are
-  empty and no lease has an expiry time, once the steps of a demotion have run.
+  empty and no lease has an expiry time, once a demotion has completed.
 - No lease has a TTL below the minimum.
 
 **Memory.** Each lease takes a `Lease` object, an entry in the map by ID and, on the
@@ -45,12 +45,12 @@ key. The heap element of a revoked lease stays until it reaches the top of the
 heap, so `heap_element_count` may be above `lease_count`. CPython's sets and
 dicts shrink only when they are rebuilt; Go's maps never shrink.
 
-**Differences from etcd.** No goroutine and no lock: the caller calls `take_expired`
-and `take_checkpoints` twice a second. The caller must wait until an expired lease is
-revoked (etcd keeps a channel of 96 bytes per lease for that). The set of keys is
-created with the first key (etcd: with the lease). A promotion schedules one checkpoint
-per lease; etcd may schedule two if it postponed the lease's expiry. This package uses
-only the monotonic clock; etcd 3.4 orders its heap by the wall clock.
+**Differences from etcd.** There is no goroutine and no lock; the caller calls
+`take_expired` and `take_checkpoints` twice a second. The caller must wait until an
+expired lease is revoked (etcd keeps a channel of 96 bytes per lease for that). The set
+of keys is created with the first key (etcd: with the lease). A promotion schedules one
+checkpoint per lease; etcd may schedule two if it postponed the lease's expiry. This
+package uses only the monotonic clock; etcd 3.4 orders its heap by the wall clock.
 """
 
 from miniet.lease.errors import (

@@ -14,9 +14,9 @@ class LeaseNotFoundError(RequestError):
 class LeaseExpiredError(LeaseNotFoundError):
     """The lease has expired and waits to be revoked; it cannot be renewed.
 
-    Answer the client with "not found", but only after `revoke` of this lease is
-    applied: then the client also finds the keys deleted. After `demote`, ask the new
-    leader.
+    Respond to the client with "not found" only after the `revoke` of this lease is
+    applied, so that the client also sees the lease's keys deleted. If this member is
+    demoted first, send the renewal to the new leader.
     """
 
 
@@ -29,7 +29,7 @@ class LeaseExistsError(RequestError):
 
 
 class LeaseTtlTooLargeError(RequestError):
-    """The requested TTL is above `LEASE_TTL_S_MAX`. Ask for a shorter one."""
+    """The requested TTL is above `LEASE_TTL_S_MAX`. Request a shorter one."""
 
     def __init__(self, ttl_s: int) -> None:
         super().__init__(f"lease TTL of {ttl_s} s is too large")
@@ -37,7 +37,7 @@ class LeaseTtlTooLargeError(RequestError):
 
 
 class NotPrimaryError(RequestError):
-    """This member is not the leader, so it cannot renew leases. Ask the leader."""
+    """Only the leader can renew leases. Send the request to the leader."""
 
     def __init__(self) -> None:
         super().__init__("this member is not the primary lessor (the leader)")

@@ -10,7 +10,8 @@ LEASE_TTL_S_MAX: Final = 9_000_000_000
 """Longest TTL that a client may request; in nanoseconds it still fits an int64."""
 
 FOREVER_REMAINING_S: Final = 9_223_372_036
-"""Remaining time shown by members that are not primary: etcd's longest duration."""
+"""Remaining seconds reported by a member that is not primary: etcd's maximum
+duration."""
 
 
 class Lease:
@@ -19,14 +20,15 @@ class Lease:
     The set of keys is allocated with the first key: most leases have one key or none,
     and an empty set takes 216 bytes, more than the rest of the lease.
 
-    Memory: 72 bytes, its id and its time; a set once a key is attached.
+    Memory: 72 bytes, plus its id and its expiry time, plus a set once a key is
+    attached.
     """
 
     __slots__ = ("_keys", "expiry_s", "id", "remaining_ttl_s", "ttl_s")
 
     def __init__(self, lease_id: int, ttl_s: int, remaining_ttl_s: int = 0) -> None:
-        # Adding 0 makes a new int, which tracemalloc books to this file. The caller's
-        # int would be booked to the code that decoded the request.
+        # Adding 0 creates a new int, which tracemalloc attributes to this file. The
+        # caller's int would be attributed to the code that decoded the request.
         self.id = lease_id + 0  # int64, not 0
         self.ttl_s = ttl_s + 0  # granted, whole seconds, at least the minimum
         self.remaining_ttl_s = remaining_ttl_s  # from the last checkpoint; 0: none
@@ -35,7 +37,7 @@ class Lease:
 
     @property
     def full_ttl_s(self) -> int:
-        """TTL that a renewal grants: that of the last checkpoint, or the whole TTL."""
+        """TTL that a renewal grants: the checkpointed TTL if any, else `ttl_s`."""
         return self.remaining_ttl_s or self.ttl_s
 
     @property
@@ -56,11 +58,11 @@ class Lease:
         return sorted(islice(self._keys or (), limit))
 
     def sorted_keys_steps(self) -> Steps[list[bytes]]:
-        """Sort the keys that are attached now, in steps."""
+        """Return a sorted copy of the currently attached keys, sorting in steps."""
         return sort_steps(self.copy_keys())
 
     def add_key(self, key: bytes) -> None:
-        """Attach `key` and keep it; the caller must have copied it."""
+        """Attach `key` without copying it; the caller must pass a copy."""
         if self._keys is None:
             self._keys = {key}  # a lease's keys, until the last is detached
         else:
@@ -74,7 +76,7 @@ class Lease:
             self._keys = None
 
     def refresh(self, now_s: float, extend_s: float = 0.0) -> None:
-        """Set the expiry to the full TTL and `extend_s` more from now on."""
+        """Set the expiry to `now_s` plus the full TTL plus `extend_s`."""
         self.expiry_s = now_s + extend_s + self.full_ttl_s
 
     def stop(self) -> None:
@@ -82,7 +84,7 @@ class Lease:
         self.expiry_s = inf
 
     def has_expired(self, now_s: float) -> bool:
-        """Say whether the lease has expired; it still exists until it is revoked."""
+        """Return whether the lease has expired; it still exists until it is revoked."""
         return self.expiry_s <= now_s
 
     def remaining_s(self, now_s: float) -> int:

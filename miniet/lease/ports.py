@@ -21,7 +21,7 @@ class LeaseStore(Protocol):
 
 
 class RangeDeleter(Protocol):
-    """The part of the key store that deletes the keys of a revoked lease."""
+    """The part of the key-value store that deletes the keys of a revoked lease."""
 
     def delete_keys(self, keys: Iterable[bytes]) -> None:
         """Delete `keys` in the given order, all in one main revision.

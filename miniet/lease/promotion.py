@@ -1,4 +1,4 @@
-"""`first_expiries`: keeps leases from expiring all at once after a promotion."""
+"""`first_expiries`: spreads out lease expiries after this member becomes primary."""
 
 from collections.abc import Iterator, Sequence
 from math import inf
@@ -7,7 +7,7 @@ from typing import Final
 from miniet.lease.lease import Lease
 
 REVOKE_RATE: Final = 1000
-"""Most leases that may expire per second; half as many per 500 ms."""
+"""Maximum number of leases that may expire per second, or half as many per 500 ms."""
 
 _WINDOW_EXPIRIES: Final = 3 * REVOKE_RATE // 4
 """Expiries allowed per window; below `REVOKE_RATE`, to leave room for other leases."""

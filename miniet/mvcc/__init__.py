@@ -33,8 +33,8 @@ Memory
     and slots in a dict and a sorted list. Each further revision takes 17 bytes, or 18
     from the 31st on. A deleted key stays in memory until its tombstone is compacted;
     each closed generation takes about 130 bytes.
-    The logs for counting take up to 8 bytes per key, and 2 MiB at most.
-    During a compaction or hash, the keep set takes about 100 bytes per key.
+    The two `KeyLog`s take up to 8 bytes per key, and 2 MiB at most. During a compaction
+    or hash, the keep set takes about 100 bytes per key.
 
 The package uses no I/O, threads or clock. It reaches the backend and the lessor through
 the protocols in `ports`. Where etcd releases differ, it follows the given `Release`:

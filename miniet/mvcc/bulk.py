@@ -1,7 +1,8 @@
-"""Process a batch of stored pairs in the protobuf library, which is written in C.
+"""Process batches of stored key-value pairs with the protobuf library's C code.
 
-That is three to five times as fast as a Python loop over the fields of each pair. The
-messages in `bulk.proto` read the same bytes in other ways; none outlives its function.
+This is three to five times as fast as a Python loop over the fields of each pair. The
+messages in `bulk.proto` are alternative schemas for the same encoded bytes. No message
+object outlives the function that creates it.
 """
 
 from collections.abc import Sequence
@@ -12,11 +13,12 @@ from miniet.pb import bulk_pb2
 
 _PAIRS_TAG: Final = b"\x12"
 _NO_LEASE: Final = b"\x30\x00"
-"""A lease of 0, which no stored pair has. It marks the start of each pair."""
+"""An encoded lease field of 0, which no stored key-value pair contains. It is inserted
+before each pair to mark where the pair starts."""
 
 
 class Columns:
-    """The fields of several pairs, without their values; one item for each pair."""
+    """The fields of several key-value pairs, without the values; one list per field."""
 
     __slots__ = ("create_revisions", "keys", "leases", "mod_revisions", "versions")
 
@@ -29,7 +31,10 @@ class Columns:
 
 
 def _leases(marked: list[int]) -> list[int]:
-    """Return a lease for each 0 in `marked`: the number after it, or else 0."""
+    """Return one lease ID per key-value pair, or 0 for a pair without a lease.
+
+    In `marked`, a 0 starts each pair, followed by the pair's lease ID if it has one.
+    """
     if not any(marked):
         return marked
     leases: list[int] = []
@@ -42,7 +47,7 @@ def _leases(marked: list[int]) -> list[int]:
 
 
 def decode_columns(pairs: Sequence[bytes | memoryview]) -> Columns | None:
-    """Decode the pairs of puts; return None if one is incomplete or damaged."""
+    """Decode the records of puts into columns; None if any is incomplete or corrupt."""
     try:
         message = bulk_pb2.KeyValueColumns.FromString(_NO_LEASE.join([b"", *pairs]))
     except Exception:  # protobuf's DecodeError is a plain Exception
@@ -63,7 +68,8 @@ def decode_columns(pairs: Sequence[bytes | memoryview]) -> Columns | None:
 class BarePairs(Sequence[bytes]):
     """The result of a `keys_only` range, already encoded for a `RangeResponse`.
 
-    Sending it needs only `chunks`. Indexing it first splits the chunks into pairs.
+    Sending the result needs only `chunks`. The chunks are split into key-value pairs
+    only when the sequence is indexed.
 
     chunks: the field `kvs` of a `RangeResponse`, in parts.
     """
@@ -74,7 +80,7 @@ class BarePairs(Sequence[bytes]):
         self._split: list[bytes] = []
 
     def add(self, pairs: Sequence[bytes | memoryview]) -> None:
-        """Append copies of encoded pairs, without their values."""
+        """Append copies of encoded key-value pairs, without their values."""
         sizes = list(map(len, pairs))
         heads = {size: _PAIRS_TAG + varint(size) for size in set(sizes)}
         parts: list[bytes | memoryview] = [b""] * (2 * len(pairs))

@@ -2,15 +2,15 @@
 
 First the job compacts the index, which also returns the revisions that must stay
 (`keep`). Then it reads the backend's records up to the compaction revision and deletes
-all others. Writes may happen between any two steps, because they only add revisions
-above the compaction revision.
+those that are not in `keep`. Writes may happen between any two steps, because they only
+add revisions above the compaction revision.
 
 etcd visits the records in batches, and pauses after each full one. A batch of large
 values takes several steps here, with no pause between them.
 
-Two marks in bucket `meta` survive a crash: `scheduledCompactRev` is written when the
+Two markers in bucket `meta` survive a crash: `scheduledCompactRev` is written when the
 compaction is accepted, `finishedCompactRev` when it is done. If the first is above the
-second at start-up, the store runs the compaction again.
+second at startup, the store runs the compaction again.
 
 Source: etcd v3.4.9 mvcc/kvstore_compaction.go.
 """
@@ -27,10 +27,11 @@ from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_ke
 from miniet.mvcc.tree_index import TreeIndex
 
 _KEYS_PER_ITEM: Final = 2
-"""Compacting this many index keys, at 1 to 5 microseconds each, counts as one item."""
+"""Number of index keys that count as one item of a step's budget. Compacting a key
+takes 1 to 5 microseconds."""
 
 _HASH_SPEEDUP: Final = 4
-"""A step that hashes values may read this many times the bytes of another step."""
+"""Factor by which a step's byte budget is multiplied when the step hashes values."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
@@ -45,11 +46,11 @@ class CompactionJob:
     revision, about 100 bytes each with its set slot, until the compaction ends.
 
     revision: compaction revision.
-    hash: HashKV at that revision, as it is before the records are deleted; complete
-        when the compaction ends. None: it is not computed.
-    hashed_from: revision of the compaction before, which this hash starts from.
+    hash: HashKV at that revision, over the records before they are deleted; complete
+        when the compaction ends. None if no hash is computed.
+    hashed_from: revision of the previous compaction, where the hash starts.
     deleted_count: backend records deleted so far.
-    kept_tombstone_count: tombstones at the compaction revision that it has kept.
+    kept_tombstone_count: tombstones kept at the compaction revision.
     is_pause_due: whether the last step completed a full batch.
     """
 
@@ -70,8 +71,8 @@ class CompactionJob:
         """Begin a compaction.
 
         Args:
-            hashed_from: revision of the compaction before, -1 for none; None: compute
-                no hash, which saves reading the values.
+            hashed_from: revision of the previous compaction, or -1 if there was none.
+                Pass None to skip the hash, which avoids reading the values.
         """
         self.revision = revision
         self.hash = None if hashed_from is None else EMPTY_HASH
@@ -149,7 +150,7 @@ class CompactionJob:
         return True
 
     def _hashed(self, keys: list[bytes], records: list[Record]) -> list[Record]:
-        """Return the records that count for the hash, by the rules of HashKV."""
+        """Return the records that HashKV's rules include in the hash."""
         keep, before = self._keep, self.hashed_from
         compacted_end = revision_key(before + 1, 0)
         return [

@@ -17,14 +17,15 @@ _LOGGED_PER_ITEM: Final = 16
 
 
 class RangeCounter:
-    """Follows the creations and deletions in an index.
+    """Tracks key creations and deletions in an index, in order to count ranges.
 
-    Bisection gives the number of all keys in a range, and of the deleted ones. For an
-    earlier revision, two logs correct the difference.
+    Bisection gives the total number of keys in a range and the number of deleted keys.
+    To count at an earlier revision, the result is corrected with two logs, of recent
+    creations and recent deletions.
 
     Args:
         keys: all keys of the index, live or deleted; the index updates the list.
-        index: its size limits that of the logs.
+        index: the index; its size determines the capacity of the logs.
     """
 
     __slots__ = ("_creations", "_deleted_keys", "_deletions", "_keys")
@@ -36,25 +37,25 @@ class RangeCounter:
         self._deletions = KeyLog(index)
 
     def created(self, key: bytes, main: int) -> None:
-        """Note a new key."""
+        """Record the creation of a new key."""
         self._creations.add(key, main)
 
     def deleted(self, keys: list[bytes], main: int) -> None:
-        """Note the deletion of live keys."""
+        """Record the deletion of live keys."""
         self._deleted_keys.update(keys)
         self._deletions.add_all(keys, main)
 
     def recreated(self, key: bytes, main: int) -> None:
-        """Note that a deleted key was put again."""
+        """Record that a deleted key was put again."""
         self._deleted_keys.remove(key)
         self._creations.add(key, main)
 
     def removed(self, key: bytes) -> None:
-        """Note that a compaction has removed a deleted key."""
+        """Record that a compaction has removed a deleted key."""
         self._deleted_keys.remove(key)
 
     def forget(self, main: int) -> None:
-        """Stop supporting counts before this main revision."""
+        """Trim the logs, so that counts below revision `main` are unavailable."""
         self._creations.forget(main)
         self._deletions.forget(main)
 

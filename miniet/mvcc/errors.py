@@ -1,4 +1,4 @@
-"""Errors of the store: refused requests and damaged data."""
+"""Errors of the store: rejected requests and corrupt data."""
 
 from miniet.errors import DataError, InvariantError, RequestError
 
@@ -6,7 +6,8 @@ from miniet.errors import DataError, InvariantError, RequestError
 class CompactedError(RequestError):
     """The requested revision was compacted.
 
-    Use `compact_revision` or a later one; a new compaction needs a later one.
+    Read at `compact_revision` or later. A new compaction needs a revision above
+    `compact_revision`.
     """
 
     def __init__(self, revision: int, compact_revision: int) -> None:
@@ -21,7 +22,7 @@ class CompactedError(RequestError):
 class FutureRevisionError(RequestError):
     """The requested revision does not exist yet.
 
-    Ask again later, or ask without a revision.
+    Retry later, or send the request without a revision.
     """
 
     def __init__(self, revision: int, current_revision: int) -> None:
@@ -47,8 +48,8 @@ class StoreDamagedError(DataError):
 
 
 class StorePoisonedError(InvariantError):
-    """A write transaction failed after its first change; the store refuses all calls.
+    """A write transaction failed after its first change; the store rejects all calls.
 
-    Close the backend without a commit, then open backend and store again: the
-    unfinished transaction was never committed, and the log applies its entry again.
+    Close the backend without a commit, then reopen the backend and the store. The
+    unfinished transaction was never committed, so its raft log entry is applied again.
     """

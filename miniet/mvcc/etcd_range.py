@@ -1,4 +1,4 @@
-"""A range as etcd runs it: load the values first, and then filter, sort and limit them.
+"""Run a range request as etcd does: load the values, then filter, sort and limit.
 
 That order is why a request with a tiny response can take as much memory as all values
 of its range. The toy node reads in this way. The server gives the same responses with
@@ -45,7 +45,7 @@ def ignores_limit(query: RangeQuery, release: Release) -> bool:
 
 
 def loaded_count(query: RangeQuery, release: Release, key_count: int) -> int:
-    """Return how many of a range's keys etcd loads, if it `loads_values`."""
+    """Return how many keys of a range etcd loads, given that `loads_values` is true."""
     if query.limit <= 0 or ignores_limit(query, release):
         return key_count
     return min(key_count, query.limit + 1)  # one more shows whether the range goes on
@@ -54,7 +54,7 @@ def loaded_count(query: RangeQuery, release: Release, key_count: int) -> int:
 def etcd_range_steps(
     store: KeySpace, query: RangeQuery, at: int, current_revision: int
 ) -> Steps[RangeResult]:
-    """Run a query that `loads_values` at the main revision `at`."""
+    """Run a query at main revision `at`; `loads_values` must be true for the query."""
     count = yield from store.index.count_steps(query.key, query.range_end, at)
     revisions = store.index.alive(query.key, query.range_end, at)
     loaded = []

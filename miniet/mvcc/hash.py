@@ -3,7 +3,7 @@
 It is the CRC-32C of the bucket's name, then of key and value of each record in order.
 Records that a running compaction will delete are left out, and so are deletions at the
 compaction revision, which some releases keep. So two members with the same history have
-the same hash, even if one of them is still compacting or of another release. There is
+the same hash, even if one of them is still compacting or runs another release. There is
 one exception, also in etcd: if no key exists at the revision, no other record is left
 out, and the hash changes while a compaction runs.
 
@@ -22,11 +22,12 @@ from miniet.mvcc.records import Record, scan_records
 from miniet.mvcc.revision import is_deletion_at, revision_key
 
 EMPTY_HASH: Final = crc32c(KEY_BUCKET)
-"""Hash of a history without records."""
+"""Hash of an empty history."""
 
 _IN_PLACE_RECORDS_MAX: Final = 256
-"""Many small records hash faster as one copy. A step has few records if they are large,
-and copying values of 1 MiB takes twice as long as hashing them."""
+"""Maximum number of records to hash one by one; larger batches are concatenated first,
+which is faster for many small records. Large records are not copied, because a step
+holds few of them. Copying 1 MiB values takes twice as long as hashing them."""
 
 
 def add_records(crc: int, records: list[Record]) -> int:
@@ -40,7 +41,7 @@ def add_records(crc: int, records: list[Record]) -> int:
 
 @dataclass(frozen=True, slots=True)
 class KvHash:
-    """A hash, and the revisions that tell whether two hashes may be compared.
+    """A hash, and the revisions that determine whether two hashes may be compared.
 
     hash: CRC-32C.
     revision: last main revision in the hash; never 0.
@@ -56,7 +57,7 @@ class KvHash:
 
 
 class HashJob:
-    """A prepared hash: `keep` is taken from the index, the records are not read yet.
+    """A HashKV computation that has its `keep` set, but has not read the records.
 
     Memory: `keep`, about 100 bytes per key that exists at the revision.
 
@@ -100,7 +101,7 @@ class HashJob:
         return finish(self.steps(tx))
 
     def steps(self, tx: ReadTx) -> Steps[int]:
-        """Run `run` in steps."""
+        """Compute the hash as `run` does, but yield after each batch of records."""
         if self._known is not None:
             return self._known
         crc = EMPTY_HASH
@@ -116,7 +117,7 @@ class HashJob:
         return crc
 
     def _kept(self, records: list[Record]) -> list[Record]:
-        """Filter records at or below the compact revision."""
+        """Of records at or below the compact revision, return those to hash."""
         keep, compacted = self._keep, self.compact_revision
         if keep:
             return [each for each in records if each[0].tobytes() in keep]

@@ -9,7 +9,7 @@ from miniet.mvcc.revision import parse_revision_key, revision_key
 
 
 def stored_events(tx: ReadTx, from_revision: int, to_revision: int) -> Iterator[Event]:
-    """Yield the changes of these main revisions; see `Store.read_events`."""
+    """Yield the events in a range of main revisions; see `Store.read_events`."""
     start = revision_key(max(from_revision, 0), 0)
     end = revision_key(max(to_revision + 1, 0), 0)
     for records, _ in scan_records(tx, start, end):

@@ -12,18 +12,20 @@ from typing import Final
 from miniet.common.steps import step_items
 
 _LENGTH_PER_ITEM: Final = 64
-"""Limits the length, so that searching the whole log takes about one step."""
+"""Maximum log length, as a multiple of `step_items()`, so that searching the whole log
+takes about one step."""
 
 
 class KeyLog:
     """Keys with the main revision at which they were logged, oldest first.
 
     A full log drops its older half. Its capacity is a quarter of the size of the index,
-    because a small index is quick to scan, but from 1,024 to 65,536 elements.
+    because a small index is quick to scan. The capacity is clamped to between 1,024 and
+    65,536 elements.
 
     Memory: 16 bytes per element, at most 1 MiB; the keys belong to the index.
 
-    complete_after: the log has all elements with a higher revision.
+    complete_after: the log is complete for all revisions above this one.
     """
 
     __slots__ = ("_capacity", "_index", "_keys", "_revisions", "complete_after")
@@ -65,11 +67,11 @@ class KeyLog:
             self._keys, self._revisions = self._keys[count:], self._revisions[count:]
 
     def length_after(self, main: int) -> int:
-        """Return the number of elements with a higher revision."""
+        """Return the number of elements with a revision above `main`."""
         return len(self._keys) - bisect_right(self._revisions, main)
 
     def count_after(self, main: int, start: bytes, end: bytes | None) -> int:
-        """Return how many of those elements have a key in [start, end)."""
+        """Count the elements with a revision above `main` and a key in [start, end)."""
         keys = self._keys[bisect_right(self._revisions, main) :]
         if end is None:
             return len([key for key in keys if start <= key])

@@ -26,11 +26,12 @@ class KeySpace:
     prepare_changes: replaces `on_changes` for a transaction with several events that
         runs in steps. It receives the events before their revision is published, and
         returns a function to call right afterwards.
-    history_observers: get the first and last revision before `Store.read_events`.
+    history_observers: called with the first and last revision to be read, before
+        `Store.read_events` reads them.
     key_observers: are called for each key that is created or deleted.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
-    keeps_deletes: deletions at `compact_revision` are still there for watchers.
-    keys_are_in_index: ranges with `keys_only` do not read the pairs.
+    keeps_deletes: deletions at `compact_revision` are retained for watchers.
+    keys_are_in_index: ranges with `keys_only` do not read the backend.
     returns_views, loads_like_etcd: see `Store`.
     """
 
@@ -43,7 +44,7 @@ class KeySpace:
         loads_like_etcd: bool = False,
     ) -> None:
         self.release = release
-        # Rules of the release, read once.
+        # Cache the release's rules, so that they are looked up only once.
         self.keeps_deletes = release.keeps_deletes_at_compaction
         self.keys_are_in_index = not release.reads_values_for_keys
         self.returns_views = returns_views
@@ -74,7 +75,7 @@ class KeySpace:
         return self._is_writing
 
     def count_copied(self, size_bytes: int) -> None:
-        """Count values that a range has copied from the backend to the heap."""
+        """Add to the total of value bytes that ranges have copied to the heap."""
         self.copied_bytes_total += size_bytes
 
     def _clear(self) -> None:
@@ -96,7 +97,7 @@ class KeySpace:
                 self.on_changes(self.current_revision, changes)
 
     def _leave_prepared_write(self, deliver: Callable[[], None]) -> None:
-        """Close a write transaction whose events went to `prepare_changes`."""
+        """Close a write transaction whose events were passed to `prepare_changes`."""
         self._is_writing = False
         self.current_revision += 1
         deliver()

@@ -1,9 +1,9 @@
 """Key-value pairs, their wire format, and the events of their changes.
 
 The backend stores each pair in the wire format of `mvccpb.KeyValue`. Ranges and events
-use the same bytes, so a pair is encoded only once per change. The encoding is equal to
-etcd's in every byte (fields in the order of their numbers, zero values left out),
-because HashKV is computed from these bytes.
+use the same bytes, so a pair is encoded only once per change. The encoding matches
+etcd's byte for byte (fields in order of field number, zero values omitted), because
+HashKV is computed from these bytes.
 """
 
 from dataclasses import dataclass
@@ -40,10 +40,10 @@ class Event:
     """One change of one key, for watchers. Events are shared: do not change them.
 
     type: put or deletion.
-    key: the key; the index has the same object.
+    key: the key; this object is shared with the index.
     mod_revision: main revision of the change.
     create_revision: main revision in which the key was created; 0 for DELETE.
-    kv: the pair in wire format; for DELETE only key and mod_revision.
+    kv: the key-value pair in wire format; for DELETE only key and mod_revision.
     """
 
     __slots__ = ("create_revision", "key", "kv", "mod_revision", "type")
@@ -71,10 +71,10 @@ class Event:
 
 @dataclass(slots=True)
 class KeyValue:
-    """A decoded pair; fields that the encoded pair does not have are zero.
+    """A decoded key-value pair; fields missing from the encoding are zero.
 
     version: number of puts since the key was created, this one included.
-    lease: id of the lease that holds the key, 0 for none; may be negative.
+    lease: id of the lease that the key is attached to, 0 for none; may be negative.
     """
 
     key: bytes
@@ -85,7 +85,7 @@ class KeyValue:
     lease: int = 0
 
     def encode(self) -> bytes:
-        """Return the pair in wire format."""
+        """Return the key-value pair in wire format."""
         return encode_key_value(
             self.key,
             self.create_revision,
@@ -97,7 +97,7 @@ class KeyValue:
 
     @classmethod
     def decode(cls, buffer: bytes | memoryview) -> "KeyValue":
-        """Decode a pair from its wire format; all fields are copies.
+        """Decode a key-value pair from its wire format; all fields are copies.
 
         Raises:
             ValueError: `buffer` is not a complete message, or has a field that no
@@ -107,7 +107,7 @@ class KeyValue:
 
 
 def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
-    """Return the fields of `KeyValue.decode` as a tuple.
+    """Decode a key-value pair into a tuple of the fields of `KeyValue`.
 
     Watchers that catch up decode every record, so this reads varints inline. The
     general `protowire.fields` would take several times as long.
@@ -164,7 +164,7 @@ def encode_key_value(
     value: bytes | memoryview,
     lease: int,
 ) -> bytes:
-    """Return a put pair in wire format; revisions and version must be above 0."""
+    """Encode the key-value pair of a put; revisions and version must be above 0."""
     mod = varint(mod_revision)
     parts: tuple[bytes | memoryview, ...] = (
         _KEY,
@@ -190,7 +190,7 @@ def encode_tombstone(key: bytes) -> bytes:
 
 
 def encode_deleted(key: bytes, mod_revision: int) -> bytes:
-    """Return the pair of a DELETE event: the key and the revision of the deletion."""
+    """Encode a DELETE event's key-value pair: the key and the deletion's revision."""
     return b"".join((_KEY, varint(len(key)), key, _MOD_REVISION, varint(mod_revision)))
 
 

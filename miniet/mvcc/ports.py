@@ -20,34 +20,35 @@ class ReadTx(Protocol):
     def get_all(
         self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
-        """Return a view of each key's value, valid as long as those of `get`.
+        """Return a view of each key's value, with the same lifetime as in `get`.
 
         Args:
             bytes_max: stop after the value that reaches this total size; 0 = no limit.
         Raises:
-            KeyError: a key does not exist; the error has the first such key.
+            KeyError: a key does not exist; the error holds the first missing key.
         """
         ...
 
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[tuple[memoryview, memoryview]]:
-        """Yield views of the pairs with keys in [start, end), in key order.
+        """Yield views of the key-value pairs in [start, end), in key order.
 
-        The views are valid as long as those of `get`. Do not write while iterating.
+        The views have the same lifetime as in `get`. Do not write while iterating.
 
         Args:
             end: None = up to the last key of the bucket.
-            limit: most pairs to yield; 0 = no limit.
+            limit: maximum number of pairs to yield; 0 = no limit.
         """
         ...
 
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first views of `range`, and the total size of their values.
+        """Return the first items of `range`, and the total size of their values.
 
-        It stops after `limit` pairs, or after the value that reaches `bytes_max`.
+        The batch ends after `limit` key-value pairs, or after the value that brings the
+        total size to `bytes_max`.
         """
         ...
 
@@ -62,11 +63,11 @@ class BatchTx(ReadTx, Protocol):
     """The open write transaction; its reads see its own writes."""
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write one pair."""
+        """Write one key-value pair."""
         ...
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Write one pair; its key must sort after all other keys of the bucket."""
+        """Write a key-value pair whose key sorts after all others in the bucket."""
         ...
 
     def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
@@ -74,12 +75,12 @@ class BatchTx(ReadTx, Protocol):
         ...
 
     def delete(self, bucket: bytes, key: bytes) -> None:
-        """Delete one pair; do nothing if there is none with this key."""
+        """Delete one key-value pair; do nothing if the key does not exist."""
         ...
 
 
 class Backend(Protocol):
-    """The page store: one write transaction, which is committed from time to time."""
+    """The page store, whose one write transaction is committed periodically."""
 
     @property
     def batch_tx(self) -> BatchTx:
@@ -87,7 +88,7 @@ class Backend(Protocol):
         ...
 
     def commit(self) -> None:
-        """Make everything written so far durable, and return when it is."""
+        """Make all writes so far durable; block until that is done."""
         ...
 
     def read_tx(self) -> "ClosingReadTx":
@@ -107,23 +108,23 @@ class ClosingReadTx(ReadTx, Protocol):
 
 
 class KeyObserver(Protocol):
-    """Follows which keys exist. It must not change the store, or keep a deleted key."""
+    """Tracks which keys exist; must not change the store or retain a deleted key."""
 
     def on_create(self, key: bytes, revision: int, size_bytes: int) -> None:
-        """A put has created a key, with a record of this size."""
+        """Called when a put has created a key whose record takes `size_bytes`."""
         ...
 
     def on_delete(self, entries: Sequence[KeyIndex]) -> None:
-        """Live keys are about to be deleted, by a request or with their lease."""
+        """Called before live keys are deleted by a request or a lease revocation."""
         ...
 
     def on_clear(self) -> None:
-        """The store is about to be emptied. Keys that it restores are not reported."""
+        """Called before the store is emptied; restored keys are not reported."""
         ...
 
 
 class LeaseAttacher(Protocol):
-    """The part of the lessor that the store uses: which lease holds which key."""
+    """The part of the lessor that the store uses to attach keys to leases."""
 
     def attach(self, lease_id: int, key: bytes) -> None:
         """Attach `key` to the lease; detach it from any other lease first.
@@ -138,5 +139,5 @@ class LeaseAttacher(Protocol):
         ...
 
     def lease_of(self, key: bytes) -> int:
-        """Return the lease that holds `key`, 0 for none."""
+        """Return the ID of the lease that `key` is attached to, or 0 for none."""
         ...

@@ -55,10 +55,10 @@ class RangeQuery:
     key, range_end: the keys from `key` up to, but not including, `range_end`, compared
         as bytes. `range_end` `b""` means only `key`; `b"\\x00"` means all keys from
         `key` on. If `range_end` is not above `key`, the range is empty.
-    limit: most pairs in the answer; 0 or less: no limit.
+    limit: maximum number of key-value pairs returned; 0 or less: no limit.
     revision: main revision to read at; 0 or less: the current one.
-    sort_order, sort_target: order NONE sorts ascending. As in etcd, if it has a limit
-        and no filter, it sorts only the first limit + 1 keys.
+    sort_order, sort_target: order NONE sorts ascending. As in etcd, a query with order
+        NONE, a limit and no filter sorts only the first limit + 1 keys.
     serializable: used by the caller; the store ignores it.
     keys_only: return the pairs without their values.
     count_only: return only the count; limit and filters have no effect.
@@ -81,19 +81,19 @@ class RangeQuery:
 
     @property
     def is_descending(self) -> bool:
-        """Whether to sort the largest first."""
+        """Whether to sort in descending order."""
         return self.sort_order == SortOrder.DESCEND
 
     @property
     def is_get(self) -> bool:
-        """Whether the query asks for the whole pair of a single key."""
+        """Whether the query reads one complete key-value pair, without filters."""
         return not (
             self.range_end or self.keys_only or self.count_only or self.has_filter
         )
 
     @property
     def has_filter(self) -> bool:
-        """Whether the query filters pairs by their revisions."""
+        """Whether the query filters keys by mod revision or create revision."""
         return bool(
             self.min_mod_revision
             or self.max_mod_revision
@@ -104,11 +104,12 @@ class RangeQuery:
 
 @dataclass(slots=True)
 class RangeResult:
-    """The answer to a `RangeQuery`.
+    """The result of a `RangeQuery`.
 
-    kvs: the pairs in wire format, for `KeyValue.decode`. If the store `returns_views`,
-        they may be views that are valid only until the next write; see `own`.
-    count: number of keys in the range at that revision, without limit and filters.
+    kvs: the key-value pairs in wire format, for `KeyValue.decode`. If the store
+        `returns_views`, they may be views that are valid only until the next write; see
+        `own`.
+    count: number of keys in the range at that revision, ignoring limit and filters.
     more: there are more pairs than the limit allows.
     revision: the current main revision, not the requested one.
     """
@@ -120,12 +121,12 @@ class RangeResult:
 
     @property
     def has_views(self) -> bool:
-        """Whether the pairs are views; only a result read in one step has them."""
+        """Whether `kvs` holds memoryviews; only a result read in one step does."""
         kvs = self.kvs
         return isinstance(kvs, list) and bool(kvs) and isinstance(kvs[0], memoryview)
 
     def own(self) -> "RangeResult":
-        """Copy the pairs, so that they stay valid after the next write."""
+        """Copy any views in `kvs`, so that they stay valid after the next write."""
         if self.has_views:
             self.kvs = list(map(bytes, self.kvs))
         return self
@@ -143,17 +144,18 @@ _FIELDS: Final[dict[SortTarget, int]] = {
 T = TypeVar("T")
 
 _Row = tuple[int | bytes, KeyIndex]
-"""The value to sort by, and the key that has it."""
+"""A row to sort: the value of the sort target, and the key's index entry."""
 
 
 class RangeReader:
-    """Executes one query: finds revisions in the index, then reads their pairs.
+    """Executes one query: finds revisions in the index, then reads their records.
 
     Args:
         at: main revision to read at; it must not be compacted between steps.
-        keys_are_in_index: serve a keys-only query from the index. Its pairs then have
-            no lease, unless they are sorted by value.
-        count_copied: gets the size of each batch that is copied to the heap.
+        keys_are_in_index: serve a keys-only query from the index. The returned
+            key-value pairs then have no lease, unless they are sorted by value.
+        count_copied: called with the size in bytes of each batch that is copied to the
+            heap.
         returns_views: do not copy the pairs if one step reads them all.
     """
 
@@ -211,11 +213,11 @@ class RangeReader:
     # Finding revisions
 
     def _backend_keys(self, entries: list[KeyIndex]) -> list[BackendKey]:
-        """Return the revision, as a backend key, of each entry that exists."""
+        """Return the backend key of each entry that exists at the read revision."""
         return self._index.backend_keys(entries, self._at)
 
     def _bare_pairs(self, entries: list[KeyIndex]) -> list[bytes]:
-        """Return the encoded pair, without value and lease, of each that exists."""
+        """Encode each key that exists at the read revision, without value or lease."""
         at, pairs = self._at, []
         for entry in entries:
             if found := entry.get(at):
@@ -270,7 +272,7 @@ class RangeReader:
     def _sort_steps(self, needed: int) -> Steps[tuple[list[_Row], int]]:
         """Sort the first `needed` keys that pass the filters.
 
-        Pairs that compare equal stay in key order; etcd does not define their order.
+        Rows that compare equal stay in key order; etcd does not define their order.
 
         Returns:
             The rows within the limit, and the number of keys sorted.
@@ -303,7 +305,7 @@ class RangeReader:
     def _read_steps(
         self, keys: list[BackendKey]
     ) -> Steps[Sequence[bytes | memoryview]]:
-        """Return the pairs under these backend keys, as copies or as views."""
+        """Return the key-value pairs at these backend keys, as copies or views."""
         if self._query.keys_only:
             bare = BarePairs()
             yield from self._take_steps(keys, bare.add)
@@ -332,7 +334,10 @@ class RangeReader:
     def _take_steps(
         self, keys: list[BackendKey], take: Callable[[list[memoryview]], None]
     ) -> Steps[None]:
-        """Read stored pairs in batches, which `take` must copy; this empties `keys`."""
+        """Read the records at `keys` in batches, and pass each batch to `take`.
+
+        `take` must copy the views that it receives. This method empties `keys`.
+        """
         for batch in drain(keys):
             while batch:
                 views = read_pairs(self._tx, batch, step_bytes())
@@ -342,12 +347,12 @@ class RangeReader:
 
 
 def _needed(query: RangeQuery) -> int:
-    """Return after how many matching keys the scan can stop."""
+    """Return the number of matching keys after which the scan can stop."""
     is_by_key = query.sort_target == SortTarget.KEY
     can_stop_early = is_by_key or not (query.sort_order or query.has_filter)
     if query.limit > 0 and can_stop_early:
-        # etcd reads one pair above the limit to find out whether there are more. With
-        # order NONE and a sort target, that pair takes part in the sorting.
+        # etcd reads one key-value pair beyond the limit to find out whether there are
+        # more. With order NONE and a sort target, that pair takes part in the sorting.
         return min(query.limit + 1, _ALL)
     return _ALL
 

@@ -16,10 +16,10 @@ Record = tuple[memoryview, memoryview]
 def scan_records(
     tx: ReadTx, start: bytes, end: bytes
 ) -> Iterator[tuple[list[Record], int]]:
-    """Yield views of the records of [start, end) in batches, each with its cost.
+    """Yield views of the records of [start, end) in batches, each with its step cost.
 
     No cursor stays open between batches, so writes, commits and defragmentation may
-    happen there.
+    happen between them.
     """
     is_full = True
     while is_full:

@@ -1,4 +1,4 @@
-"""Rebuild the index and the leases of keys from the backend's records at start-up.
+"""Rebuild the index and the key-to-lease map from the backend's records at startup.
 
 This reads bucket `key` once, in revision order, in batches of one step. (etcd reads
 chunks of 10,000 records and hands them to a second worker.)
@@ -27,12 +27,12 @@ from miniet.mvcc.revision import parse_put_keys, parse_revision_key
 from miniet.mvcc.tree_index import TreeIndex
 
 _BULK_COUNT_MIN: Final = 8
-"""Fewer records than this are faster one by one."""
+"""Minimum number of records to restore in bulk; fewer are faster one by one."""
 
 
 @dataclass(slots=True)
 class Restored:
-    """What `restore_steps` found in the records, apart from the index.
+    """The results of `restore_steps`, other than the index itself.
 
     last_revision: main revision of the last record; 1 if there are no records.
     lease_of_key: lease id of each existing key that has a lease.
@@ -75,8 +75,8 @@ def restore_steps(
 
     Args:
         compact_revision: revision of the last accepted compaction. Up to this revision,
-            keys may be deleted that were never put: a compaction leaves such
-            deletions if it is interrupted, or if the index `keeps_deletes`.
+            a tombstone may have no earlier put. A compaction leaves such tombstones if
+            it is interrupted, or if the index `keeps_deletes`.
     Raises:
         StoreDamagedError: a record cannot be decoded, or contradicts earlier records.
     """
@@ -88,7 +88,8 @@ def restore_steps(
     for view, pair in tx.range(KEY_BUCKET, b""):
         key = view.tobytes()
         if key <= last:
-            # Such a record can be read in a range, but not found by its key.
+            # An out-of-order record shows up in a range scan, but a lookup by key
+            # misses it.
             raise StoreDamagedError("the key-value record is out of order", key)
         last = key
         keys.append(key)
@@ -111,7 +112,7 @@ def _restore_batch(
     pairs: list[memoryview],
     compact_revision: int,
 ) -> None:
-    """Add each run of puts in bulk; add deletions and unusual records one by one."""
+    """Add consecutive puts in bulk; add deletions and unusual records one by one."""
     start = 0
     for _, run in groupby(map(len, keys)):
         end = start + len(list(run))
@@ -132,10 +133,13 @@ def _restore_batch(
 def _restore_puts(
     index: TreeIndex, restored: Restored, keys: list[bytes], pairs: list[memoryview]
 ) -> bool:
-    """Add records if all pass the checks of `_restore_record` as ordinary puts.
+    """Add records in bulk if all of them are ordinary, valid puts.
+
+    The checks are those of `_restore_record`. If a record fails them, add nothing and
+    return False.
 
     Args:
-        keys: their backend keys, which have equal lengths.
+        keys: the backend keys of the records, all of the same length.
     """
     revisions = parse_put_keys(keys)
     puts = decode_columns(pairs) if revisions is not None else None

@@ -40,7 +40,7 @@ def tombstone_key(main: int, sub: int) -> bytes:
 
 
 def is_deletion_at(main: int, key: bytes | memoryview) -> bool:
-    """Say whether a backend key is that of a deletion at main revision `main`."""
+    """Return whether a backend key belongs to a deletion at main revision `main`."""
     return len(key) == _TOMBSTONE_KEY_BYTES and int.from_bytes(key[:8], "big") == main
 
 

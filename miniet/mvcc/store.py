@@ -28,21 +28,21 @@ from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import BASE_RELEASE, Release
 
 _HASHES_KEPT: Final = 10
-"""Compactions whose hashes etcd keeps."""
+"""Number of recent compactions whose hashes etcd keeps."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoreStatistics:
-    """Counts of what the store holds now; totals count since it was created.
+    """Counts of the store's current contents, and totals since its creation.
 
     key_count: keys that exist now.
     index_key_count: keys in the index: existing keys, and deleted keys that are not yet
         compacted.
     generation_count: generations of all keys; a deleted key has an empty one, too.
     index_revision_count: revisions in the index, 17 bytes each.
-    index_cut_revision_count: revisions that the last compaction of the whole index took
-        from keys that stayed in the index. Go keeps the memory of such revisions until
-        the key's array must grow; this index frees it.
+    index_cut_revision_count: revisions that the last compaction of the whole index
+        removed from keys that stayed in the index. Go keeps the memory of such
+        revisions until the key's array must grow; this index frees it.
     index_compacted_revision_count: revisions that were in the index after that
         compaction, 0 before the first.
     key_bytes: sum of the lengths of the keys in the index.
@@ -78,7 +78,7 @@ class StoreStatistics:
 
 
 class Store(KeySpace):
-    """Stores keys with their history; reads can ask for any revision not yet compacted.
+    """Stores keys with their history; any revision not yet compacted can be read.
 
     Use it from one thread, with one write transaction at a time. After creating a
     store, call `restore` to load the backend's data, even if the backend is empty. Call
@@ -92,7 +92,8 @@ class Store(KeySpace):
             see `etcd_range`.
 
     finished_compact_revision: revision of the last finished compaction, -1 for none.
-    kept_tombstone_count: tombstones that this compaction kept; 0 after a restore.
+    kept_tombstone_count: tombstones kept by the last finished compaction; 0 after a
+        restore.
 
     Invariant: finished_compact_revision <= compact_revision <= current_revision.
     """
@@ -113,7 +114,7 @@ class Store(KeySpace):
         self.reset()
 
     def reset(self) -> None:
-        """Make the store empty, at revision 1; the totals stay.
+        """Empty the store and return it to revision 1; the totals are kept.
 
         The caller must empty the backend and the lessor.
         """
@@ -121,12 +122,12 @@ class Store(KeySpace):
         self.clear()
 
     def clear(self) -> None:
-        """Like `reset`, but even during a write: for a member that has stopped."""
+        """Like `reset`, but allowed during a write; for a member that has stopped."""
         self._clear()
         self.finished_compact_revision = -1
         self.kept_tombstone_count = 0
         self._compactions: deque[CompactionJob] = deque()
-        # Hashes at the last compactions, oldest first; see `Release`.
+        # Hashes computed by the most recent compactions, oldest first; see `Release`.
         self._hashes: deque[HashJob] = deque(maxlen=_HASHES_KEPT)
 
     def __repr__(self) -> str:
@@ -163,7 +164,10 @@ class Store(KeySpace):
         finish(self.delete_keys_steps(list(keys)))
 
     def delete_keys_steps(self, keys: list[bytes]) -> Steps[None]:
-        """Run `delete_keys` in steps; this empties `keys`."""
+        """Delete `keys` as `delete_keys` does, yielding after each batch.
+
+        This empties the list `keys`.
+        """
         with self.write() as txn:
             for batch in drain(keys):
                 txn.delete_keys(batch)
@@ -173,7 +177,7 @@ class Store(KeySpace):
     # History
 
     def read_events(self, from_revision: int, to_revision: int) -> Iterator[Event]:
-        """Yield the stored changes of these main revisions, both included.
+        """Yield the stored events from `from_revision` to `to_revision`, inclusive.
 
         The oldest change comes first. Changes below the compact revision may be
         missing. Writes may happen while iterating.
@@ -185,7 +189,7 @@ class Store(KeySpace):
     # Compaction
 
     def compact(self, revision: int) -> None:
-        """Make `revision` the oldest readable one.
+        """Make `revision` the oldest readable revision.
 
         `step_compaction` deletes the older records later. The compaction is recorded in
         the backend, and committed, when this returns.
@@ -228,8 +232,9 @@ class Store(KeySpace):
     def step_compaction(self, batch_limit: int = 1000, *, commit: bool = True) -> bool:
         """Do one step of the oldest compaction: compact index keys or delete records.
 
-        etcd pauses between batches; here the caller does, if `is_compaction_pause_due`.
-        A compaction makes no progress while a `PinnedTxn` from before it is open.
+        etcd pauses between batches; here the caller should pause if
+        `is_compaction_pause_due` is true. A compaction makes no progress while a
+        `PinnedTxn` that was opened before the compaction is still open.
 
         Args:
             batch_limit: backend records in a batch.
@@ -270,14 +275,18 @@ class Store(KeySpace):
         """Return the hash of the history up to `revision` (0: the current one).
 
         Raises:
-            CompactedError: `revision` is above 0 and compacted; if the release keeps no
-                `keeps_compaction_hashes`, the compact revision counts as compacted.
+            CompactedError: `revision` is above 0 and compacted. In releases without
+                `keeps_compaction_hashes`, the compact revision itself counts as
+                compacted.
             FutureRevisionError: `revision` is above the current one.
         """
         return finish(self.hash_steps(revision))
 
     def hash_steps(self, revision: int) -> Steps[KvHash]:
-        """Run `hash_by_revision` in steps; keep a `PinnedTxn` open meanwhile."""
+        """Compute `hash_by_revision` in interruptible steps.
+
+        The caller must keep a `PinnedTxn` open until the last step.
+        """
         job = yield from self._hash_job_steps(revision)
         value = yield from job.steps(self.batch_tx)
         return job.result(value)
@@ -286,7 +295,7 @@ class Store(KeySpace):
         """Prepare a hash that can be computed in another thread; commit the backend.
 
         Open `backend.read_tx()` before any other call. Then pass that transaction to
-        the job's `run`, which may be in another thread.
+        the job's `run`, which may be called in another thread.
 
         Raises:
             CompactedError, FutureRevisionError: see `hash_by_revision`.
@@ -332,7 +341,7 @@ class Store(KeySpace):
             known=value,
         )
 
-    # Boot
+    # Startup
 
     def restore(self) -> None:
         """Build the index from the backend and attach keys to their leases.
@@ -349,7 +358,7 @@ class Store(KeySpace):
     def restore_steps(
         self, *, bulk: bool = False, leases: Steps[None] | None = None
     ) -> Steps[None]:
-        """Run `restore` in steps; the store `is_loading` meanwhile.
+        """Run `restore` in interruptible steps; `is_loading` is true meanwhile.
 
         Response headers keep the previous current revision until the last step.
 
@@ -380,7 +389,7 @@ class Store(KeySpace):
             self.batch_tx, self.index, max(finished, scheduled)
         )
         for key, lease in restored.lease_of_key.items():
-            # As in etcd, a key whose lease does not exist stays, without a lease.
+            # As in etcd, a key whose lease does not exist is kept, without a lease.
             with suppress(RequestError):
                 self.lessor.attach(lease, key)
             yield 1
@@ -392,7 +401,7 @@ class Store(KeySpace):
             self.compact_revision = scheduled
             self._compactions.append(CompactionJob(scheduled))
 
-    # Accounts
+    # Statistics
 
     def statistics(self) -> StoreStatistics:
         """Return the current counts. Cost: O(1)."""

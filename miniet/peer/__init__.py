@@ -20,8 +20,8 @@ Terms
     encoded message on a stream. Frames are independent of HTTP chunk boundaries.
 
 All releases read each other's messages: an absent field is 0, and an unknown field is
-skipped. This package writes what 3.4 to 3.7 accept: scalars even if they are 0, and
-`snapshot` and `context` only if they are set.
+skipped. This package writes a form that etcd 3.4 to 3.7 accept: scalars even if they
+are 0, and `snapshot` and `context` only if they are set.
 
 Limits: 512 MiB per frame, as in etcd, and 64 MiB per SNAP message, as in etcd 3.6.14.
 Memory is allocated as data arrives, never from a declared length.

@@ -1,12 +1,13 @@
-"""The stream `msgapp`: APP messages, with what both ends know left out.
+"""The stream `msgapp`: APP messages, omitting the fields that both ends already know.
 
     0                                                link heartbeat
     1, entry count, (length, entry) ..., commit      goes on where the last one ended
     2, length, `raftpb.Message`                      a message in full
 
-The first number is one byte, all others are 8 bytes, big-endian. Both ends remember
-term and index of the last entry, (0, 0) at the start. A message that follows that entry
-in the same term is sent as kind 1; without entries, it only brings a new commit index.
+The first number is one byte, all others are 8 bytes, big-endian. Both ends remember the
+term and index of the last entry, initially (0, 0). A message that follows that entry in
+the same term is sent as kind 1; if it has no entries, it only carries a new commit
+index.
 
     message                              sent as    remembered (term, index)
     term 2, after (1, 2): entry 3        2          (2, 3)
@@ -31,10 +32,10 @@ class AppendWriter:
     """Encodes the APP messages of one connection."""
 
     link_heartbeat: Final = b"\x00"
-    """The frame that shows that this end lives."""
+    """The keepalive frame, which shows the peer that this end is alive."""
 
     def __init__(self) -> None:
-        # Of the last entry sent.
+        # Term and index of the last entry sent.
         self._term = 0
         self._index = 0
 
@@ -62,7 +63,8 @@ class AppendWriter:
         return b"".join(parts)
 
 
-# What comes next on the stream. Not an enum, whose members are looked up each time.
+# Reader states: the part expected next on the stream. They are plain ints, because enum
+# members would be looked up on each use.
 _KIND: Final = 0
 _ENTRY_COUNT: Final = 1
 _ENTRY_LENGTH: Final = 2
@@ -89,22 +91,22 @@ class AppendReader:
     def __init__(self, sender: int, receiver: int) -> None:
         self._sender = sender
         self._receiver = receiver
-        # Of the last entry received.
+        # Term and index of the last entry received.
         self._term = 0
         self._index = 0
         self._parts = Parts()
         self._expected = _KIND
-        self._size = 1  # bytes of the part that is expected
-        # Of the message of kind 1 that arrives.
+        self._size = 1  # size in bytes of the next expected part
+        # State of the kind 1 (compact) message that is being received.
         self._entries: list[Entry] = []
         self._missing_count = 0
         self._entry_bytes = 0
 
     def receive(self, data: bytes) -> list[Message]:
-        """Take the next bytes; return the messages that are complete.
+        """Consume received bytes; return the messages that are now complete.
 
         Raises:
-            ValueError: the bytes are not such a stream; close the connection.
+            ValueError: the bytes are not a valid `msgapp` stream; close the connection.
         """
         self._parts.add(data)
         messages: list[Message] = []
@@ -115,7 +117,7 @@ class AppendReader:
         return messages
 
     def _take(self, part: memoryview) -> Message | None:
-        """Take the part that is expected; return the message that it completes."""
+        """Consume the expected part; return a message if the part completes one."""
         expected = self._expected
         if expected == _ENTRY:
             self._add_entry(part)
@@ -149,7 +151,7 @@ class AppendReader:
         self._size = size
 
     def _expect_entry(self) -> None:
-        """Expect the next entry, or what follows the last one."""
+        """Expect the next entry's length, or the commit index if none is left."""
         has_more = self._missing_count > 0
         self._expect(_ENTRY_LENGTH if has_more else _COMMIT, 8)
 
@@ -164,8 +166,8 @@ class AppendReader:
 
     def _add_entry(self, part: memoryview) -> None:
         entry = decode_entry(part)
-        # Checked at once: a stream of empty entries would take much more memory than
-        # bytes.
+        # Check each index immediately. Otherwise a stream of empty entries would take
+        # far more memory than its size on the wire.
         if entry.index != self._index + len(self._entries) + 1:
             raise ValueError(
                 f"raft entry {entry.index} from the peer is out of sequence"

@@ -1,4 +1,4 @@
-"""The stream `message`: all messages but those with entries for a follower.
+"""The stream `message`: raft messages other than APP, which has its own stream.
 
     length, 8 bytes, big-endian    `raftpb.Message`
 
@@ -21,7 +21,7 @@ class MessageWriter:
     """Encodes the messages of one connection."""
 
     link_heartbeat: Final = _frame(Message(MessageType.HEARTBEAT))
-    """The frame that shows that this end lives."""
+    """The keepalive frame, which shows the peer that this end is alive."""
 
     def encode(self, message: Message) -> bytes:
         """Return the frame of a message."""
@@ -33,10 +33,10 @@ class MessageReader:
 
     def __init__(self) -> None:
         self._parts = Parts()
-        self._length = -1  # of the message that arrives; -1: not known yet
+        self._length = -1  # of the incoming message, in bytes; -1: not known yet
 
     def receive(self, data: bytes) -> list[Message]:
-        """Take the next bytes; return the messages that are complete.
+        """Consume received bytes; return the messages that are now complete.
 
         Raises:
             ValueError: the bytes are not a stream of messages; close the connection.

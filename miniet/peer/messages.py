@@ -13,7 +13,7 @@ from miniet.raft.codec import (
 from miniet.raft.messages import Entry, Message, MessageType, Snapshot
 
 MESSAGE_BYTES_MAX: Final = 512 * 1024 * 1024
-"""Longest message on a stream, as in etcd."""
+"""Maximum size of a message on a stream, as in etcd."""
 
 _TYPES: Final = tuple(MessageType)
 
@@ -33,7 +33,10 @@ _CONTEXT: Final = 12
 
 
 def encode_message(message: Message) -> bytes:
-    """Encode a message to another member. Cost: about 2 us, and a copy of the data."""
+    """Encode a message for another member.
+
+    Cost: about 2 us, and a copy of the data.
+    """
     parts = [
         b"\x08",
         varint(message.type),
@@ -70,7 +73,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_message(buffer: bytes | memoryview) -> Message:
-    """Decode a message of another member, of any release; it shares no bytes.
+    """Decode a message from a member of any release, copying all bytes it keeps.
 
     Raises:
         ValueError: `buffer` is not an encoded message.
@@ -103,7 +106,7 @@ def decode_message(buffer: bytes | memoryview) -> Message:
     if kind >= len(_TYPES):
         raise ValueError(f"the peer sent a raft message of unknown type {kind}")
     if snapshot is not None and snapshot.is_empty and kind != MessageType.SNAP:
-        snapshot = None  # up to 3.5, every message has an empty one
+        snapshot = None  # up to etcd 3.5, every message has an empty snapshot
     return Message(
         type=_TYPES[kind],
         to=numbers[_TO],

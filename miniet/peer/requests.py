@@ -1,4 +1,4 @@
-"""Requests between members: their headers, and the checks of the receiver.
+"""HTTP headers of requests between members, and the receiver's checks on them.
 
 Ids are lower-case hex without leading zeros; the receiver compares them as text.
 """
@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Final
 
 MIN_CLUSTER_VERSION: Final = "3.0.0"
-"""The oldest cluster that this protocol is for; the same in all releases."""
+"""The oldest cluster version that the protocol supports; the same in all releases."""
 
 _OLDEST: Final = (3, 0)
 _ABSENT: Final = "2.0.0"
@@ -17,16 +17,16 @@ _STREAM_PATH: Final = "/raft/stream/"
 
 
 class StreamKind(Enum):
-    """The two streams that each member keeps open at each other member."""
+    """The two streams that each member keeps open to every other member."""
 
     APPEND = "msgapp"
     MESSAGE = "message"
 
 
 class Refusal(Enum):
-    """Refusals of a request: status and text, as etcd's.
+    """Reasons to reject a request, each with etcd's HTTP status and text.
 
-    etcd stops for good when it reads `REMOVED` once.
+    An etcd member stops permanently as soon as it receives `REMOVED`.
     """
 
     VERSION = (412, "incompatible version")
@@ -43,9 +43,10 @@ class Refusal(Enum):
 
 @dataclass(slots=True, frozen=True)
 class Identity:
-    """Who this member is, as it tells the others.
+    """This member's identity, as sent to its peers in HTTP headers.
 
-    version: of etcd, with three numbers: `3.6.14`. Others panic at two numbers.
+    version: the etcd version, with three numbers, such as `3.6.14`. Peers panic if it
+        has only two.
     """
 
     member_id: int
@@ -54,10 +55,11 @@ class Identity:
     peer_urls: tuple[str, ...]
 
     def request_headers(self, receiver: int | None = None) -> dict[str, str]:
-        """Return the headers of a request below `/raft`.
+        """Return the headers for a request to a path under `/raft`.
 
         Args:
-            receiver: the member that a stream is asked of; None for other requests.
+            receiver: the member from which a stream is requested; None for other
+                requests.
         """
         headers = {
             "X-Server-From": f"{self.member_id:x}",
@@ -71,7 +73,7 @@ class Identity:
         return headers
 
     def answer_headers(self) -> tuple[tuple[str, str], ...]:
-        """Return the headers of an answer; without them, no member opens a stream."""
+        """Return the response headers; a peer needs them to accept a stream."""
         return (
             ("X-Etcd-Cluster-Id", f"{self.cluster_id:x}"),
             ("X-Server-Version", self.version),
@@ -79,16 +81,16 @@ class Identity:
 
 
 def stream_path(kind: StreamKind, asker: int) -> str:
-    """Return the path at which member `asker` asks for a stream."""
+    """Return the URL path at which the member with ID `asker` requests a stream."""
     return f"{_STREAM_PATH}{kind.value}/{asker:x}"
 
 
 def check_request(headers: Mapping[str, str], identity: Identity) -> Refusal | None:
-    """Check the headers of any request below `/raft`; None: they fit.
+    """Check the headers of any request under `/raft`; return None if they are valid.
 
     Args:
-        headers: values by name in lower case.
-        identity: of this member.
+        headers: header values by lower-case name.
+        identity: this member's identity.
     """
     version = _major_minor(headers.get("x-server-version", _ABSENT))
     lowest = _major_minor(headers.get("x-min-cluster-version", _ABSENT))
@@ -106,12 +108,14 @@ def check_stream_request(
     is_known: Callable[[int], bool],
     is_removed: Callable[[int], bool],
 ) -> tuple[StreamKind, int] | Refusal:
-    """Check a request for a stream, in etcd's order.
+    """Validate a stream request, running the checks in the same order as etcd.
 
     Args:
-        is_known, is_removed: whether an id is that of a member, or of a former one.
+        is_known, is_removed: return whether an id belongs to a current member or to a
+            removed member, respectively.
     Returns:
-        The kind of stream and the id of the member that asks, or why it gets none.
+        The kind of stream and the id of the requesting member, or the reason for
+        rejecting the request.
     """
     refusal = check_request(headers, identity)
     if refusal is not None:
@@ -133,7 +137,7 @@ def check_stream_request(
 
 
 def check_answer(headers: Mapping[str, str], identity: Identity) -> str | None:
-    """Check the headers of a stream's answer; return what is wrong with them."""
+    """Check the headers of a stream response; return the problem, or None."""
     if _major_minor(headers.get("x-server-version", _ABSENT)) < _OLDEST:
         return "incompatible version"
     if headers.get("x-etcd-cluster-id") != f"{identity.cluster_id:x}":
@@ -142,16 +146,17 @@ def check_answer(headers: Mapping[str, str], identity: Identity) -> str | None:
 
 
 def parse_id(text: str) -> int | None:
-    """Read an id in hex; None: `text` is none."""
+    """Parse a hexadecimal id; return None if `text` is not a valid id."""
     if not text or len(text) > 16 or not set(text) <= set("0123456789abcdefABCDEF"):
         return None
     return int(text, 16)
 
 
 def _major_minor(version: str) -> tuple[int, int]:
-    """Return the first two numbers of `3.6.14`; (0, 0) if that is not its form.
+    """Return (major, minor) of a version like `3.6.14`, or (0, 0) if malformed.
 
-    This is a rule of the protocol. What a release does otherwise is in `releases`.
+    Versions are compared here because the peer protocol requires it. Other differences
+    between releases are in `releases`.
     """
     numbers = version.partition("-")[0].split(".")
     if len(numbers) != 3 or not all(

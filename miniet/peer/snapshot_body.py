@@ -10,24 +10,25 @@ from miniet.peer.parts import Parts
 from miniet.raft.messages import Message
 
 SNAPSHOT_MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Longest SNAP message, which has the member list; as in etcd from 3.6.14 on."""
+"""Maximum size of a SNAP message, which contains the member list. etcd has the same
+limit from 3.6.14 on."""
 
 
 def encode_snapshot_head(message: Message) -> bytes:
-    """Return all of the body that comes before the database."""
+    """Return the part of the body before the database: the length and the message."""
     encoded = encode_message(message)
     return len(encoded).to_bytes(8, "big") + encoded
 
 
 class SnapshotHead:
-    """Reads the message at the beginning of such a body."""
+    """Reads the SNAP message at the start of a `POST /raft/snapshot` body."""
 
     def __init__(self) -> None:
         self._parts = Parts()
         self._length = -1
 
     def receive(self, data: bytes) -> Message | None:
-        """Take the next bytes; return the message once it is complete.
+        """Consume received bytes; return the message once it is complete.
 
         Raises:
             ValueError: the bytes are not the beginning of a snapshot.
@@ -43,5 +44,5 @@ class SnapshotHead:
         return None if encoded is None else decode_message(encoded)
 
     def take_rest(self) -> bytes:
-        """Return the bytes of the database that came with the message."""
+        """Return the database bytes that were received along with the message."""
         return self._parts.take_rest()

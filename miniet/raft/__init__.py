@@ -1,7 +1,7 @@
 """Consensus over a log in memory: etcd's raft library as a sans-I/O core.
 
 The application calls `RawNode` (`tick`, `step`, `propose`, `read_index`, ...) and takes
-a `Ready` from it: what to write, send and apply, in which order. This package never
+a `Ready` from it: what to write, send and apply, and in which order. This package never
 waits, does no I/O and reads no clock; random numbers come from the application.
 
 ::
@@ -19,14 +19,14 @@ Modules
     enters the log. `replication` and `responses`: what a leader sends, and learns from
     the responses. `following`: what a follower does. `reads`: read indexes.
     `storage_messages`: what is durable and applied. `raft`: the state of a node, which
-    all of these change. `progress`, `quorum`, `configuration` and `read_only` do not
-    depend on it.
+    all of these modules change. `progress`, `quorum`, `configuration` and `read_only`
+    do not depend on `raft`.
 
 Terms
     *stable*: durable in the files, and in the storage. *committed*: will be in the
     log of every future leader. *applied*: `advance` has confirmed that the entry is
     applied. *compacted*: dropped from the storage because a snapshot replaces it.
-    *quorum*: a majority of the voters; of both sets during a joint change.
+    *quorum*: a majority of the voters; in a joint change, of each voter set.
     *learner*: gets the log, but does not vote. *promise*: a response that others rely
     on: a vote, or the acknowledgement of entries.
     *encoded size* of an entry: `len(encode_entry(entry))`; *payload*: its data alone.
@@ -58,15 +58,15 @@ What a driver does with a Ready
 Invariants
     applied <= applying <= committed <= last index.
     An entry in a log is never changed; callers get copies of the lists.
-    A vote or an entry counts only once it is stable: promises, also of a node to
-    itself, wait in `Raft.messages_after_append`.
+    A vote or an entry counts only once it is stable. Until then, promises, including
+    those from a node to itself, wait in `Raft.messages_after_append`.
     A leader commits entries of earlier terms only together with an entry of its own
     term. Membership changes take effect when they are applied, one at a time.
     A term has one leader at most, because a node votes once in a term.
 
 Memory
     Per entry, from `propose` or `step` until `MemoryStorage.compact`: an `Entry`, its
-    data and a list slot. From then to `advance` another list slot, in `Unstable`.
+    data and a list slot. Until `advance`, it takes another list slot, in `Unstable`.
     Per other node: a `Progress`, and a tuple per message in flight to it. Per waiting
     read: its context.
     Only compaction frees entries, and only the application starts a compaction.
@@ -75,9 +75,9 @@ Differences from etcd's library (v3.7.0)
     A single voter serves a read only after the first commit of its term. etcd's
     library does not wait, although after a restart its commit index may be lower
     than the last write it acknowledged.
-    A membership change that is applied after a newer snapshot has arrived does not
-    change the node's membership, which is the snapshot's. etcd's library changes it,
-    and panics if the change does not fit.
+    A membership change that is applied after a newer snapshot has arrived is ignored,
+    and the node keeps the snapshot's membership. etcd's library applies the change,
+    and panics if it is invalid for that membership.
     Where etcd's library panics, `RaftInvariantError` is raised with the same text.
     Encoded sizes are those of v3.6.
 """

@@ -1,4 +1,4 @@
-"""Encode and decode `raftpb` messages, as the WAL and snapshot files hold them.
+"""Encode and decode `raftpb` messages, as stored in the WAL and in snapshot files.
 
 The encoding is the same as in etcd up to 3.6 (proto2): scalars are always written,
 even if they are zero; empty `bytes` fields are left out; repeated numbers are not
@@ -40,12 +40,11 @@ def _type_and_term(kind: int, term: int) -> bytes:
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """Encode an entry."""
     return encode_entry_head(entry) + entry.data
 
 
 def encode_entry_head(entry: Entry) -> bytes:
-    """Encode an entry up to its data, which comes last. Cost: about 0.5 us."""
+    """Encode the fields that precede an entry's data. Cost: about 0.5 us."""
     size = len(entry.data)
     head = _type_and_term(entry.type, entry.term) + varint(entry.index)
     return head + b"\x22" + varint(size) if size else head
@@ -67,8 +66,8 @@ def entry_size(entry: Entry) -> int:
 def decode_entry(buffer: bytes | memoryview) -> Entry:
     """Decode an entry; its data is a copy.
 
-    Called for each entry that a follower receives or a restart reads. To decode it with
-    `fields` would take three times as long.
+    Called for each entry that a follower receives or a restart reads. Decoding with the
+    generic `fields` would take three times as long.
 
     Raises:
         ValueError: `buffer` is not an encoded entry.
@@ -120,7 +119,6 @@ def _entry(kind: int, term: int, index: int, data: bytes) -> Entry:
 
 
 def encode_hard_state(state: HardState) -> bytes:
-    """Encode a hard state."""
     return b"".join(
         (
             b"\x08",
@@ -145,7 +143,7 @@ def decode_hard_state(buffer: bytes | memoryview) -> HardState:
 
 
 def encode_conf_state(state: ConfState) -> bytes:
-    """Encode a membership."""
+    """Encode a cluster membership as `raftpb.ConfState`."""
     lists = (
         (b"\x08", state.voters),
         (b"\x10", state.learners),
@@ -158,7 +156,7 @@ def encode_conf_state(state: ConfState) -> bytes:
 
 
 def decode_conf_state(buffer: bytes | memoryview) -> ConfState:
-    """Decode a membership.
+    """Decode a cluster membership from `raftpb.ConfState`.
 
     Raises:
         ValueError: `buffer` is not an encoded membership.
@@ -222,7 +220,7 @@ def decode_snapshot(buffer: bytes | memoryview) -> Snapshot:
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
-    """Encode a membership change, to be the data of a log entry."""
+    """Encode a membership change as the data of a log entry."""
     parts = [
         b"\x08",
         varint(change.id),
@@ -257,7 +255,7 @@ def decode_conf_change(buffer: bytes | memoryview) -> ConfChange:
 
 
 def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
-    """Encode a change of several members, to be the data of a log entry."""
+    """Encode a change of several members as the data of a log entry."""
     parts = [b"\x08", varint(change.transition)]
     for each in change.changes:
         inner = b"\x08" + varint(each.type) + b"\x10" + varint(each.node_id)
@@ -289,7 +287,7 @@ def decode_conf_change_v2(buffer: bytes | memoryview) -> ConfChangeV2:
 
 
 def decode_change(entry: Entry) -> ConfChangeV2:
-    """Decode the membership change in an entry of either format.
+    """Decode the membership change in an entry, in either the v1 or v2 format.
 
     Raises:
         ValueError: the entry's data is not an encoded change.

@@ -18,7 +18,7 @@ class RaftConfig:
     """Id of this node; not 0, and not one of the two highest 64-bit numbers."""
 
     random: RandomSource
-    """Draws the election timeouts."""
+    """Source of the randomized election timeouts."""
 
     election_ticks: int = 10
     """Shortest election timeout. A follower without a leader campaigns after a random
@@ -28,51 +28,56 @@ class RaftConfig:
     """Ticks between two heartbeats of a leader; fewer than `election_ticks`."""
 
     applied: int = 0
-    """Index of the last entry that the application has applied; 0 = hand out all
-    entries after the snapshot again."""
+    """Index of the last entry that the application has applied. With 0, all entries
+    after the snapshot are returned for applying again."""
 
     message_bytes_max: int = 1024 * 1024
-    """Most encoded bytes of entries in one message. A single entry may be larger."""
+    """Maximum encoded size of the entries in one message. A single entry may be
+    larger."""
 
     ready_committed_bytes_max: int = 1024 * 1024
-    """Most encoded bytes of committed entries that may be handed out and not yet
-    confirmed as applied. A single entry may be larger."""
+    """Maximum encoded size of the committed entries that were returned in a `Ready` but
+    not yet confirmed as applied. A single entry may be larger."""
 
     uncommitted_bytes_max: int = 0
-    """Most payload bytes of proposals not yet confirmed as applied; the leader drops
+    """Maximum payload bytes of proposals not yet confirmed as applied; the leader drops
     proposals that would exceed it. 0 = no limit."""
 
     inflight_messages_max: int = 512
-    """Most unacknowledged messages with entries to one follower."""
+    """Maximum number of unacknowledged messages with entries to one follower."""
 
     inflight_bytes_max: int = 0
-    """Most payload bytes of these messages; the last one may exceed it. 0 = no
-    limit."""
+    """Maximum payload bytes of the unacknowledged messages to one follower; the last
+    message may exceed it. 0 = no limit."""
 
     pre_vote: bool = False
-    """Whether a node asks if it could win before it starts a term. So a node that was
-    cut off does not depose a healthy leader when it returns."""
+    """Whether a node checks that it could win an election before it increments its
+    term. This keeps a partitioned node from deposing a healthy leader when it rejoins.
+    """
 
     check_quorum: bool = False
-    """Whether a leader steps down if no quorum answered for an election timeout, and
-    followers refuse to vote as long as they hear from a leader."""
+    """Whether a leader steps down if no quorum has responded within an election
+    timeout. Followers then also ignore vote requests as long as they hear from a
+    leader."""
 
     lease_based_reads: bool = False
-    """Whether a leader answers reads without asking a quorum. This needs
-    `check_quorum`, and clocks that run equally fast."""
+    """Whether a leader serves read index requests without contacting a quorum. This
+    requires `check_quorum`, and clocks that run at the same rate."""
 
     async_storage_writes: bool = False
-    """Whether the writes of a Ready are reported by messages, not by `advance`."""
+    """Whether completed storage writes are reported by messages instead of
+    `advance`."""
 
     forward_proposals: bool = True
-    """Whether a follower forwards proposals to the leader, or drops them."""
+    """Whether a follower forwards proposals to the leader; if False, it drops them."""
 
     validate_conf_changes: bool = True
-    """Whether the leader replaces a membership change that must wait by an empty
-    entry. If False, the application must see to that."""
+    """Whether the leader substitutes an empty entry for a membership change that is not
+    allowed yet. If False, the application must prevent such changes itself."""
 
     step_down_on_removal: bool = False
-    """Whether a leader that is removed or becomes a learner steps down at once."""
+    """Whether a leader steps down immediately when it is removed or becomes a
+    learner."""
 
     def __post_init__(self) -> None:
         if not 0 < self.id < APPLY_THREAD:

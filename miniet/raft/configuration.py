@@ -1,6 +1,6 @@
-"""What a membership change makes of a configuration, and how etcd describes both.
+"""Apply membership changes to a configuration, and format both as etcd's logs do.
 
-One change at a time, in one of two ways:
+Changes are applied one at a time, in one of two ways:
 
 - *simple*: at most one voter is added or removed, so that a majority of the old and
   of the new voters always have a member in common;
@@ -38,7 +38,7 @@ _TRANSITION_NAMES: Final = {
 
 
 def ends_joint(change: ConfChangeV2) -> bool:
-    """Whether `change` asks to end a joint change."""
+    """Whether `change` is a request to leave the joint configuration."""
     return not change.changes and change.transition == ConfChangeTransition.AUTO
 
 
@@ -46,7 +46,7 @@ def changed(conf_state: ConfState, change: ConfChangeV2) -> ConfState:
     """Return the configuration after `change`.
 
     Raises:
-        RaftInvariantError: the change does not fit the configuration.
+        RaftInvariantError: the change is invalid for this configuration.
     """
     if ends_joint(change):
         return leave_joint(conf_state)
@@ -58,10 +58,10 @@ def changed(conf_state: ConfState, change: ConfChangeV2) -> ConfState:
 
 
 def simple(conf_state: ConfState, changes: Iterable[NodeChange]) -> ConfState:
-    """Return the configuration after changes that concern at most one voter.
+    """Return the configuration after changes that affect at most one voter.
 
     Raises:
-        RaftInvariantError: they concern more, or no voter would be left, or the
+        RaftInvariantError: more than one voter changes, no voter would be left, or the
             configuration is joint.
     """
     if conf_state.is_joint:
@@ -77,11 +77,11 @@ def simple(conf_state: ConfState, changes: Iterable[NodeChange]) -> ConfState:
 def enter_joint(
     conf_state: ConfState, changes: Iterable[NodeChange], *, auto_leave: bool
 ) -> ConfState:
-    """Return the joint configuration that begins `changes`.
+    """Return the joint configuration that is the first phase of `changes`.
 
     Raises:
-        RaftInvariantError: the configuration is joint already, or one of both sets of
-            voters would be empty.
+        RaftInvariantError: the configuration is joint already, or either set of voters
+            would be empty.
     """
     if conf_state.is_joint:
         raise RaftInvariantError("config is already joint")

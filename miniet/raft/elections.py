@@ -1,4 +1,4 @@
-"""Elections: when a node campaigns, whom it votes for, when a leader gives up."""
+"""Elections: when a node campaigns, how it votes, and when a leader steps down."""
 
 from typing import Final
 
@@ -16,11 +16,11 @@ from miniet.raft.raft import Raft, etcd_name
 from miniet.raft.replication import broadcast_append, broadcast_heartbeat
 
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
-"""Context of a vote request whose sender was told to campaign by the old leader."""
+"""Context of a vote request whose sender campaigns because of a leadership transfer."""
 
 
 def tick(raft: Raft) -> None:
-    """Count one tick; campaign, send heartbeats or check the quorum if it is time."""
+    """Advance by one tick; campaign, send heartbeats or check the quorum as needed."""
     raft.election_elapsed += 1
     if raft.state != StateType.LEADER:
         if raft.is_promotable and is_past_election_timeout(raft):
@@ -41,12 +41,12 @@ def tick(raft: Raft) -> None:
 
 
 def is_past_election_timeout(raft: Raft) -> bool:
-    """Whether the randomized election timeout is over."""
+    """Whether the randomized election timeout has elapsed."""
     return raft.election_elapsed >= raft.randomized_election_ticks
 
 
 def check_quorum(raft: Raft) -> None:
-    """Step down if no quorum has answered this leader since the last check."""
+    """Step down if no quorum has responded to this leader since the last check."""
     answered = {
         node_id: node_id == raft.id or each.recent_active
         for node_id, each in raft.progress.items()
@@ -65,10 +65,11 @@ def check_quorum(raft: Raft) -> None:
 
 
 def hup(raft: Raft, *, is_transfer: bool = False) -> None:
-    """Start an election, unless this node leads already or may not campaign.
+    """Start an election, unless this node is already the leader or may not campaign.
 
     Args:
-        is_transfer: the leader asked this node to take over. Then there is no pre-vote.
+        is_transfer: the leader is transferring leadership to this node, so the pre-vote
+            is skipped.
     """
     if raft.state == StateType.LEADER:
         raft.debug("%x ignoring MsgHup because already leader", raft.id)
@@ -100,7 +101,7 @@ def _ask_for_votes(raft: Raft, kind: MessageType, term: int, context: bytes) -> 
     last = raft.log.last_entry_id()
     for node_id in raft.conf_state.all_voters:
         if node_id == raft.id:
-            # Like any other vote, the own one counts when it is durable.
+            # Like any other vote, the node's own vote counts only once it is durable.
             raft.send(Message(_ANSWERS[kind], node_id, term=term))
             continue
         raft.info(
@@ -137,7 +138,7 @@ def _has_unapplied_conf_change(raft: Raft) -> bool:
 
 
 def is_in_lease(raft: Raft, message: Message) -> bool:
-    """Whether to ignore a vote request because this node hears from a leader."""
+    """Whether to ignore a vote request because a leader was heard from recently."""
     if (
         not raft.config.check_quorum
         or raft.lead == NO_NODE
@@ -156,7 +157,7 @@ def is_in_lease(raft: Raft, message: Message) -> bool:
 
 
 def on_vote_request(raft: Raft, message: Message) -> None:
-    """Vote for the sender if its log is complete and this node may still vote.
+    """Vote for the sender if its log is up to date and this node may still vote.
 
     Learners vote, too: a learner may have been promoted without knowing it yet.
     """
@@ -171,7 +172,7 @@ def on_vote_request(raft: Raft, message: Message) -> None:
         reject_vote(raft, message)
         return
     _log_vote(raft, message, "cast %s for")
-    # The term of the request: that of a pre-vote is not this node's own term.
+    # Respond with the request's term, which for a pre-vote is not this node's term.
     raft.send(Message(_ANSWERS[message.type], message.sender, term=message.term))
     if not is_pre_vote:
         raft.election_elapsed = 0
@@ -179,7 +180,7 @@ def on_vote_request(raft: Raft, message: Message) -> None:
 
 
 def reject_vote(raft: Raft, message: Message) -> None:
-    """Answer a vote request with a rejection, in this node's own term."""
+    """Reject a vote request, responding with this node's own term."""
     _log_vote(raft, message, "rejected %s from")
     answer = _ANSWERS[message.type]
     raft.send(Message(answer, message.sender, term=raft.term, reject=True))
@@ -231,7 +232,8 @@ def on_vote_response(raft: Raft, message: Message) -> None:
     conf_state = raft.conf_state
     result = vote_result(conf_state.voters, conf_state.voters_outgoing, raft.votes)
     if result == VoteResult.LOST:
-        # Not the message's term: a pre-vote is about the next term, which never began.
+        # Use this node's term, not the message's: a pre-vote is for the next term,
+        # which never began.
         raft.become_follower(raft.term, NO_NODE)
     elif result == VoteResult.WON and raft.state == StateType.PRE_CANDIDATE:
         _campaign(raft, b"")
@@ -241,7 +243,7 @@ def on_vote_response(raft: Raft, message: Message) -> None:
 
 
 def on_timeout_now(raft: Raft, message: Message) -> None:
-    """Campaign at once: the leader hands over to this node."""
+    """Campaign immediately, because the leader is transferring leadership here."""
     raft.info(
         "%x [term %d] received MsgTimeoutNow from %x and starts an election to get"
         " leadership.",
@@ -253,7 +255,7 @@ def on_timeout_now(raft: Raft, message: Message) -> None:
 
 
 def on_late_timeout_now(raft: Raft, message: Message) -> None:
-    """Ignore a transfer: this node campaigns already."""
+    """Ignore a leadership transfer, because this node is already campaigning."""
     raft.debug(
         "%x [term %d state %s] ignored MsgTimeoutNow from %x",
         raft.id,

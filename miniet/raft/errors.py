@@ -14,11 +14,11 @@ class RaftInvariantError(InvariantError):
 
 
 class StorageError(RequestError):
-    """The stored log cannot serve the request. The log did not change."""
+    """The storage cannot serve the request. The log is unchanged."""
 
 
 class CompactedError(StorageError):
-    """The entry was compacted. Ask from `first_index` on, or use a snapshot."""
+    """The entry was compacted. Read from `first_index` onward, or use a snapshot."""
 
     def __init__(self, index: int, first_index: int) -> None:
         super().__init__("requested index is unavailable due to compaction")
@@ -27,7 +27,7 @@ class CompactedError(StorageError):
 
 
 class UnavailableError(StorageError):
-    """The entry is not in the log yet. Ask for entries up to `last_index`."""
+    """The entry is not in the log yet. Request entries only up to `last_index`."""
 
     def __init__(self, index: int, last_index: int) -> None:
         super().__init__("requested entry at index is unavailable")
@@ -45,7 +45,7 @@ class SnapshotOutOfDateError(StorageError):
 
 
 class SnapshotTemporarilyUnavailableError(StorageError):
-    """The snapshot is being made. Ask again later."""
+    """The snapshot is still being created. Retry later."""
 
     def __init__(self) -> None:
         super().__init__("snapshot is temporarily unavailable")
@@ -55,7 +55,7 @@ class ProposalDroppedError(RequestError):
     """The proposal is not in the log and never will be. Propose again later.
 
     Args:
-        reason: why, in words; not part of the text that clients see.
+        reason: why the proposal was dropped; not part of the text that clients see.
     """
 
     def __init__(self, reason: str) -> None:
@@ -64,7 +64,7 @@ class ProposalDroppedError(RequestError):
 
 
 class StepLocalMessageError(RequestError):
-    """A message came from outside that only the node itself may create. Discard it."""
+    """A message of a local-only type arrived from outside the node. Discard it."""
 
     def __init__(self, message_type: MessageType) -> None:
         super().__init__("raft: cannot step raft local message")

@@ -1,4 +1,4 @@
-"""What a follower does with the messages of its leader."""
+"""A follower's handlers for messages from its leader."""
 
 from miniet.raft.configuration import describe_configuration
 from miniet.raft.log_slice import EntryId, LogSlice
@@ -15,7 +15,7 @@ from miniet.raft.raft import Raft
 
 
 def on_leader_message(raft: Raft, message: Message) -> None:
-    """Follow the sender, then do what it says: it is the leader of this term."""
+    """Accept the sender as this term's leader, then handle its message."""
     if raft.state != StateType.FOLLOWER:
         raft.become_follower(message.term, message.sender)
     raft.election_elapsed = 0
@@ -29,7 +29,7 @@ def on_leader_message(raft: Raft, message: Message) -> None:
 
 
 def on_append(raft: Raft, message: Message) -> None:
-    """Append the leader's entries, or say where the logs may still be equal."""
+    """Append the leader's entries, or reject them with a hint where the logs match."""
     log = raft.log
     run = LogSlice(
         message.term, EntryId(message.log_term, message.index), message.entries
@@ -66,7 +66,7 @@ def on_append(raft: Raft, message: Message) -> None:
 
 
 def on_heartbeat(raft: Raft, message: Message) -> None:
-    """Commit what the leader knows to be in this log; return its context."""
+    """Commit up to the heartbeat's commit index, and echo its context back."""
     raft.log.commit_to(message.commit)
     raft.send(
         Message(MessageType.HEARTBEAT_RESP, message.sender, context=message.context)
@@ -74,7 +74,7 @@ def on_heartbeat(raft: Raft, message: Message) -> None:
 
 
 def on_snapshot(raft: Raft, message: Message) -> None:
-    """Replace the log by the leader's snapshot, if that has anything new."""
+    """Replace the log with the leader's snapshot, unless the log already covers it."""
     snapshot = message.snapshot or Snapshot()
     is_restored = restore(raft, snapshot)
     raft.info(
@@ -94,7 +94,7 @@ def _acknowledge(raft: Raft, message: Message, index: int) -> None:
 
 
 def restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replace log and configuration by `snapshot`; return False if it is ignored."""
+    """Replace the log and configuration with `snapshot`; return False if ignored."""
     log, conf_state = raft.log, snapshot.conf_state
     if snapshot.index <= log.committed:
         return False
@@ -116,7 +116,7 @@ def restore(raft: Raft, snapshot: Snapshot) -> bool:
         )
         return False
     if log.match_term(EntryId(snapshot.term, snapshot.index)):
-        # The log has these entries already; only the commit index is news.
+        # The log already has the snapshot's entries, so only advance the commit index.
         log.commit_to(snapshot.index)
         _log_restored(raft, "fast-forwarded commit to", snapshot)
         return False
@@ -142,7 +142,7 @@ def _log_restored(raft: Raft, what: str, snapshot: Snapshot) -> None:
 
 
 def on_forget_leader(raft: Raft, message: Message) -> None:
-    """Forget the leader, so that this node can vote for another one at once."""
+    """Forget the leader, so that this node can immediately vote for another one."""
     if raft.config.lease_based_reads:
         raft.log_line(
             LogLevel.ERROR, "ignoring MsgForgetLeader due to ReadOnlyLeaseBased"
@@ -153,7 +153,7 @@ def on_forget_leader(raft: Raft, message: Message) -> None:
 
 
 def on_read_index_response(raft: Raft, message: Message) -> None:
-    """Hand the leader's read point to the application."""
+    """Pass the read index from the leader on to the application."""
     if len(message.entries) != 1:
         raft.log_line(
             LogLevel.ERROR,

@@ -50,25 +50,26 @@ class RaftLog:
         self._logger = logger
         self.storage = storage
         self.unstable = Unstable(storage.last_index() + 1, logger)
-        # Highest index known to be committed. Only grows.
+        # Highest index known to be committed. It never decreases.
         # Invariant: applied <= applying <= committed <= last_index().
         self.committed = storage.first_index() - 1
-        # Highest index handed out to be applied.
+        # Highest index given to the application to apply.
         self.applying = self.committed
         # Highest index that the application has confirmed as applied.
         self.applied = self.committed
-        # Encoded bytes handed out and not yet confirmed as applied. No more entries
-        # are handed out once they reach `applying_bytes_max`.
+        # Encoded size of the entries given to the application and not yet confirmed as
+        # applied. No more entries are given out once it reaches `applying_bytes_max`.
         self.applying_bytes = 0
         self.applying_bytes_max = applying_bytes_max
-        # True: hand out no entries until the application confirms some as applied.
+        # If True, no entries are given out until the application confirms some as
+        # applied.
         self.paused = False
 
     def __repr__(self) -> str:
         return f"<RaftLog {self.describe()}>"
 
     def describe(self) -> str:
-        """Return the log's indexes as etcd's log lines write them."""
+        """Format the log's indexes as in etcd's log lines."""
         return (
             f"committed={self.committed}, applied={self.applied},"
             f" applying={self.applying}, unstable.offset={self.unstable.offset},"
@@ -79,7 +80,7 @@ class RaftLog:
     # Positions
 
     def first_index(self) -> int:
-        """Return the index of the log's first entry, or of the next if it is empty."""
+        """Return the first entry's index, or the next index if the log is empty."""
         first = self.unstable.maybe_first_index()
         return self.storage.first_index() if first is None else first
 
@@ -119,14 +120,14 @@ class RaftLog:
             return 0
 
     def match_term(self, entry_id: EntryId) -> bool:
-        """Say whether the log has this entry, or compacted it as the last one."""
+        """Return whether this entry is in the log, or is the last one compacted."""
         try:
             return self.term(entry_id.index) == entry_id.term
         except StorageError:
             return False
 
     def is_up_to_date(self, last: EntryId) -> bool:
-        """Say whether a log that ends in `last` is at least as new as this log."""
+        """Return whether a log ending in `last` is as up to date as ours, or more."""
         own = self.last_entry_id()
         return (last.term, last.index) >= (own.term, own.index)
 
@@ -135,7 +136,7 @@ class RaftLog:
     def append(self, entries: Sequence[Entry]) -> int:
         """Put `entries` at their indexes and return the last index.
 
-        Entries that the log has from the first of these indexes on are replaced.
+        Existing entries at or after the first new index are replaced.
 
         Raises:
             RaftInvariantError: `entries` would replace a committed entry.
@@ -151,9 +152,9 @@ class RaftLog:
         return entries[-1].index
 
     def maybe_append(self, run: LogSlice, leader_committed: int) -> int | None:
-        """Append a leader's entries, if the log has the entry before them.
+        """Append a leader's entries, if the log has the preceding entry.
 
-        Entries that the log has already are kept. If all of `run` is in the log, the
+        Entries that are already in the log are kept. If all of `run` is in the log, the
         entries after it are kept, too.
 
         Returns:
@@ -206,7 +207,7 @@ class RaftLog:
         return EntryId()
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace the log by `snapshot`, which counts as applied once it is stable."""
+        """Replace the log with `snapshot`, which counts as applied once stable."""
         if self._logger is not None:
             self._logger.log(
                 LogLevel.INFO,
@@ -226,7 +227,7 @@ class RaftLog:
     # Reading
 
     def slice(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        """Return the entries from `lo` to before `hi` that fit into `bytes_max`.
+        """Return the entries in [lo, hi) that fit into `bytes_max`.
 
         At least one entry is returned, whatever its size.
 
@@ -288,20 +289,20 @@ class RaftLog:
     # Stabilizing
 
     def next_unstable_entries(self) -> list[Entry]:
-        """Return a new list of the unstable entries that no Ready has handed out."""
+        """Return a new list of the unstable entries not yet returned in a Ready."""
         return self.unstable.next_entries()
 
     def has_next_unstable_entries(self) -> bool:
-        """Say whether `next_unstable_entries` returns any."""
+        """Return whether `next_unstable_entries` would return any entries."""
         unstable = self.unstable
         return len(unstable.entries) > unstable.offset_in_progress - unstable.offset
 
     def stable_to(self, last: EntryId) -> None:
-        """Note that the entries up to `last` are durable and in the storage."""
+        """Record that the entries up to `last` are durable and in the storage."""
         self.unstable.stable_to(last)
 
     def stable_snapshot_to(self, index: int) -> None:
-        """Note that the snapshot for `index` is durable and in the storage."""
+        """Record that the snapshot at `index` is durable and in the storage."""
         self.unstable.stable_snapshot_to(index)
 
     # Committing and applying
@@ -324,8 +325,9 @@ class RaftLog:
     def maybe_commit(self, at: EntryId) -> bool:
         """Commit up to `at` if it is not committed yet and the log has this entry.
 
-        A leader passes its own term: a majority that stores an entry of an earlier
-        term does not commit it; a later entry of the leader's own term does.
+        A leader passes its own term in `at`. An entry of an earlier term is not
+        committed just because a majority stores it. It is committed together with a
+        later entry of the leader's own term.
         """
         if at.term == 0 or at.index <= self.committed or not self.match_term(at):
             return False
@@ -355,14 +357,14 @@ class RaftLog:
             ) from error
 
     def has_next_committed_entries(self, *, allow_unstable: bool) -> bool:
-        """Say whether `next_committed_entries` returns any."""
+        """Return whether `next_committed_entries` would return any entries."""
         if self.paused or self.unstable.snapshot is not None:
             # A pending snapshot has to be applied first.
             return False
         return self.applying < self._appliable_index(allow_unstable)
 
     def accept_applying(self, index: int, size: int, *, allow_unstable: bool) -> None:
-        """Note that entries up to `index`, of `size` bytes, are being applied."""
+        """Record that entries up to `index`, of `size` bytes, are being applied."""
         if index > self.committed:
             raise RaftInvariantError(
                 f"applying({index}) is out of range"
@@ -370,15 +372,15 @@ class RaftLog:
             )
         self.applying = index
         self.applying_bytes += size
-        # If appliable entries are left, the size limit has cut the list short: pause,
-        # although the bytes handed out may be just below the limit.
+        # If appliable entries remain, the size limit truncated the list. Pause in that
+        # case too, even if `applying_bytes` is just below the limit.
         self.paused = (
             self.applying_bytes >= self.applying_bytes_max
             or index < self._appliable_index(allow_unstable)
         )
 
     def applied_to(self, index: int, size: int) -> None:
-        """Note that entries up to `index`, of `size` bytes, have been applied."""
+        """Record that entries up to `index`, of `size` bytes, have been applied."""
         if index > self.committed or index < self.applied:
             raise RaftInvariantError(
                 f"applied({index}) is out of range"

@@ -45,7 +45,7 @@ class LogSlice:
         return EntryId.of(self.entries[-1]) if self.entries else self.prev
 
     def is_valid(self) -> bool:
-        """Say whether the slice is valid; a slice from another node may not be."""
+        """Return whether the slice is valid; one from another node may not be."""
         index, term = self.prev.index, self.prev.term
         for entry in self.entries:
             index += 1

@@ -1,8 +1,8 @@
 """Entries, states, snapshots and messages of raft.
 
-These are slotted classes, so that tracemalloc books a retained record to the file that
-created it. An `Entry` never changes once it is in a log, so several logs can share it.
-Numbers and names are those of etcd's `raftpb`.
+These are slotted classes, so that tracemalloc attributes a retained record to the file
+that created it. An `Entry` never changes once it is in a log, so several logs can share
+it. Numbers and names are those of etcd's `raftpb`.
 """
 
 from collections.abc import Sequence
@@ -13,11 +13,12 @@ from typing import Final
 from miniet.common.units import size
 
 NO_NODE: Final = 0
-"""The node id that means "none": no leader is known, or no vote was given."""
+"""The node id that means "none": no leader is known, or no vote was cast."""
 
 APPEND_THREAD: Final = (1 << 64) - 1
 APPLY_THREAD: Final = (1 << 64) - 2
-"""Receivers of a node's messages to its own storage, if it writes asynchronously."""
+"""`APPEND_THREAD` and `APPLY_THREAD` are the node ids to which a node addresses
+messages for its own storage when it writes asynchronously."""
 
 
 class EntryType(IntEnum):
@@ -65,7 +66,10 @@ class Entry:
 
 @dataclass(slots=True, frozen=True)
 class HardState:
-    """Term, vote and commit index; durable before messages that depend on them."""
+    """Term, vote and commit index.
+
+    They must be durable before any message that depends on them is sent.
+    """
 
     term: int = 0
     vote: int = NO_NODE
@@ -105,13 +109,13 @@ class ConfState:
     learners: tuple[int, ...] = ()
 
     voters_outgoing: tuple[int, ...] = ()
-    """The voters before the joint change; empty if there is none."""
+    """The voters before the joint change; empty if no joint change is in progress."""
 
     learners_next: tuple[int, ...] = ()
     """Voters that become learners when the joint change ends."""
 
     auto_leave: bool = False
-    """Whether the leader ends the joint change by itself."""
+    """Whether the leader ends the joint change automatically."""
 
     @property
     def is_joint(self) -> bool:
@@ -119,7 +123,7 @@ class ConfState:
 
     @property
     def all_voters(self) -> tuple[int, ...]:
-        """Voters of both sets, sorted."""
+        """The union of `voters` and `voters_outgoing`, sorted."""
         if not self.voters_outgoing:
             return self.voters
         return tuple(sorted({*self.voters, *self.voters_outgoing}))
@@ -144,7 +148,7 @@ class Snapshot:
 
 
 class MessageType(IntEnum):
-    """Kinds of messages, numbered as on etcd's wire."""
+    """Message types, numbered as in etcd's wire protocol."""
 
     HUP = 0
     BEAT = 1
@@ -185,7 +189,7 @@ LOCAL_MESSAGE_TYPES: Final = frozenset(
         MessageType.STORAGE_APPLY_RESP,
     }
 )
-"""Messages that a node sends to itself; refused if they come from outside."""
+"""Types of messages that a node sends to itself; rejected if they come from outside."""
 
 RESPONSE_MESSAGE_TYPES: Final = frozenset(
     {
@@ -199,7 +203,7 @@ RESPONSE_MESSAGE_TYPES: Final = frozenset(
         MessageType.STORAGE_APPLY_RESP,
     }
 )
-"""Messages that answer an earlier message; accepted from known nodes only."""
+"""Types of response messages; they are accepted only from known nodes."""
 
 
 NO_ENTRIES: Final[tuple[Entry, ...]] = ()
@@ -209,7 +213,7 @@ NO_ENTRIES: Final[tuple[Entry, ...]] = ()
 class Message:
     """One message between nodes, or between a node and its own storage.
 
-    `__init__` is written by hand, as that of `Entry`.
+    `__init__` is written by hand because mypyc does not compile a dataclass's own.
     """
 
     type: MessageType
@@ -221,7 +225,7 @@ class Message:
 
     log_term: int
     index: int
-    """Position in the log, mostly of the entry before `entries`."""
+    """A log index; usually that of the entry just before `entries`."""
 
     entries: Sequence[Entry]
     commit: int
@@ -233,13 +237,16 @@ class Message:
     reject: bool
 
     reject_hint: int
-    """Of a follower that rejects entries: where to look for the last common entry."""
+    """When a follower rejects entries: the index at which the leader should start
+    searching for the last entry that both logs share."""
 
     context: bytes
-    """Identifies a heartbeat's read requests, or the reason of a vote request."""
+    """Identifies a heartbeat's read requests, or gives the reason for a vote
+    request."""
 
     responses: "Sequence[Message]"
-    """Only in messages to the own storage: what to send when the work is done."""
+    """Only in messages to the node's own storage: the messages to send when the storage
+    has finished the work."""
 
     def __init__(
         self,
@@ -275,7 +282,7 @@ class Message:
 
 
 class ConfChangeType(IntEnum):
-    """What a membership change does with the node."""
+    """The operation that a membership change performs on a node."""
 
     ADD_NODE = 0
     REMOVE_NODE = 1
@@ -303,7 +310,7 @@ class ConfChangeTransition(IntEnum):
     """How a `ConfChangeV2` is carried out.
 
     `AUTO`: in one step if at most one voter changes, else as `JOINT_IMPLICIT`.
-    `JOINT_IMPLICIT`: by a joint change that the leader ends by itself.
+    `JOINT_IMPLICIT`: by a joint change that the leader ends automatically.
     `JOINT_EXPLICIT`: by a joint change that ends with an empty `ConfChangeV2`.
     """
 
@@ -314,7 +321,7 @@ class ConfChangeTransition(IntEnum):
 
 @dataclass(slots=True, frozen=True)
 class NodeChange:
-    """What a `ConfChangeV2` does with one node."""
+    """The change to one node within a `ConfChangeV2`."""
 
     type: ConfChangeType
     node_id: int
@@ -331,7 +338,7 @@ class ConfChangeV2:
 
 @dataclass(slots=True, frozen=True)
 class ReadState:
-    """Answer to a read request: serve the read once `index` is applied.
+    """The result of a read index request: serve the read once `index` is applied.
 
     The state then includes every write that finished before the request.
     """

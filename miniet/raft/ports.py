@@ -34,11 +34,11 @@ class Storage(Protocol):
     """The stable part of the log; raft reads it, the application writes it."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """Return the hard state and the membership stored before the start."""
+        """Return the hard state and the membership stored before startup."""
         ...
 
     def entries(self, lo: int, hi: int, bytes_max: int) -> list[Entry]:
-        """Return the entries from `lo` to before `hi` that fit into `bytes_max`.
+        """Return the entries in [lo, hi) that fit into `bytes_max`.
 
         At least one entry is returned, whatever its encoded size. The caller may
         change the list, but not the entries in it.
@@ -59,7 +59,7 @@ class Storage(Protocol):
         ...
 
     def first_index(self) -> int:
-        """Return the index of the first entry, or of the next if there is none."""
+        """Return the first entry's index, or the next index if there is none."""
         ...
 
     def last_index(self) -> int:

@@ -1,6 +1,4 @@
-"""`Progress`: how far a follower's log is, as its leader knows. `Inflights`: what is
-on the way to it.
-"""
+"""A leader's record of each follower's `Progress`, and of its `Inflights`."""
 
 from collections import deque
 from enum import IntEnum
@@ -41,7 +39,7 @@ PROGRESS_TRANSITIONS: Final = frozenset(
 
 
 class Inflights:
-    """Messages with entries on their way to a follower, oldest first.
+    """Unacknowledged messages with entries, sent to one follower; oldest first.
 
     Memory: a tuple per message until it is acknowledged, at most `count_max`.
     """
@@ -62,7 +60,7 @@ class Inflights:
 
     @property
     def is_full(self) -> bool:
-        """Whether no message may be added now."""
+        """Whether the window has reached its message or byte limit."""
         return (
             len(self._window) >= self.count_max or self.payload_bytes >= self.bytes_max
         )
@@ -89,7 +87,7 @@ class Inflights:
         self.payload_bytes = 0
 
     def copy(self) -> "Inflights":
-        """Return a copy that does not change with this one."""
+        """Return an independent copy."""
         other = Inflights(self.count_max, self.bytes_max)
         other._window = self._window.copy()
         other.payload_bytes = self.payload_bytes
@@ -97,7 +95,7 @@ class Inflights:
 
 
 class Progress:
-    """How far a follower's log is, as its leader knows.
+    """The leader's view of how much of the log a follower has.
 
     ::
 
@@ -108,9 +106,10 @@ class Progress:
           +-------------------------+---------------------------------+
             rejected, or unreachable             arrived, or failed
 
-    `PROBE`: sends one message with entries, then waits for an answer.
-    `REPLICATE`: sends without waiting, until the window of messages is full.
-    `SNAPSHOT`: sends nothing, because a snapshot is on its way.
+    - `PROBE`: the leader sends one message with entries, then waits for a response.
+    - `REPLICATE`: the leader sends without waiting, until the window of messages is
+      full.
+    - `SNAPSHOT`: the leader sends nothing, because a snapshot is in flight.
 
     `PROGRESS_TRANSITIONS` lists the allowed changes.
     Source: etcd-io/raft v3.6.0 tracker/progress.go.
@@ -129,18 +128,20 @@ class Progress:
     )
 
     def __init__(self, match: int, next: int, inflights: Inflights) -> None:
-        # Last index known to be equal to the leader's and durable there.
+        # Highest index known to match the leader's log and to be durable on the
+        # follower.
         self.match = match
         # Index of the next entry to send. Invariant: match < next.
         self.next = next
-        # Highest commit index sent, as far as the follower can use it.
+        # Highest commit index sent to the follower, to the extent that the follower has
+        # the entries to act on it.
         self.sent_commit = 0
         self.state = ProgressState.PROBE
-        # Index of the snapshot on its way; 0 = none. Only in `SNAPSHOT`.
+        # Index of the snapshot in flight; 0 = none. Set only in state `SNAPSHOT`.
         self.pending_snapshot = 0
-        # Whether the node has answered since the last check of the quorum.
+        # Whether the follower has responded since the last quorum check.
         self.recent_active = False
-        # True: send no entries before the next answer.
+        # If True, the leader sends no entries until the follower's next response.
         self.is_stalled = False
         self.inflights = inflights
         self.is_learner = False
@@ -162,7 +163,7 @@ class Progress:
         return " ".join(parts)
 
     def copy(self) -> "Progress":
-        """Return a copy that does not change with this one."""
+        """Return an independent copy."""
         other = Progress(self.match, self.next, self.inflights.copy())
         other.sent_commit = self.sent_commit
         other.state = self.state
@@ -177,10 +178,10 @@ class Progress:
         """Whether the leader must not send entries now."""
         return self.is_stalled or self.state == ProgressState.SNAPSHOT
 
-    # Changes of the state
+    # State changes
 
     def become_probe(self) -> None:
-        """Send one message, and wait for the answer before the next one."""
+        """Enter `PROBE`: send one message at a time, and wait for its response."""
         # If the snapshot arrived, the follower needs the entries after it.
         known = max(self.match, self.pending_snapshot)
         self._change_state(ProgressState.PROBE)
@@ -188,12 +189,12 @@ class Progress:
         self.sent_commit = min(self.sent_commit, known)
 
     def become_replicate(self) -> None:
-        """Send entries without waiting for answers."""
+        """Enter `REPLICATE`: send entries without waiting for responses."""
         self._change_state(ProgressState.REPLICATE)
         self.next = self.match + 1
 
     def become_snapshot(self, index: int) -> None:
-        """Wait until the follower has the snapshot for `index`."""
+        """Enter `SNAPSHOT`: wait until the follower has the snapshot at `index`."""
         self._change_state(ProgressState.SNAPSHOT)
         self.pending_snapshot = self.sent_commit = index
         self.next = index + 1
@@ -207,16 +208,16 @@ class Progress:
         self.pending_snapshot = 0
         self.inflights.clear()
 
-    # What was sent, and what the follower answered
+    # Sent messages, and the follower's responses
 
     def sent_entries(self, count: int, payload_bytes: int) -> None:
-        """Note that a message with `count` entries from `next` on was sent."""
+        """Record that a message was sent with `count` entries, starting at `next`."""
         if self.state == ProgressState.REPLICATE:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, payload_bytes)
-            # The last message of a full window may carry no entries. Others of that
-            # kind wait for a heartbeat.
+            # Even a message without entries stalls a follower whose window is full.
+            # Further empty messages then wait for a heartbeat.
             self.is_stalled = self.inflights.is_full
         elif self.state == ProgressState.PROBE:
             if count:
@@ -225,11 +226,11 @@ class Progress:
             raise RaftInvariantError("sending append in unhandled state StateSnapshot")
 
     def can_bump_commit(self, commit: int) -> bool:
-        """Whether `commit` is news that the follower can use."""
+        """Whether sending `commit` could advance the follower's commit index."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def maybe_update(self, index: int) -> bool:
-        """Note that the follower has acknowledged `index`; return whether it is new."""
+        """Record that the follower acknowledged `index`; True if `match` grew."""
         if index <= self.match:
             return False
         self.match = index
@@ -238,11 +239,11 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, hint: int) -> bool:
-        """Go back after a rejection; return False if the rejection is outdated.
+        """Lower `next` after a rejection; return False if the rejection is stale.
 
         Args:
             rejected: index of the entry that the follower did not have.
-            hint: highest index at which both logs may be equal.
+            hint: highest index at which the two logs may match.
         """
         if self.state == ProgressState.REPLICATE:
             if rejected <= self.match:

@@ -1,4 +1,4 @@
-"""What enters a leader's log: requests and membership changes."""
+"""Proposals of requests and membership changes, and their effects once applied."""
 
 from typing import Final
 
@@ -23,7 +23,8 @@ from miniet.raft.raft import Raft
 from miniet.raft.reads import release_postponed
 from miniet.raft.replication import broadcast_append, maybe_commit, send_append
 
-# Globals, because every put reads these; see `raft`.
+# Module globals, because every put reads them, and a global is faster to look up than
+# an enum member.
 _LEADER: Final = StateType.LEADER
 _NORMAL: Final = EntryType.NORMAL
 
@@ -31,12 +32,12 @@ _NORMAL: Final = EntryType.NORMAL
 def propose(raft: Raft, entries: list[Entry]) -> None:
     """Append all of `entries` to the leader's log, or none if there is an error.
 
-    A follower forwards them to the leader; they may get lost on the way.
+    A follower forwards them to the leader; they may be lost in transit.
 
     Args:
         entries: entries with type and data; the leader sets term and index.
     Raises:
-        ProposalDroppedError: there is no leader, or it takes no proposals now.
+        ProposalDroppedError: there is no leader, or it is not accepting proposals.
         ValueError: a proposed membership change is malformed.
     """
     if not entries:
@@ -83,7 +84,7 @@ def _forward(raft: Raft, entries: list[Entry]) -> None:
 
 
 def _may_enter(raft: Raft, change: ConfChangeV2, pending_conf_index: int) -> bool:
-    """Whether a membership change may enter the log now; log the reason if not."""
+    """Whether a membership change may be appended now; if not, log the reason."""
     is_joint, wants_to_leave = raft.conf_state.is_joint, not change.changes
     if pending_conf_index > raft.log.applied:
         reason = (
@@ -112,14 +113,15 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
     """Apply a committed membership change; return the new configuration.
 
     Raises:
-        RaftInvariantError: the change does not fit the configuration.
+        RaftInvariantError: the change is invalid for the configuration.
     """
     raft.switch_to(changed(raft.conf_state, change))
     if raft.state != StateType.LEADER:
         return raft.conf_state
     own = raft.progress.get(raft.id)
     if own is None or own.is_learner:
-        # The leader goes on without counting itself, until a quorum has the change.
+        # This leader is no longer a voter. Unless it steps down here, it continues
+        # without counting itself, until a quorum has the change.
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NO_NODE)
         return raft.conf_state
@@ -128,7 +130,7 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
         release_postponed(raft)
         broadcast_append(raft)
     else:
-        # New members get their first message.
+        # Send new members their first message.
         for node_id in raft.others:
             send_append(raft, node_id, even_if_empty=False)
     if raft.transferee not in raft.conf_state.all_voters:
@@ -137,13 +139,13 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
 
 
 def applied_to(raft: Raft, index: int, encoded: int, payload: int) -> None:
-    """Note that the entries up to `index` have been applied.
+    """Record that the entries up to `index` have been applied.
 
-    If they include the change to a joint configuration that ends by itself, the leader
-    proposes the end.
+    If they include the change to a joint configuration with `auto_leave` set, the
+    leader proposes to leave that configuration.
 
     Args:
-        encoded, payload: sizes of these entries in bytes.
+        encoded, payload: encoded size and payload size of these entries, in bytes.
     """
     raft.log.applied_to(index, encoded)
     # Entries of earlier terms were never counted, so the result could be negative.
@@ -158,7 +160,7 @@ def applied_to(raft: Raft, index: int, encoded: int, payload: int) -> None:
     try:
         propose(raft, [Entry(type=EntryType.CONF_CHANGE_V2)])
     except ProposalDroppedError as error:
-        # The next applied entry tries again.
+        # The proposal is retried when the next entry is applied.
         raft.debug(
             "not initiating automatic transition out of joint configuration %s: %s",
             configuration,

@@ -1,4 +1,4 @@
-"""The arithmetic of majorities: what is committed, and how a vote stands.
+"""Quorum calculations: the committed index, and the result of a vote.
 
 There are one or two sets of voters. With two, during a joint change, a majority of each
 set is needed. An empty set agrees with everything.
@@ -11,7 +11,7 @@ from miniet.raft.sizes import NO_LIMIT
 
 
 class VoteResult(IntEnum):
-    """How a vote stands."""
+    """The result of a vote so far."""
 
     PENDING = 1
     LOST = 2
@@ -35,7 +35,7 @@ def committed_index(
 def vote_result(
     voters: Sequence[int], outgoing: Sequence[int], votes: Mapping[int, bool]
 ) -> VoteResult:
-    """Say how a vote stands; a voter that has not answered is missing in `votes`."""
+    """Return the result of a vote so far; `votes` omits voters yet to respond."""
     results = {_majority_vote(voters, votes), _majority_vote(outgoing, votes)}
     if VoteResult.LOST in results:
         return VoteResult.LOST
@@ -46,7 +46,7 @@ def _majority_index(voters: Sequence[int], acknowledged: Mapping[int, int]) -> i
     if not voters:
         return NO_LIMIT
     indexes = sorted([acknowledged.get(node_id, 0) for node_id in voters])
-    # As many voters have this index or a higher one as are needed for a majority.
+    # This is the highest index that a majority of the voters has reached.
     return indexes[(len(indexes) - 1) // 2]
 
 

@@ -38,8 +38,8 @@ TRANSITIONS: Final = frozenset(
 )
 """Allowed changes of role, as (role, next role); any other change is a bug."""
 
-# Globals, because every put reads these: CPython 3.11 finds a global ten times as fast
-# as a member of an enum.
+# Module globals, because every put reads them. CPython 3.11 looks up a global ten times
+# as fast as an enum member.
 _APP_RESP: Final = MessageType.APP_RESP
 _FORWARDED: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 _VOTING: Final = frozenset(
@@ -67,16 +67,16 @@ class Raft:
            +------------------+--------------------+----------------+
              a leader is known, the vote is lost, or there is a higher term
 
-    Without `RaftConfig.pre_vote` a follower becomes CANDIDATE at once. `TRANSITIONS`
-    lists the allowed changes; module `steps` says which function handles a message in
-    each role.
+    Without `RaftConfig.pre_vote` a follower becomes CANDIDATE directly. `TRANSITIONS`
+    lists the allowed changes; module `steps` defines which function handles a message
+    in each role.
 
-    Answers that promise something (a vote, an acknowledgement of entries) wait in
-    `messages_after_append` until the vote or the entries are durable, also the node's
-    answers to itself.
+    Responses that promise something (a vote, an acknowledgement of entries) wait in
+    `messages_after_append` until the vote or the entries are durable. This includes the
+    node's responses to itself.
 
-    Memory: per other node a `Progress`; per waiting read its context; the messages of
-    the next Ready. `log` keeps the entries.
+    Memory: a `Progress` for each other node, the context of each waiting read, and the
+    messages of the next Ready. `log` keeps the entries.
     Source: etcd-io/raft v3.7.0 raft.go.
     """
 
@@ -119,28 +119,29 @@ class Raft:
         self.vote = NO_NODE
         self.lead = NO_NODE
         self.state = StateType.FOLLOWER
-        # Node that the leader hands over to; until then the leader drops proposals.
+        # Target of a leadership transfer. While it is set, the leader drops proposals.
         self.transferee = NO_NODE
         # Configuration after the last applied membership change.
         self.conf_state = ConfState()
-        # How far each member's log is, this node included. Sorted by id, because the
-        # order of messages must not depend on chance. Only a leader keeps it current.
+        # Replication progress of each member, including this node. Sorted by id, so
+        # that the order of messages is deterministic. Only a leader keeps it current.
         self.progress: dict[int, Progress] = {}
-        # Ids in `progress` without this node's: empty for a single member.
+        # The ids in `progress` other than this node's; empty for a single member.
         self.others: tuple[int, ...] = ()
-        # First answer of each voter in this election.
+        # Each voter's first response in this election; True if it granted the vote.
         self.votes: dict[int, bool] = {}
         # Index of the newest membership change that may not be applied yet. No other
         # membership change may enter the log before it is applied.
         self.pending_conf_index = 0
         # Payload bytes proposed by this leader and not yet confirmed as applied.
         self.uncommitted_bytes = 0
-        # Ticks since the election timer was reset, and the ticks at which it expires.
+        # Ticks since the election timer was reset, and the tick count at which it
+        # expires.
         self.election_elapsed = 0
         self.randomized_election_ticks = 0
         self.heartbeat_elapsed = 0
-        # Reads that wait for a quorum, and reads that wait for the first commit of the
-        # term before that.
+        # `read_only` holds the reads that wait for a quorum. `postponed_reads` holds
+        # those that must first wait for the first commit of the term.
         self.read_only = ReadOnly()
         self.postponed_reads: list[ReadRequest] = []
         self.read_states: list[ReadState] = []
@@ -189,7 +190,7 @@ class Raft:
         self.info("%x became follower at term %d", self.id, term)
 
     def become_pre_candidate(self) -> None:
-        """Ask whether an election could be won; term and vote stay the same."""
+        """Become a pre-candidate, leaving the term and the vote unchanged."""
         self._change_role(StateType.PRE_CANDIDATE)
         self.votes = {}
         self.lead = NO_NODE
@@ -248,14 +249,14 @@ class Raft:
     # Membership
 
     def switch_to(self, conf_state: ConfState) -> None:
-        """Use another configuration; keep what is known of members that stay."""
+        """Switch to a new configuration; members that stay keep their progress."""
         self.conf_state = conf_state
         before, self.progress = self.progress, {}
         for node_id in sorted({*conf_state.all_voters, *conf_state.learners}):
             each = before.get(node_id)
             if each is None:
                 each = self._new_progress(max(self.log.last_index(), 1))
-                # A new node gets time to answer before the next check of the quorum.
+                # Give a new node time to respond before the next quorum check.
                 each.recent_active = True
             each.is_learner = node_id in conf_state.learners
             self.progress[node_id] = each
@@ -274,7 +275,7 @@ class Raft:
     # Log and messages
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append this leader's `entries` to the log, and acknowledge them to itself.
+        """Append `entries` to the leader's log, and queue its own acknowledgement.
 
         Raises:
             ProposalDroppedError: too many bytes are uncommitted; nothing was appended.
@@ -308,15 +309,16 @@ class Raft:
             raise ProposalDroppedError("uncommitted entry size limit")
 
     def send(self, message: Message) -> None:
-        """Queue a message from this node, in its term.
+        """Queue an outgoing message, filling in its sender and term.
 
-        Promises wait until everything before them is durable.
+        Promises (responses to vote requests and to appends) are held back until all
+        earlier writes are durable.
         """
         kind = message.type
         if message.sender == NO_NODE:
             message.sender = self.id
         if kind in _VOTING:
-            # The term of these is the one that the vote is about.
+            # The caller sets the term of a vote message: the term being voted on.
             if message.term == 0:
                 raise RaftInvariantError(
                     f"term should be set when sending {etcd_name(kind)}"
@@ -327,7 +329,7 @@ class Raft:
                 f" (was {message.term})"
             )
         elif kind not in _FORWARDED:
-            # Forwarded requests have no term: any leader may take them.
+            # Forwarded requests have no term, because any leader may accept them.
             message.term = self.term
         if kind in _PROMISES:
             self.messages_after_append.append(message)
@@ -338,7 +340,7 @@ class Raft:
         else:
             self.messages.append(message)
 
-    # Start
+    # Startup
 
     def _load(self, hard_state: HardState) -> None:
         last = self.log.last_index()

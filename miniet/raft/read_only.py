@@ -11,26 +11,27 @@ _CONTEXT_BYTES: Final = 8
 
 @dataclass(slots=True, frozen=True)
 class ReadRequest:
-    """A request for a read point."""
+    """A request for a read index."""
 
     sender: int
-    """Node that asked."""
+    """Id of the node that made the request."""
 
     context: bytes
-    """The application's name for the request."""
+    """The application's identifier for the request."""
 
 
 class ReadOnly:
-    """Numbers the read requests of a term, and finds which of them are confirmed.
+    """Numbers the read requests of a term, and tracks which of them are confirmed.
 
     A leader may have been replaced without knowing it. So a read waits until a quorum
-    has answered a heartbeat that was sent after the request. Every heartbeat carries
-    the number of the newest request, and an answer confirms all requests up to it.
+    has responded to a heartbeat that was sent after the request. Every heartbeat
+    carries the number of the newest request, and a response confirms all requests up to
+    that number.
 
-    Memory: per waiting request its context and commit index.
+    Memory: the context and commit index of each waiting request.
     Source: etcd-io/raft v3.7.0 read_only.go. Until v3.6 the heartbeats carried the
-    application's context; both kinds of members understand each other, because
-    followers return whatever they get.
+    application's context. The two versions are compatible, because followers echo
+    whatever context they receive.
     """
 
     __slots__ = ("_acknowledged", "_confirmed_total", "_waiting")
@@ -40,14 +41,14 @@ class ReadOnly:
         self._waiting: list[tuple[int, ReadRequest]] = []
         # Number of the last confirmed request. The first request has number 1.
         self._confirmed_total = 0
-        # Highest number that each node has returned.
+        # Highest request number that each node has echoed in a heartbeat response.
         self._acknowledged: dict[int, int] = {}
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def add(self, committed: int, request: ReadRequest) -> None:
-        """Add a request that came when `committed` was the leader's commit index."""
+        """Add a request that arrived when the leader's commit index was `committed`."""
         self._waiting.append((committed, request))
 
     @property
@@ -56,13 +57,13 @@ class ReadOnly:
         return self._confirmed_total + len(self._waiting)
 
     def heartbeat_context(self) -> bytes:
-        """Return what heartbeats carry; empty if no request waits."""
+        """Return the newest request's number as bytes; empty if no request waits."""
         if not self._waiting:
             return b""
         return self.newest.to_bytes(_CONTEXT_BYTES, "little")
 
     def acknowledge(self, node_id: int, context: bytes) -> None:
-        """Note that a node has returned the context of a heartbeat."""
+        """Record that a node has echoed the context of a heartbeat."""
         if len(context) != _CONTEXT_BYTES:
             return
         number = int.from_bytes(context, "little")

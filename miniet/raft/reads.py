@@ -1,4 +1,4 @@
-"""How a leader answers requests for a read point."""
+"""How a leader serves read index requests."""
 
 from miniet.raft.messages import NO_NODE, Entry, Message, MessageType, ReadState
 from miniet.raft.raft import Raft
@@ -7,7 +7,7 @@ from miniet.raft.replication import broadcast_heartbeat, has_committed_in_term
 
 
 def read_index(raft: Raft, request: ReadRequest) -> None:
-    """Find a read point for a request, now or when a quorum has confirmed the leader.
+    """Serve a read index request, either now or after a quorum confirms the leader.
 
     Before the first commit of its term, a leader does not know which entries of
     earlier terms are committed, so the request waits for that commit.
@@ -31,7 +31,7 @@ def release_postponed(raft: Raft) -> None:
 
 
 def confirm_reads(raft: Raft, message: Message) -> None:
-    """Answer the requests that a follower's answer to a heartbeat confirms."""
+    """Respond to the read requests that a follower's heartbeat response confirms."""
     if message.context:
         raft.read_only.acknowledge(message.sender, message.context)
         for committed, request in raft.read_only.take_confirmed(raft.conf_state):

@@ -1,4 +1,4 @@
-"""What `RawNode` hands out: `Ready`, `Status`, `RaftStatistics`."""
+"""The values that `RawNode` returns: `Ready`, `Status` and `RaftStatistics`."""
 
 from dataclasses import dataclass, field
 
@@ -20,15 +20,16 @@ from miniet.raft.progress import Progress
 class Ready:
     """What the application must do next. Follow these steps, then call `advance`:
 
-    1. If `soft_state` says that this node leads, or it is None and the node led before:
-       send `messages` now, so that the followers write while this node does.
+    1. If `soft_state` shows that this node is the leader, or it is None and the node
+       was already the leader: send `messages` now, so that the followers write in
+       parallel with this node.
     2. Write `snapshot`, then `entries` and `hard_state`, to the files. If `must_sync`,
        or there is a snapshot, wait until they are durable. If not, only the commit
        index changed, and losing it in a crash does no harm.
     3. Put them into the storage: `apply_snapshot`, `append`, `set_hard_state`.
-    4. If this node does not lead: send `messages` now, not earlier. They promise that
-       this node has voted, or has the entries.
-    5. Apply `snapshot`, then `committed_entries` in order. Answer the clients that
+    4. If this node is not the leader: send `messages` now, not earlier. They promise
+       that this node has voted, or has the entries.
+    5. Apply `snapshot`, then `committed_entries` in order. Respond to the clients that
        proposed these entries only after that. For each membership change call
        `RawNode.apply_conf_change`, with node id 0 if you reject the change.
     6. Serve each read in `read_states` once its index is applied.
@@ -58,15 +59,15 @@ class Ready:
     """Entries to apply."""
 
     messages: list[Message]
-    """Messages to other nodes, in the order of sending. They may be lost, repeated or
-    overtaken; report the loss by `report_unreachable`. After a `SNAP` message always
+    """Messages to other nodes, in sending order. They may be lost, duplicated or
+    reordered. Report a loss with `report_unreachable`. After a `SNAP` message, always
     call `report_snapshot`."""
 
     read_states: list[ReadState]
-    """Answers to `read_index`."""
+    """Results of `read_index` calls."""
 
     must_sync: bool
-    """Whether step 2 must wait for the disk."""
+    """Whether the writes (step 2 in the class docstring) must be synced to disk."""
 
     def __init__(
         self,
@@ -91,7 +92,7 @@ class Ready:
 
 @dataclass(slots=True, frozen=True)
 class Status:
-    """State of a node, for people and health checks."""
+    """State of a node, for display and health checks."""
 
     id: int
     hard_state: HardState
@@ -103,10 +104,10 @@ class Status:
     """Membership after the last applied change."""
 
     transferee: int = 0
-    """Node that this leader hands over to; 0 = none."""
+    """Target of this leader's leadership transfer; 0 = none."""
 
     progress: dict[int, Progress] = field(default_factory=dict)
-    """Of a leader: how far each member's log is, by node id."""
+    """On a leader: each member's replication progress, by node id."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -121,13 +122,13 @@ class RaftStatistics:
     """Index of the last committed entry."""
 
     applying: int
-    """Index of the last entry handed out to be applied."""
+    """Index of the last entry given to the application to apply."""
 
     applied: int
     """Index of the last entry confirmed as applied."""
 
     applying_bytes: int
-    """Encoded bytes of entries handed out and not yet confirmed as applied."""
+    """Encoded size of entries given to the application and not confirmed as applied."""
 
     uncommitted_payload_bytes: int
     """Payload bytes proposed by this leader and not yet confirmed as applied."""
@@ -147,8 +148,8 @@ class RaftStatistics:
     acknowledged."""
 
     inflight_payload_bytes: int = 0
-    """Size of the entries in these messages. The log has the same entries, so they take
-    memory of their own only after the log has dropped them."""
+    """Payload size of the entries in the inflight messages. The log shares these
+    entries, so they take additional memory only after the log has dropped them."""
 
     storage: StorageStatistics = field(default_factory=required("storage"))
     """The stable entries and the snapshot."""

@@ -16,7 +16,7 @@ from miniet.raft.sizes import payload_bytes
 
 
 def maybe_commit(raft: Raft) -> bool:
-    """Commit what a quorum has acknowledged; return whether that is anything new."""
+    """Commit what a quorum has acknowledged; return True if the commit index grew."""
     conf_state = raft.conf_state
     acknowledged = {node_id: each.match for node_id, each in raft.progress.items()}
     index = committed_index(conf_state.voters, conf_state.voters_outgoing, acknowledged)
@@ -26,13 +26,13 @@ def maybe_commit(raft: Raft) -> bool:
 def has_committed_in_term(raft: Raft) -> bool:
     """Whether an entry of the current term is committed.
 
-    Before that, a new leader does not know which entries of earlier terms are.
+    Until then, a new leader does not know which entries of earlier terms are committed.
     """
     return raft.log.term_or_zero(raft.log.committed) == raft.term
 
 
 def broadcast_append(raft: Raft) -> None:
-    """Send to every follower what it lacks, or at least the commit index."""
+    """Send each follower the entries it lacks, or at least the commit index."""
     for node_id in raft.others:
         send_append(raft, node_id)
 

@@ -1,4 +1,4 @@
-"""What a leader learns from the answers of its followers, and of the transport."""
+"""A leader's handlers for its followers' responses and the transport's reports."""
 
 from typing import Final
 
@@ -8,13 +8,14 @@ from miniet.raft.raft import Raft
 from miniet.raft.reads import confirm_reads, release_postponed
 from miniet.raft.replication import broadcast_append, maybe_commit, send_append
 
-# Globals, because every put reads these; see `raft`.
+# Module globals, because every put reads them, and a global is faster to look up than
+# an enum member.
 _PROBE: Final = ProgressState.PROBE
 _REPLICATE: Final = ProgressState.REPLICATE
 
 
 def on_append_response(raft: Raft, message: Message, progress: Progress) -> None:
-    """Move a follower's progress on or back; commit; send what it needs next."""
+    """Update a follower's progress, commit if possible, and send the next entries."""
     progress.recent_active = True
     if message.reject:
         _go_back(raft, message, progress)
@@ -29,7 +30,8 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
     elif progress.state == _REPLICATE:
         progress.inflights.free_to(message.index)
     elif progress.match + 1 >= raft.log.first_index():
-        # The follower can go on with entries, whichever snapshot it got.
+        # The follower can continue from the log, regardless of which snapshot it
+        # received.
         raft.debug(
             "%x recovered from needing snapshot, resumed sending replication messages"
             " to %x [%s]",
@@ -46,7 +48,7 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
         send_append(raft, sender)
     if sender == raft.id:
         return
-    # The window may have room for several messages now.
+    # The inflights window may now have room for several messages.
     while send_append(raft, sender, even_if_empty=False):
         pass
     if sender == raft.transferee and progress.match == raft.log.last_index():
@@ -57,11 +59,11 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
 
 
 def _go_back(raft: Raft, message: Message, progress: Progress) -> None:
-    """Look for the last entry that both logs have, after a rejection.
+    """After a rejection, search for the last entry that both logs share.
 
-    The follower names its newest entry whose term is at most that of the rejected
+    The follower reports its newest entry whose term is at most that of the rejected
     entry. The leader skips all entries of later terms, which the follower cannot have.
-    So it needs about one message per term, not per entry.
+    So the search needs about one message per term, not per entry.
     """
     raft.debug(
         "%x received MsgAppResp(rejected, hint: (index %d, term %d)) from %x"
@@ -85,11 +87,12 @@ def _go_back(raft: Raft, message: Message, progress: Progress) -> None:
 
 
 def on_heartbeat_response(raft: Raft, message: Message, progress: Progress) -> None:
-    """Go on sending to a follower that is behind; confirm reads."""
+    """Resume sending to a follower that is behind, and confirm waiting reads."""
     progress.recent_active = True
     progress.is_stalled = False
-    # In `PROBE` the last message may be lost. If the window is full, this sends a
-    # message without entries; its answer frees the window if answers were lost.
+    # In `PROBE`, the last message may have been lost. If the inflights window is full,
+    # this sends a message without entries, whose response frees the window in case
+    # earlier responses were lost.
     is_behind = progress.match < raft.log.last_index()
     if is_behind or progress.state == _PROBE:
         send_append(raft, message.sender)
@@ -97,7 +100,7 @@ def on_heartbeat_response(raft: Raft, message: Message, progress: Progress) -> N
 
 
 def on_snapshot_status(raft: Raft, message: Message, progress: Progress) -> None:
-    """Go on after a snapshot was sent, or could not be sent."""
+    """Resume replication after a snapshot was sent or failed to send."""
     if progress.state != ProgressState.SNAPSHOT:
         return
     if message.reject:
@@ -110,12 +113,13 @@ def on_snapshot_status(raft: Raft, message: Message, progress: Progress) -> None
         message.sender,
         progress,
     )
-    # If it arrived, wait for the follower's answer; if not, for the next heartbeat's.
+    # If the snapshot arrived, wait for the follower's response to it. Otherwise wait
+    # for the next heartbeat response.
     progress.is_stalled = True
 
 
 def on_unreachable(raft: Raft, message: Message, progress: Progress) -> None:
-    """Send one message at a time, because some were probably lost."""
+    """Fall back to `PROBE`, because messages to the follower were probably lost."""
     if progress.state == _REPLICATE:
         progress.become_probe()
     raft.debug(
@@ -127,7 +131,7 @@ def on_unreachable(raft: Raft, message: Message, progress: Progress) -> None:
 
 
 def on_transfer_leader(raft: Raft, message: Message, progress: Progress) -> None:
-    """Hand the leadership to the sender, as soon as its log is complete."""
+    """Transfer leadership to the sender as soon as its log has caught up."""
     target = message.sender
     if progress.is_learner:
         raft.debug("%x is learner. Ignored transferring leadership", raft.id)
@@ -158,7 +162,7 @@ def on_transfer_leader(raft: Raft, message: Message, progress: Progress) -> None
     raft.info(
         "%x [term %d] starts to transfer leadership to %x", raft.id, raft.term, target
     )
-    # The transfer must end within one election timeout.
+    # The transfer must finish within one election timeout.
     raft.election_elapsed = 0
     raft.transferee = target
     if progress.match == raft.log.last_index():

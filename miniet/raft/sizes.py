@@ -10,7 +10,7 @@ NO_LIMIT: Final = (1 << 64) - 1
 """Value of `bytes_max` that means no limit."""
 
 _HEAD_BYTES_MAX: Final = 35
-"""An encoded entry is at most this much longer than its data."""
+"""Maximum number of bytes that encoding adds to an entry's data."""
 
 
 def encoded_bytes(entries: Sequence[Entry]) -> int:

@@ -1,4 +1,4 @@
-"""Which function handles a message, by the term of the message and the node's role."""
+"""Dispatch each message to a handler, based on its term and the node's role."""
 
 from collections.abc import Callable
 from typing import Final
@@ -52,7 +52,7 @@ _VOTE_REQUESTS: Final = frozenset({MessageType.VOTE, MessageType.PRE_VOTE})
 def step(raft: Raft, message: Message) -> None:
     """Handle one message.
 
-    The message is ignored if the tables have no function for it.
+    The message is ignored if neither `STEPS` nor `LEADER_STEPS` has a handler for it.
 
     Raises:
         ProposalDroppedError: the proposal was dropped.
@@ -76,8 +76,8 @@ def step(raft: Raft, message: Message) -> None:
 def _heeds(raft: Raft, message: Message) -> bool:
     """Compare a message's term with the node's; return whether to handle the message.
 
-    A higher term makes any node a follower. A lower term shows that the sender does
-    not know the current one.
+    A higher term makes any node a follower. A lower term shows that the sender is out
+    of date.
     """
     kind = message.type
     if message.term < raft.term:
@@ -87,7 +87,7 @@ def _heeds(raft: Raft, message: Message) -> bool:
     if kind == MessageType.PRE_VOTE or (
         kind == MessageType.PRE_VOTE_RESP and not message.reject
     ):
-        # The term of these has not begun yet.
+        # These messages carry a term that has not begun yet, so do not adopt it.
         return True
     raft.info(
         "%x [term: %d] received a %s message with higher term from %x [term: %d]",
@@ -111,12 +111,12 @@ def _heeds_lower_term(raft: Raft, message: Message) -> bool:
         MessageType.HEARTBEAT,
         MessageType.APP,
     ):
-        # This node may have campaigned while it was cut off. Others ignore its vote
-        # requests as long as they hear from the old leader, so that leader must learn
-        # of the higher term by this answer, or this node could never join again.
+        # This node may have campaigned while it was partitioned. Other nodes ignore its
+        # vote requests as long as they hear from the old leader. That leader must learn
+        # of the higher term from this response, or this node could never rejoin.
         raft.send(Message(MessageType.APP_RESP, message.sender))
     elif kind == MessageType.PRE_VOTE:
-        # Without an answer, two nodes with different terms could wait for ever.
+        # Without a response, two nodes with different terms could wait forever.
         reject_vote(raft, message)
     else:
         raft.info(
@@ -143,7 +143,7 @@ def _check_quorum(raft: Raft, message: Message) -> None:
 
 
 def _propose(raft: Raft, message: Message) -> None:
-    # The log keeps the entries, the sender keeps its own.
+    # Copy the entries, because the log keeps them and the sender keeps its own.
     propose(
         raft,
         [

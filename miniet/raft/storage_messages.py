@@ -1,8 +1,9 @@
-"""Writing and applying, and how their end is reported.
+"""Messages that request storage writes and applies, and report their completion.
 
-`RawNode.advance` reports it for a whole Ready. With `RaftConfig.async_storage_writes` a
-Ready carries the work as messages to this node's own storage instead. Several Readys
-may then be written at the same time; whoever does the work delivers its `responses`.
+Normally, `RawNode.advance` reports completion for a whole Ready. With
+`RaftConfig.async_storage_writes`, a Ready instead carries the work as messages to this
+node's own storage. Several Readys may then be written at the same time. The code that
+handles such a message must deliver the message's `responses`.
 """
 
 from collections.abc import Sequence
@@ -28,9 +29,10 @@ def append_message(
     entries: Sequence[Entry],
     snapshot: Snapshot | None,
 ) -> Message | None:
-    """Return the order to write a Ready's parts, or None if there is nothing to do.
+    """Build the STORAGE_APPEND message for a Ready; None if there is nothing to do.
 
-    Its responses are all promises of this node, and the report for `Unstable`.
+    Its `responses` are this node's pending promises (responses to vote requests and to
+    appends), and the report that tells `Unstable` what is now durable.
     """
     responses = list(raft.messages_after_append)
     if not entries and hard_state is None and snapshot is None and not responses:
@@ -62,7 +64,7 @@ def append_message(
 
 
 def apply_message(raft: Raft, entries: Sequence[Entry]) -> Message:
-    """Return the order to apply committed entries."""
+    """Build the STORAGE_APPLY message that requests applying committed entries."""
     report = Message(
         MessageType.STORAGE_APPLY_RESP, raft.id, APPLY_THREAD, entries=entries
     )
@@ -93,18 +95,18 @@ def on_storage_apply_response(raft: Raft, message: Message) -> None:
 def stable_to(
     raft: Raft, term: int, last: EntryId | None, snapshot: Snapshot | None
 ) -> None:
-    """Note that entries and a snapshot are durable and in the storage.
+    """Record that entries and a snapshot are durable and in the storage.
 
     Args:
-        term: this node's term when the Ready was handed out.
+        term: this node's term when the Ready was returned.
         last: last entry of the log at that time; None if no entry was unstable.
         snapshot: the snapshot in that Ready, if any.
     """
     if last is not None and term == raft.term:
         raft.log.stable_to(last)
     elif last is not None:
-        # The entries may have been replaced and written again since then, so it is
-        # unknown which of them are on disk. A later report will tell.
+        # The entries may have been replaced and written again since that term, so it is
+        # unknown which of them are on disk. A later report will settle that.
         raft.info(
             "%x [term: %d] ignored entry appends from a %s message"
             " with lower term [term: %d]",

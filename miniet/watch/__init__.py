@@ -9,7 +9,8 @@ Invariants
   events of a revision are in one response, or in fragments of one response.
 - A synced watcher gets one response per revision, and the synced watchers of a stream
   get their responses in the order of the revisions.
-- An unsynced watcher whose client reads becomes synced, also while writes continue.
+- An unsynced watcher becomes synced if its client keeps reading, even while writes
+  continue.
 - The revision of a response is not below that of its last event. A progress notice with
   revision r comes after all events up to r: progress ticks go to synced watchers only,
   and a manual request is served when all watchers of the stream are synced.
@@ -17,19 +18,20 @@ Invariants
   then its canceled response. Control responses come in the order of their requests.
 - The server sends between the steps of a burst of writes (`step_costs`), but writes
   wait only briefly for it. So a client that keeps up can have victims, too: if the
-  server is overloaded, or if one revision has more responses than the outbox has room.
+  server is overloaded, or if one revision has more responses than fit into the outbox.
 - A slow client never delays a write. It costs memory instead, and this memory is
   bounded: the outbox, one batch per victim, and the unread control responses, whose
   number the server limits with `WatchStream.accepts_requests`.
-- `WatcherPlaces` keeps each watcher in the one place that belongs to its state.
+- `WatcherPlaces` keeps each watcher in exactly one collection, chosen by its state.
 
-Memory. Per watcher: a `Watcher`, its copies of key and range end, its place, an entry
-in the stream's map of ids. Per stream: a `WatchStream`, an `Outbox`, a place in the
-tick schedule. Per undelivered event: one `WatchEvent` with the encoded bytes, shared by
-all watchers that wait for it. Per queued response: a tuple; per batch, 8 bytes for each
-event. Events are encoded here, so that tracemalloc attributes waiting events to this
-package; `Undelivered` counts them. While events wait for several watchers with
-`prev_kv`, up to 4 MiB of their previous values are cached in `PreviousPairs`.
+Memory. Per watcher: a `Watcher`, its copies of key and range end, its slot in
+`WatcherPlaces`, an entry in the stream's map of ids. Per stream: a `WatchStream`, an
+`Outbox`, a place in the tick schedule. Per undelivered event: one `WatchEvent` with the
+encoded bytes, shared by all watchers that wait for it. Per queued response: a tuple;
+per batch, 8 bytes for each event. Events are encoded here, so that tracemalloc
+attributes waiting events to this package; `Undelivered` counts them. While events wait
+for several watchers with `prev_kv`, up to 4 MiB of their previous values are cached in
+`PreviousPairs`.
 
 Differences from etcd
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.
@@ -42,12 +44,12 @@ Differences from etcd
 - Writes slow down while watchers catch up, and while streams with room are sending.
 - A manual progress response never precedes the events, unlike in etcd 3.4.23.
 - If a compaction reaches exactly the next revision of an unsynced watcher, and the
-  release drops deletions there, the watcher is canceled as compacted. etcd 3.4
-  continues without the deletion.
+  release drops deletions at that revision, the watcher is canceled as compacted. etcd
+  3.4 continues without the deletion.
 - Every negative start revision is treated as compacted. etcd 3.4 accepts -1 if the
   store was never compacted, and then skips history.
 - After a leader's snapshot, synced watchers continue after the last revision that they
-  got; etcd 3.4.9 starts again at their start revision.
+  received; etcd 3.4.9 starts again at their start revision.
 """
 
 from miniet.compat.importing import PackagePath

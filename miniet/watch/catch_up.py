@@ -21,14 +21,17 @@ class CatchUp:
     are bounded, however long the history is. (etcd reads the whole history in every
     pass.) The events of a revision are never split.
 
-    Watchers with the same range, filters and next revision share one batch. The one
-    that was added first stands for all in the pass.
+    Watchers with the same range, filters and next revision share one batch. The first
+    of them to be added represents the others during the pass.
 
     Args:
-        rng: for the balance of the interval tree.
-        batch_revisions_max: most distinct revisions in one watcher's batch.
-        events_max: most events to read, wanted or not; limits the time of a pass.
-        bytes_max: most encoded bytes of wanted events; limits the memory of a pass.
+        rng: random source that keeps the interval tree balanced.
+        batch_revisions_max: maximum number of distinct revisions in one watcher's
+            batch.
+        events_max: maximum number of events to read, whether or not a watcher wants
+            them; limits the duration of a pass.
+        bytes_max: maximum encoded size of the wanted events; limits the memory of a
+            pass.
     """
 
     __slots__ = (
@@ -56,17 +59,18 @@ class CatchUp:
         self._events_left = events_max
         self._bytes_left = bytes_max
         self._batches: Batches = {}
-        # Watchers whose batch an alike watcher has taken, so that it must not change.
+        # Watchers whose shared batch was already taken for an equivalent watcher. Such
+        # a batch must not change, so it is copied before more events are added.
         self._taken: set[Watcher] = set()
         self._unfilled_count = 0
 
     @property
     def is_full(self) -> bool:
-        """Whether the pass reads no further revision."""
+        """Whether the pass has reached a limit, or has no batch left to fill."""
         return min(self._unfilled_count, self._events_left, self._bytes_left) <= 0
 
     def add(self, watcher: Watcher) -> None:
-        """Add a watcher to read for; call this before `read_steps`."""
+        """Add a watcher to the pass; call this before `read_steps`."""
         if self._first_alike.setdefault(_wanted_by(watcher), watcher) is watcher:
             self._group.add(watcher)
             self._unfilled_count += 1
@@ -93,7 +97,7 @@ class CatchUp:
         return current_revision + 1
 
     def take_batch(self, watcher: Watcher) -> EventBatch | None:
-        """Return a watcher's batch, or None, and read no more for this watcher.
+        """Return a watcher's batch, or None, and stop reading for this watcher.
 
         Call this in the reverse order of `add`, and before the watcher's `min_revision`
         changes. A very large batch is emptied once it is sent, so all but the last of
@@ -135,7 +139,7 @@ class CatchUp:
 
 
 def _wanted_by(watcher: Watcher) -> _Wanted:
-    """Return everything that decides which events a watcher gets."""
+    """Return the fields that determine which events a watcher receives."""
     return (
         watcher.key,
         watcher.range_end,

@@ -1,7 +1,7 @@
 """Errors that only a bug can cause.
 
-A bad request of a client raises no error: the stream answers it (created and canceled,
-with a reason) and continues.
+An invalid client request raises no error. The stream responds with `created` and
+`canceled` set and a reason, and continues.
 """
 
 from miniet.errors import InvariantError

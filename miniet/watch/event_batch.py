@@ -14,11 +14,11 @@ _KV: Final = b"\x12"
 _PREV_KV: Final = b"\x1a"
 
 WATCHERS_PER_ITEM: Final = 8
-"""Adding an event to this many batches counts as one item of a step."""
+"""Adding an event to this many batches counts as one item of a step's budget."""
 
 
 class WatchEvent:
-    """One change of one key in the wire form of `mvccpb.Event`; never changed.
+    """An immutable change to one key, in the wire format of `mvccpb.Event`.
 
     Memory: the encoded bytes and one small object per change, until every stream and
     victim has sent the event.
@@ -36,7 +36,8 @@ class WatchEvent:
         self.mod_revision = event.mod_revision
         # 0 for a deletion. If equal to mod_revision, the key did not exist before.
         self.create_revision = event.create_revision
-        # Number of waiting batches with this event; `Undelivered` updates it.
+        # Number of undelivered batches that contain this event; `Undelivered` updates
+        # it.
         self.holder_count = 0
 
     def __repr__(self) -> str:
@@ -44,9 +45,9 @@ class WatchEvent:
 
     @property
     def key(self) -> bytes:
-        """The key, decoded from the encoded pair, where it is always the first field.
+        """The key, decoded from the first field of the encoded key-value pair.
 
-        It is needed only to look up a previous pair, which is rare and costs far more
+        The key is needed only to look up `prev_kv`, which is rare and costs far more
         than decoding. Storing the key would keep a second copy for every event.
         """
         encoded = self.encoded
@@ -56,15 +57,15 @@ class WatchEvent:
         return encoded[position : position + length]
 
     def encoded_with(self, previous: bytes) -> bytes:
-        """Return the encoded event with `previous`, an encoded pair, as prev_kv."""
+        """Return the encoded event, with the encoded `previous` added as prev_kv."""
         return b"".join((self.encoded, _PREV_KV, varint(len(previous)), previous))
 
 
 class EventBatch:
-    """Events for one response, in ascending order; has all events of each revision.
+    """The events for one response, in ascending order; a revision is never split.
 
-    A batch does not change after it is queued: all watchers that get the same events
-    share it. Memory: about 200 bytes, and 8 bytes per event.
+    A batch does not change after it is queued, because all watchers that get the same
+    events share it. Memory: about 200 bytes, and 8 bytes per event.
     """
 
     __slots__ = (
@@ -84,10 +85,11 @@ class EventBatch:
         self.revision_count = 0
         # First revision that did not fit into the batch; 0 if all did.
         self.more_revision = 0
-        # The store's revision when the events were read from the backend; 0 if they
-        # were not. Inspections derive from it how far etcd would have read.
+        # The store's revision when the events were read from the backend; 0 if they did
+        # not come from the backend. Inspections use it to work out how far etcd would
+        # have read.
         self.history_end = 0
-        # Number of waiting responses and victims with this batch; `Undelivered`
+        # Number of queued responses and victims that hold this batch; `Undelivered`
         # updates it.
         self.holder_count = 0
 
@@ -98,11 +100,11 @@ class EventBatch:
         return f"EventBatch({len(self.events)} events, {self.byte_count} bytes)"
 
     def admits(self, revision: int, revisions_max: int) -> bool:
-        """Say whether an event of `revision` fits; if not, set `more_revision`.
+        """Return whether an event of `revision` fits; if not, set `more_revision`.
 
         Args:
             revision: not below the revision of the last event.
-            revisions_max: most distinct revisions in the batch.
+            revisions_max: maximum number of distinct revisions in the batch.
         """
         if self.more_revision:
             return False
@@ -122,7 +124,7 @@ class EventBatch:
         self.byte_count += len(event.encoded)
 
     def copy(self) -> "EventBatch":
-        """Return a batch with the same events, which nobody holds yet."""
+        """Return a batch with the same events and a `holder_count` of 0."""
         batch = EventBatch()
         batch.events = self.events.copy()
         batch.byte_count = self.byte_count

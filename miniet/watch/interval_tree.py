@@ -49,7 +49,7 @@ class _Node(Generic[Value]):
         self.right: _Node[Value] | None = None
 
     def sorts_before(self, begin: bytes, end: bytes | None) -> bool:
-        """Say whether this range sorts before [begin, end); ranges without end last."""
+        """Return whether this range sorts before [begin, end); no end sorts last."""
         if self.begin != begin:
             return self.begin < begin
         return self.end is not None and (end is None or self.end < end)
@@ -70,7 +70,8 @@ class IntervalTree(Generic[Value]):
     """A map from ranges to values that finds all ranges which contain a key.
 
     Memory: one node with seven fields per distinct range; `begin` and `end` are kept,
-    not copied. In the costs below, n is the number of ranges and m of those found.
+    not copied. In the costs below, n is the number of ranges and m is the number of
+    ranges found.
     """
 
     __slots__ = ("_rng", "_root", "_size")

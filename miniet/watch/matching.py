@@ -1,4 +1,4 @@
-"""Matches a transaction's events to synced watchers: in one call, or in steps."""
+"""Match a transaction's events to synced watchers, in one call or in several steps."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -14,7 +14,9 @@ from miniet.watch.watcher import Batches, Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup, Watchers
 from miniet.watch.watcher_places import WatcherPlaces
 
-# Adding this many events to batches takes about as long as a pass.
+# Limit on the work of rereading a revision for watchers that became synced during its
+# transaction. Adding this many events to batches takes about as long as a catch-up
+# pass.
 _LATE_WORK_MAX: Final = 32_000
 
 
@@ -32,9 +34,10 @@ def batches_for(events: list[Event], group: WatcherGroup) -> Batches:
 
 @dataclass(slots=True)
 class Latecomers:
-    """Matches a transaction in steps, for watchers that come and go meanwhile.
+    """Matches a transaction's events in steps, while watchers are added and removed.
 
-    A *latecomer* becomes synced between two steps, so its batch lacks the first events.
+    A *latecomer* is a watcher that becomes synced between two steps, so its batch lacks
+    the first events.
 
     send: queues the complete batches of a revision.
     watchers: the latecomers; None while no transaction is being matched.
@@ -55,7 +58,11 @@ class Latecomers:
     def notify_steps(
         self, revision: int, events: Iterable[Event]
     ) -> Steps[Callable[[], None]]:
-        """Do the work of `notify` in steps; see `Store.prepare_changes`."""
+        """Match the events in steps; return a function that sends the batches.
+
+        This replaces `notify` for a transaction that runs in steps; see
+        `Store.prepare_changes`.
+        """
         places, event_count = self.places, 0
         batches: Batches = {}
         self.watchers = {}
@@ -87,7 +94,7 @@ class Latecomers:
 
 
 def _shared_batch(event: Event, group: WatcherGroup) -> Batches:
-    """Give the same batch to all watchers of a revision's only event."""
+    """Build one shared batch for all watchers that want a revision's only event."""
     watchers = group.watchers_of(event.key)
     if not watchers:
         return {}
@@ -97,7 +104,11 @@ def _shared_batch(event: Event, group: WatcherGroup) -> Batches:
 
 
 def _add_to_batches(event: Event, group: WatcherGroup, batches: Batches) -> int:
-    """Add an event to the batches of a group's watchers; return how many watch it."""
+    """Add an event to the batch of each watcher in `group` that wants it.
+
+    Returns the number of watchers of the event's key, including those that filter it
+    out.
+    """
     shared: WatchEvent | None = None
     watchers = group.watchers_of(event.key)
     for watcher in watchers:

@@ -6,7 +6,7 @@ from enum import StrEnum
 from typing import Final
 
 STREAM_WATCH_ID: Final = -1
-"""Watch id of an answer that belongs to no watcher, or to all watchers of a stream."""
+"""Watch id of a response that applies to no watcher, or to all watchers of a stream."""
 
 # Largest size of an encoded response without its events: header (four varints of up to
 # ten bytes, with tags), watch id, compact revision, three booleans.
@@ -30,7 +30,7 @@ class WatchCreate:
     watch_id: id for the watcher; 0: the next free id.
     progress_notify: regularly send the current revision if there are no events.
     no_put, no_delete: do not send these events.
-    prev_kv: add the previous pair to each event.
+    prev_kv: add the previous key-value pair to each event.
     fragment: split responses that are above the size limit.
     """
 
@@ -50,7 +50,8 @@ class WatchResponse:
     """One message to the client.
 
     revision: for the header; 0 if the watcher is canceled because of a compaction.
-    compact_revision: the oldest readable revision; set only in that case.
+    compact_revision: the oldest readable revision; set only if the watcher is canceled
+        because of a compaction.
     fragment: another fragment of the same batch follows.
     events: encoded `mvccpb.Event`s, shared with other responses.
     more_ids: deprecated, and always empty.
@@ -67,7 +68,7 @@ class WatchResponse:
     more_ids: Sequence[int] = ()
 
     def fragments(self, limit_bytes: int) -> Iterator["WatchResponse"]:
-        """Split into responses below `limit_bytes`; a large event gets its own.
+        """Split into responses below `limit_bytes`; a large event is sent alone.
 
         All but the last are marked as fragments. The size is computed with the largest
         possible header, so a fragment may be a few bytes smaller than etcd's.

@@ -10,22 +10,25 @@ from miniet.watch.catch_up import CatchUp
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_group import Watchers
 
-# Limits of one pass over history. 2,000 events take about 15 ms and are still two full
-# batches. The byte limit bounds the memory of a pass, whatever the size of the values.
+# Limits of one catch-up pass. Reading 2,000 events takes about 15 ms, and is still
+# enough for two full batches. The byte limit bounds the memory of a pass, whatever the
+# size of the values.
 PASS_EVENTS_MAX: Final = 2_000
 PASS_BYTES_MAX: Final = 16 * 1024 * 1024
-# Each watcher adds to the time of a pass, and so allows it this many more events.
+# Each additional watcher raises a pass's event limit by this much, because each watcher
+# adds to the duration of the pass anyway.
 _PASS_EVENTS_PER_WATCHER: Final = 8
 
 
 @dataclass(slots=True)
 class Passes:
-    """The limits of a pass, and whose turn it is.
+    """Holds the limits of a catch-up pass, and chooses the watchers for each pass.
 
     etcd reads from the lowest revision to the end. Here, every other pass begins at the
     watcher that has been unsynced longest, so each watcher finishes, however many new
-    ones come. The passes in between begin at the watcher that is nearest to the end, so
-    a short gap need not wait for a long one.
+    ones arrive. The passes in between begin at the watcher that is nearest to the
+    current revision, so a watcher that is slightly behind need not wait for one that is
+    far behind.
     """
 
     rng: Random
@@ -42,7 +45,7 @@ class Passes:
     def begin_steps(
         self, chosen: list[Watcher]
     ) -> Steps[tuple[CatchUp, list[Watcher], int]]:
-        """Return an empty window, the watchers it serves, and its first revision."""
+        """Return a new `CatchUp`, the watchers it serves, and its first revision."""
         first = chosen[0].min_revision
         if self.is_nearest_next:
             first = max(watcher.min_revision for watcher in chosen)

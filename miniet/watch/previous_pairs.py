@@ -9,8 +9,8 @@ _ENTRY_BYTES: Final = 200  # the tuple, its objects and the slot in the dict
 class PreviousPairs:
     """Encoded key-value pairs, by key and by the revision at which they were read.
 
-    Memory: at most `BYTES_MAX`. A full cache starts over, because the watchers of an
-    event are served at about the same time.
+    Memory: at most `BYTES_MAX`. A full cache is simply cleared, because the watchers of
+    an event are served at about the same time.
     """
 
     __slots__ = ("_pairs", "byte_count")
@@ -20,11 +20,14 @@ class PreviousPairs:
         self.byte_count = 0
 
     def get(self, key: bytes, revision: int) -> bytes | None:
-        """Return a cached pair, or None; the caller checks for a compaction."""
+        """Return a cached key-value pair, or None.
+
+        The caller must check that `revision` is not compacted.
+        """
         return self._pairs.get((key, revision))
 
     def add(self, key: bytes, revision: int, pair: bytes) -> None:
-        """Cache a pair, unless it alone exceeds the limit."""
+        """Cache a key-value pair, unless it exceeds `BYTES_MAX` by itself."""
         size_bytes = _ENTRY_BYTES + len(key) + len(pair)
         if self.byte_count + size_bytes > BYTES_MAX:
             self.clear()
@@ -33,6 +36,6 @@ class PreviousPairs:
             self.byte_count += size_bytes
 
     def clear(self) -> None:
-        """Drop all pairs."""
+        """Empty the cache."""
         self._pairs.clear()
         self.byte_count = 0

@@ -1,4 +1,4 @@
-"""`WatchRegistry`: the base of `WatchableStore`, with the streams and the counts."""
+"""`WatchRegistry`: the base class of `WatchableStore`, with streams and statistics."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
@@ -20,16 +20,17 @@ from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_places import WatcherPlaces
 
-# With this many waiting control answers, a stream accepts no more requests. The control
-# channel in etcd has the same size.
+# A stream stops accepting requests when this many control responses are queued. etcd's
+# control channel has the same size.
 _CONTROLS_MAX: Final = 16
 
 
 class WatchRegistry(ABC):
     """Opens streams, and reports what they hold; it delivers no events.
 
-    It reads like a list of each stream's `Watcher`s, including the compacted ones.
-    `in` and `[]` also take a key or prefix, and find the first watcher created for it.
+    The registry behaves like a list of the `Watcher`s of all streams, including
+    compacted watchers. `in` and `[]` also take a key or prefix, and find the first
+    watcher created for it.
     """
 
     def __init__(
@@ -120,7 +121,7 @@ class WatchRegistry(ABC):
 
     @property
     def undelivered(self) -> Undelivered:
-        """The counts of the events that wait; do not change them."""
+        """The counts of undelivered events; do not change them."""
         return self._undelivered
 
     # Streams
@@ -133,9 +134,9 @@ class WatchRegistry(ABC):
         """Open a stream.
 
         Args:
-            on_output: called when an empty stream gets a response to send. Then take
-                responses until none is left, and wait for the next call. It must not
-                call this object.
+            on_output: called when an empty stream gets a response to send. The caller
+                should then take responses until none is left, and wait for the next
+                call. The callback must not call this object.
         """
         outbox = Outbox(
             self._undelivered,
@@ -143,8 +144,8 @@ class WatchRegistry(ABC):
             responses_max=self._buffer_responses_max,
             controls_max=_CONTROLS_MAX,
         )
-        # A random part keeps streams that were opened together from always ticking at
-        # the same time.
+        # Jitter keeps streams that were opened together from always sending their
+        # progress notifications at the same time.
         jitter_s = self._rng.uniform(0, self._progress_interval_s / 10)
         stream = WatchStream(
             self,
@@ -169,10 +170,11 @@ class WatchRegistry(ABC):
         """Remove watchers in any state; called by their stream."""
 
     def previous_pair(self, event: WatchEvent, is_shared: bool = False) -> bytes | None:
-        """Return the pair before the event; None if there was none, or if compacted.
+        """Return the event's encoded prev_kv; None if there is none or it is compacted.
 
         Args:
-            is_shared: the event still waits for other watchers, so cache the result.
+            is_shared: other watchers are still waiting for the event, so cache the
+                result.
         """
         if event.create_revision == event.mod_revision or event.mod_revision < 2:
             return None
@@ -198,12 +200,12 @@ class WatchRegistry(ABC):
         self._undelivered.step_backlog()
 
     def step_progress(self) -> None:
-        """Send the progress ticks that are due. Cost: O(1) if none is due."""
+        """Send the scheduled progress notifications. Cost: O(1) if none is due."""
         for stream in self._ticks.take_due(self._clock.monotonic_s()):
             stream.tick_progress()
 
     def take_cost(self) -> int:
-        """Return the step items that watchers added to writes since the last call."""
+        """Return and reset the step items that watcher work has added to writes."""
         items, self._costs.items = self._costs.items, 0
         return items
 
@@ -217,7 +219,7 @@ class WatchRegistry(ABC):
         """Do nothing: each revision is sent as it happens."""
         warn("WatchableStore.flush", "remove the call")
 
-    # Accounts
+    # Statistics
 
     def statistics(self) -> WatchStatistics:
         """Return the current counts. Cost: O(1)."""

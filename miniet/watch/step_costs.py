@@ -1,7 +1,8 @@
-"""`StepCosts`: makes a step of applying end sooner when watchers have much to do.
+"""`StepCosts`: ends an apply step sooner when writes cause much work for watchers.
 
-etcd sends and catches up while it applies entries. miniet does so between two steps, so
-it adds that work to the items of the write that causes it; see `miniet.common.steps`.
+etcd sends events and catches up watchers while it applies entries. miniet does that
+work between two steps, so it charges the work, in step items, to the write that causes
+it. See `miniet.common.steps`.
 """
 
 from typing import Final
@@ -13,13 +14,13 @@ from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watcher import Batches
 from miniet.watch.watcher_places import WatcherPlaces
 
-# While watchers are unsynced, writing an event costs this many times the step items of
-# reading it. So the passes over history outrun the writes.
+# While any watcher is unsynced, writing an event is charged this many times the step
+# items of reading it. This lets the catch-up passes outrun the writes.
 _CATCH_UP_LEAD: Final = 4
 
 
 class StepCosts:
-    """Counts the step items that writes owe, in `items`."""
+    """Accumulates in `items` the step items charged to writes for watcher work."""
 
     def __init__(self, places: WatcherPlaces, undelivered: Undelivered) -> None:
         self._places = places
@@ -28,12 +29,12 @@ class StepCosts:
         self.items = 0
 
     def add_write(self, events: list[Event]) -> None:
-        """Add the `lead_cost` of a transaction's events."""
+        """Charge the `lead_cost` of each of a transaction's events."""
         if self._places.unsynced:
             self.items += sum(map(self.lead_cost, events))
 
     def lead_cost(self, event: Event) -> int:
-        """Return the items that keep a write slower than the catch-up."""
+        """Return the extra step items that keep writes slower than the catch-up."""
         return _CATCH_UP_LEAD * cost(1, len(event.kv)) if self._places.unsynced else 0
 
     def end_step(self) -> None:
@@ -41,9 +42,10 @@ class StepCosts:
         self.items = step_items()
 
     def sending(self, batches: Batches) -> "StepCosts":
-        """Return a context that adds the cost of the events that are queued in it.
+        """Return a context manager that charges for the events queued inside it.
 
-        If the batches have too many events for one step, `Undelivered` counts later.
+        If the batches have too many events for one step, `Undelivered` defers counting
+        them.
         """
         event_count = sum(map(len, set(batches.values())))
         self._undelivered.defers = exceeds_step(event_count)

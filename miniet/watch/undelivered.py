@@ -1,4 +1,4 @@
-"""`Undelivered`: counts the events that wait in streams or with victims.
+"""`Undelivered`: counts the events that are queued in streams or held by victims.
 
 It also frees very large batches in steps, and empties the cache of `prev_kv` reads.
 """
@@ -11,7 +11,7 @@ from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.previous_pairs import PreviousPairs
 
 _EVENTS_PER_ITEM: Final = 16
-"""Counting this many events is one item of a step."""
+"""Counting this many events is one item of a step's budget."""
 
 
 def exceeds_step(event_count: int) -> bool:
@@ -20,11 +20,11 @@ def exceeds_step(event_count: int) -> bool:
 
 
 class Undelivered:
-    """Counts and sizes of the events in all outboxes and with all victims.
+    """Counts and sizes of the events queued in outboxes or held by victims.
 
     An event that many watchers wait for is counted once per watcher in the `pending_`
-    and `victim_` counts, which tell how much there is to send. It is counted only once
-    in the `held_` counts, which tell how much memory it takes.
+    and `victim_` counts, which show how much there is to send. It is counted only once
+    in the `held_` counts, which show how much memory it takes.
 
     For a very large batch, and for all batches while `defers` is set, `step_backlog`
     updates the `held_` counts shortly afterwards. It also frees a very large batch.
@@ -46,7 +46,8 @@ class Undelivered:
     )
 
     def __init__(self) -> None:
-        # Control responses, which the outboxes count, and all other queued responses.
+        # Queued control responses (the outboxes update this count), and all other
+        # queued responses.
         self.control_count = 0
         self.response_count = 0
         self.pending_event_count = 0
@@ -58,11 +59,11 @@ class Undelivered:
         self.events_total = 0
         self.defers = False
         self.backlog: deque[Work[None]] = deque()
-        # Emptied when the last event leaves.
+        # Cache of `prev_kv` reads; emptied when no undelivered event is left.
         self.previous_pairs = PreviousPairs()
 
     def enter_queue(self, batch: EventBatch | None) -> None:
-        """Count a response that was put into an outbox; None: it has no events."""
+        """Count a response added to an outbox; `batch` is None if it has no events."""
         self.response_count += 1
         if batch is not None:
             self.pending_event_count += len(batch.events)
@@ -72,7 +73,7 @@ class Undelivered:
                 self._hold(batch)
 
     def leave_queue(self, batches: list[EventBatch | None], *, sent: bool) -> None:
-        """Count responses that left an outbox: sent, or dropped with their stream."""
+        """Update the counts for responses sent, or dropped with their stream."""
         event_count = event_bytes = 0
         for batch in batches:
             if batch is not None:
@@ -98,7 +99,7 @@ class Undelivered:
             self._hold(batch)
 
     def leave_victims(self, batch: EventBatch) -> None:
-        """Count a batch that a victim no longer keeps: it is queued, or dropped."""
+        """Update the counts for a victim's batch that was queued or dropped."""
         self.victim_event_count -= len(batch.events)
         self.victim_event_bytes -= batch.byte_count
         batch.holder_count -= 1
@@ -112,7 +113,7 @@ class Undelivered:
             self.backlog.popleft()
 
     def has_events(self) -> bool:
-        """Return whether any event waits in an outbox or with a victim."""
+        """Return whether any event is queued in an outbox or held by a victim."""
         return self.pending_event_count > 0 or self.victim_event_count > 0
 
     def _drop_unneeded_pairs(self) -> None:

@@ -40,7 +40,7 @@ class StreamHost(Protocol):
         ...
 
     def previous_pair(self, event: WatchEvent, is_shared: bool = False) -> bytes | None:
-        """Return the encoded pair before the event; None if it does not exist."""
+        """Return the event's encoded prev_kv, or None if there is none."""
         ...
 
     def remove_stream(self, stream: "WatchStream") -> None:
@@ -51,9 +51,10 @@ class StreamHost(Protocol):
 class WatchStream:
     """Takes a client's requests and returns the responses to send.
 
-    `WatchableStore.new_stream` creates it. A bad request raises no error, but is
-    answered (created and canceled, with a reason). Responses wait in one queue: first
-    the created answer of a watcher, then its events, then its canceled answer.
+    `WatchableStore.new_stream` creates it. An invalid request raises no error; it gets
+    a response with `created` and `canceled` set, and a reason. Responses wait in one
+    queue: first a watcher's created response, then its events, then its canceled
+    response.
 
     Memory: per watcher a `Watcher` and an entry in the map of ids, until the watcher is
     canceled or the stream is closed. As in etcd, the number of watchers has no limit.
@@ -101,14 +102,14 @@ class WatchStream:
     def accepts_requests(self) -> bool:
         """Whether to read the next request; if not, check again after `take`.
 
-        This stops clients that send requests, but never read answers, from filling the
-        memory.
+        This stops clients that send requests, but never read responses, from filling
+        the memory.
         """
         return self._outbox.accepts_requests
 
     @property
     def outbox(self) -> Outbox:
-        """The queue of responses; whoever sends some of them `remove`s them."""
+        """The response queue; a caller that sends responses must `remove` them."""
         return self._outbox
 
     @property
@@ -117,7 +118,7 @@ class WatchStream:
         return bool(self._outbox)
 
     def create(self, request: WatchCreate) -> None:
-        """Create a watcher, or answer why it cannot be created.
+        """Create a watcher, or respond with the reason why it cannot be created.
 
         If the start revision is compacted, the watcher is created first, and the next
         pass over the history cancels it. The same holds for a negative start revision,
@@ -140,33 +141,34 @@ class WatchStream:
             self._host.add_watcher(watcher)
 
     def refuse_create(self, reason: str) -> None:
-        """Answer a create request with the reason why it is refused.
+        """Reject a create request by queueing a response with the reason.
 
-        The caller may use this, too, for example if the user has no permission: the
-        answers then keep the order of the requests.
+        The server may also call this, for example if the user lacks permission. That
+        keeps the responses in the order of the requests.
         """
         self._refuse_if_closed()
         self._answer(STREAM_WATCH_ID, created=True, canceled=True, reason=reason)
 
     def cancel(self, watch_id: int, reason: str = "") -> None:
-        """Cancel a watcher and free its id; an unknown id gets no answer.
+        """Cancel a watcher and free its id; an unknown id gets no response.
 
-        Events that are already queued are still sent, before the answer.
+        Events that are already queued are still sent, before the canceled response.
         """
         self._refuse_if_closed()
         watcher = self._watchers.pop(watch_id, None)
         if watcher is not None:
-            # Send the canceled answer first: if all other watchers are synced, removing
-            # this one sends a progress answer, which must not seem to include it.
+            # Queue the canceled response first. If all other watchers are synced,
+            # removing this one triggers a progress response, which must not appear to
+            # cover it.
             self._answer(watch_id, canceled=True, reason=reason)
             self._host.remove_watchers((watcher,))
 
     def request_progress(self) -> None:
-        """Ask for the revision up to which all watchers have their events.
+        """Request the revision up to which all watchers have received their events.
 
-        The answer comes now, or as soon as all watchers of the stream are synced. With
-        the rule `drops_early_progress_requests`, it comes now or never: the client must
-        ask again.
+        The response is queued now, or as soon as all watchers of the stream are synced.
+        In releases with `drops_early_progress_requests`, it is queued now or never, and
+        the client must repeat the request.
         """
         self._refuse_if_closed()
         revision = self._host.current_revision
@@ -184,7 +186,7 @@ class WatchStream:
         room.
         """
         revision = self._host.current_revision
-        # With this limit, a watcher that waits for a future revision is told, too.
+        # With `_UNBOUNDED`, a watcher that waits for a future revision is notified too.
         up_to = revision if self._drops_early_requests else _UNBOUNDED
         for watcher in self._watchers.values():
             if not watcher.progress_notify:
@@ -203,8 +205,10 @@ class WatchStream:
         """Remove and return the oldest responses; send them in this order.
 
         Args:
-            limit: most responses to return; all fragments of a response count as one.
-            bytes_max: most bytes of events; the last response may exceed it.
+            limit: maximum number of responses to return; all fragments of a response
+                count as one.
+            bytes_max: maximum total size of the events; the last response may exceed
+                it.
             events_max: stop before a response with more events; see `take_steps`.
             shared: deprecated, and ignored.
         """
@@ -268,7 +272,7 @@ class WatchStream:
         return self._watchers.get(watch_id)
 
     def watchers(self) -> Iterator[Watcher]:
-        """Iterate over all watchers of the stream, also compacted ones."""
+        """Iterate over all watchers of the stream, including compacted ones."""
         yield from self._watchers.values()
 
     def queued(self) -> Iterator[Queued]:

@@ -34,13 +34,16 @@ class WatcherState(Enum):
 
     NEW = "new"
     SYNCED = "synced"
-    """Has every event up to the store's revision, or waits for a future one."""
+    """The watcher has every event up to the store's revision, or waits for a future
+    revision."""
     UNSYNCED = "unsynced"
-    """Needs older events from the store, from `min_revision` on."""
+    """The watcher needs older events from the store, starting at `min_revision`."""
     VICTIM = "victim"
-    """Keeps a batch because its stream was full; the batch must be sent first."""
+    """The watcher holds a batch because its stream was full; that batch must be sent
+    first."""
     COMPACTED = "compacted"
-    """The client was told that the revision is compacted; only the id is still used."""
+    """The watcher's revision was reported to the client as compacted; only its id is
+    still in use."""
     CANCELED = "canceled"
 
 
@@ -80,7 +83,10 @@ TRANSITIONS: Final = MappingProxyType(
 
 
 class Watcher:
-    """One watcher of a stream. Memory: this object and its copies of key and end."""
+    """One watcher of a stream.
+
+    Memory: this object, and its copies of the key and the range end.
+    """
 
     __slots__ = (
         "fragment",
@@ -116,7 +122,8 @@ class Watcher:
         self.prev_kv = request.prev_kv
         self.fragment = request.fragment
         self.progress_notify = request.progress_notify
-        # Events were queued since the last progress tick, so the next one is skipped.
+        # Whether events were queued since the last progress tick; if so, the next tick
+        # is skipped.
         self.had_events = False
         self.state = WatcherState.NEW
 
@@ -134,7 +141,7 @@ class Watcher:
         return self.range_end not in (b"", b"\x00") and self.range_end <= self.key
 
     def has_all(self, revision: int) -> bool:
-        """Return whether the watcher has all events so far and does not start later.
+        """Return whether the watcher is synced and starts at or before `revision`.
 
         Args:
             revision: the current revision.
@@ -158,10 +165,10 @@ class Watcher:
         """Return whether events that the watcher needs are compacted.
 
         At `compact_revision` itself, puts are still in the store, but deletions are
-        only with `keeps_deletes`. Without them, a watcher that starts at this revision
-        gets what is left. A watcher that started earlier might miss a deletion, so its
-        client must start again. (etcd lets such a watcher continue, and the deletion is
-        lost silently.)
+        kept only if `keeps_deletes` is true. If it is false, a watcher that starts at
+        this revision gets the remaining events. A watcher that started earlier might
+        miss a deletion, so its client must restart the watch. (etcd lets such a watcher
+        continue, and the deletion is lost silently.)
         """
         if self.min_revision < 0 or self.min_revision < compact_revision:
             return True
@@ -176,7 +183,8 @@ class Watcher:
     ) -> bool:
         """Queue a response for the client; return False if the outbox is full.
 
-        Without a batch, it reports progress. With revision 0, it reports a compaction.
+        If `batch` is None, the response is a progress notification, or reports a
+        compaction if `revision` is 0.
         """
         if batch is None:
             notice = WatchResponse(self.watch_id, revision, canceled=not revision)
@@ -189,7 +197,7 @@ class Watcher:
         return True
 
     def change(self, change: WatcherChange) -> None:
-        """Go to the next state.
+        """Move to the state that `TRANSITIONS` gives for `change`.
 
         Raises:
             WatcherStateError: `TRANSITIONS` does not allow this change.
@@ -201,4 +209,4 @@ class Watcher:
 
 
 Batches = dict[Watcher, EventBatch]
-"""One batch for each of some watchers."""
+"""Maps each watcher to the batch of events that it is to receive."""

@@ -12,18 +12,18 @@ from miniet.watch.watcher import Watcher
 _FROM_KEY: Final = b"\x00"
 
 Watchers = dict[Watcher, None]
-"""A set that keeps the order of insertion, so that results do not depend on hashes."""
+"""An insertion-ordered set of watchers, so that results do not depend on hash order."""
 
 Place = Watcher | Watchers
 """The watchers of one key or range: a single `Watcher`, or a set of several."""
 
 
 class WatcherGroup:
-    """Watchers of one key in a dictionary, watchers of ranges in an interval tree.
+    """Indexes single-key watchers in a dict, and range watchers in an interval tree.
 
-    Memory: per watched key a dictionary entry (30 to 60 bytes), per watched range a
-    tree node. A key or range with several watchers also has a dictionary of them (230
-    bytes or more). Keys and range ends are not copied.
+    Memory: a dictionary entry (30 to 60 bytes) per watched key, and a tree node per
+    watched range. A key or range with several watchers also has a dictionary of them
+    (230 bytes or more). Keys and range ends are not copied.
     """
 
     __slots__ = ("_by_key", "_by_range", "_size")
@@ -111,12 +111,12 @@ class WatcherGroup:
 
 
 def watchers_in(place: Place) -> Collection[Watcher]:
-    """Return the watchers of a place, without copying them."""
+    """Return the watchers in a `Place` as a collection, without copying them."""
     return (place,) if isinstance(place, Watcher) else place
 
 
 def _joined(place: Watcher | None, watcher: Watcher) -> Place:
-    """Add a watcher to a place; a single watcher needs no dictionary."""
+    """Return a `Place` with `watcher` added; a single watcher needs no dictionary."""
     return watcher if place is None else {place: None, watcher: None}
 
 

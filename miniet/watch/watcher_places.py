@@ -13,16 +13,19 @@ from miniet.watch.watcher_group import WatcherGroup, Watchers
 
 
 class WatcherPlaces:
-    """Keeps each watcher in the place for its state; only `move` changes the place.
+    """Keeps each watcher in the collection for its state.
+
+    Only `move` changes a watcher's state. Other classes may read the following fields,
+    but not change them.
 
     synced: watchers that can be found by the key of an event.
     unsynced: watchers in the order in which they became unsynced.
-    parked: for each full outbox, unsynced watchers that only wait to be told of a
-        compaction. They return to `unsynced` when it has room.
-    victims: for each outbox, its victims with the batches they keep. Whether an outbox
-        has room decides for all its victims at once.
-    resumable: outboxes with victims that have got room since `take_resumable`.
-    Other classes may read these fields, but not change them.
+    parked: for each full outbox, unsynced watchers that are only waiting to report a
+        compaction. They return to `unsynced` when the outbox has room.
+    victims: for each outbox, its victims with the batches they keep. One check for room
+        in an outbox covers all its victims.
+    resumable: outboxes with victims that have gained room since the last
+        `take_resumable`.
     """
 
     __slots__ = (
@@ -54,8 +57,8 @@ class WatcherPlaces:
         self.closed_total = 0
         # Watchers whose history is compacted, and whose clients have not canceled them.
         self.compacted_count = 0
-        # Number of watchers of a range, and total length of all watchers' keys and
-        # range ends; both without compacted watchers.
+        # Number of range watchers, and total length of all watchers' keys and range
+        # ends. Both exclude compacted watchers.
         self.range_watcher_count = 0
         self.key_bytes = 0
 
@@ -68,7 +71,7 @@ class WatcherPlaces:
     def move(
         self, watcher: Watcher, change: WatcherChange, batch: EventBatch | None = None
     ) -> None:
-        """Change the state of a watcher, and move it to the place for the new state.
+        """Change a watcher's state, and move it to the collection for that state.
 
         Args:
             batch: the batch that the watcher keeps, if it becomes a victim.
@@ -82,13 +85,13 @@ class WatcherPlaces:
         self._enter(watcher, batch)
 
     def park(self, watcher: Watcher) -> None:
-        """Give an unsynced watcher no more turns until its full outbox has room."""
+        """Exclude an unsynced watcher from passes until its full outbox has room."""
         del self.unsynced[watcher]
         self.parked.setdefault(watcher.outbox, {})[watcher] = None
         watcher.outbox.on_room = self._got_room
 
     def all_unsynced(self) -> Iterator[Watcher]:
-        """Iterate over the unsynced watchers, also the parked ones."""
+        """Iterate over the unsynced watchers, including the parked ones."""
         return chain(self.unsynced, chain.from_iterable(self.parked.values()))
 
     def take_resumable(self) -> list[Outbox]:
