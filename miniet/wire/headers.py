@@ -15,6 +15,8 @@ from miniet.wire.errors import CallRefusedError, ErrorCode, PeerError, StreamErr
 
 _BLOCKS_MAX: Final = 64
 """Header blocks cached per connection. A client uses only a few methods."""
+_LENGTH_DIGITS_MAX: Final = 20
+"""Enough for a 64-bit content-length. `int` raises an error for over 4,300 digits."""
 
 _PSEUDO: Final = {b":method", b":scheme", b":path", b":authority"}
 _CONNECTION_SPECIFIC: Final = {
@@ -132,7 +134,9 @@ def _is_malformed(header: Header) -> bool:
 def _call(stream_id: int, pseudo: dict[bytes, bytes], rest: list[Header]) -> Call:
     single = dict(rest)
     length = single.get(b"content-length")
-    if length is not None and not length.isdigit():
+    if length is not None and (
+        not length.isdigit() or len(length) > _LENGTH_DIGITS_MAX
+    ):
         raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
     if pseudo[b":method"] != b"POST":
         raise HttpRefusalError(405, "gRPC requires the POST method")

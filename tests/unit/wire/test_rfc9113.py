@@ -27,6 +27,7 @@ from tests.support.http2 import (
     SETTINGS,
     WINDOW_UPDATE,
     frame,
+    header_block,
     message,
     setting,
 )
@@ -156,6 +157,9 @@ STREAM_ROWS = [
         call(1, b"abc", with_headers(content_length="9")), PROTOCOL),
     Row("8.1.1 content-length that is no number",
         call(1, b"abc", with_headers(content_length="x")), PROTOCOL),
+    Row("8.1.1 content-length with more digits than Python converts",
+        frame(HEADERS, END_HEADERS, 1,
+              header_block("/a/b", [(b"content-length", b"9" * 5000)])), PROTOCOL),
 ]  # fmt: skip
 STREAM_ROWS += [
     Row(f"8.2, 8.3 {name}", call(1, None, headers), PROTOCOL)
