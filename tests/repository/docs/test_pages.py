@@ -87,8 +87,10 @@ def test_readme_repeats_the_headline_results_of_the_manual():
         *_, shown, etcd = row
         return max(shown / etcd, etcd / shown)
 
-    assert all(row in sizes(manual) for row in sizes(readme))
-    assert max(sizes(manual), key=error) in sizes(readme)
+    section = read("benchmarks/README.md").partition("## The toy node and etcd")[2]
+    measured = sizes(section.partition("##")[0])
+    assert all(row in measured for row in sizes(readme))
+    assert max(measured, key=error) in sizes(readme)
 
 
 def test_headline_speed_spans_its_table():
