@@ -5,5 +5,5 @@
     report    renders results as text and HTML, also for the trace and the tools
     view      serves a live page of a member
 
-Each imports only from those above it in this list. Diagnosis only reads.
+Each package imports only from those above it in this list. Diagnosis is read-only.
 """

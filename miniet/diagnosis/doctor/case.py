@@ -1,7 +1,8 @@
-"""`Case`: what a rule reads: the ledger, the facts and the deployment context.
+"""`Case`: the input of a rule, with the ledger, facts and deployment context.
 
-Reading an unknown count or flag ends the rule, and the diagnosis lists it as not
-checked. Reading an estimated count adds the basis of the estimate to the finding.
+If a rule reads an unknown count or flag, it is aborted, and the diagnosis lists it as
+not checked. If it reads an estimated count, the basis of the estimate is added to its
+finding.
 """
 
 from dataclasses import dataclass, field, replace
@@ -26,12 +27,12 @@ _Part = TypeVar("_Part")
 
 
 class NotKnownError(Exception):
-    """A rule has read a figure that the capture does not have; the text names it."""
+    """A rule has read a value that the capture lacks. The message names that value."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Case:
-    """The known figures of a member, for one rule to judge."""
+    """Everything that a rule can read about one member."""
 
     capture: Capture
     prediction: Prediction | None = None
@@ -40,9 +41,10 @@ class Case:
     access: str = ""
     """Flags that every etcdctl command for the server needs: `--endpoints=db:2379`."""
     asked: set[str] = field(default_factory=set)
-    """Estimated counts that the rule has read."""
+    """Names of the estimated counts that the current rule has read."""
     collected: Evidence | None = None
-    """The evidence that `capture` belongs to, if there is more than the capture."""
+    """The full evidence, which includes `capture`; None if there is only the
+    capture."""
 
     @cached_property
     def evidence(self) -> Evidence:
@@ -77,7 +79,7 @@ class Case:
         return cast(Counts, _KnownCounts(self.capture, self.asked))
 
     def knows(self, name: str) -> bool:
-        """Tell whether a count is known or estimated."""
+        """Return whether a count is known or estimated."""
         return name not in self.capture.unseen
 
     def flag(self, name: str) -> int:

@@ -1,7 +1,7 @@
-"""Name the part that made memory rise between two moments of one process.
+"""Find the ledger part that made memory rise between two samples of one process.
 
-A single scrape has only totals since startup, in which one bad minute disappears. The
-difference between two scrapes shows the traffic of exactly that minute.
+A single scrape has only totals since startup, which hide one bad minute. The difference
+between two scrapes shows the traffic of exactly that minute.
 """
 
 from dataclasses import dataclass
@@ -29,23 +29,25 @@ _COUNTS = {
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The part behind a rise."""
+    """The ledger part that caused a rise in memory, and the evidence for it."""
 
     part: Part
     evidence: str
     full_log_bytes: int = 0
-    """For the raft log: its size when it is full of such writes."""
+    """If the cause is the raft log, its size when full of the writes seen in the
+    rise."""
 
 
 def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
-    """Return the best-supported cause that is large enough; None if there is none."""
+    """Return the best-supported cause that explains enough of the rise, or None."""
     old, new = before.facts, after.facts
     least = CAUSE_SHARE * rise_bytes / new.heap_factor
     return (
         _counted(before, after, least)
         or _backlog(old, new, least)
         or _snapshot_send(old, new, least)
-        or _writes(old, new, 2 * least)  # first, if they explain the whole rise
+        # Writes take priority if they explain the whole rise.
+        or _writes(old, new, 2 * least)
         or _deletes(old, new, least)
         or _fan_out(old, new, least)
         or _ranges(old, new, least)
@@ -110,7 +112,8 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     )
     writes = new.write_count_max - old.write_count_max
     put_bytes = new.put_bytes - old.put_bytes
-    if writes > 0 and is_learnt(writes, put_bytes):  # the other entries may stop
+    # The small entries between the writes may stop, so use the size of a write.
+    if writes > 0 and is_learnt(writes, put_bytes):
         each = max(each, put_bytes // writes)
     return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
 
@@ -119,7 +122,7 @@ def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:
     name = "etcd_network_snapshot_send_success"
     is_sending = new.total("etcd_network_snapshot_send_inflights_total") > 0
     written = new.written_bytes - old.written_bytes
-    # A log that had room for these writes would have kept them without a send too.
+    # Blame the send only if these writes would normally have triggered a truncation.
     appended = new.counts.raft_last_index - old.counts.raft_last_index
     is_withheld = appended > new.log_length.interval and written >= least
     if is_withheld and (is_sending or new.total(name) > old.total(name)):
@@ -162,7 +165,8 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     read, running = new.range_bytes - old.range_bytes, new.open_calls("Range")
     calls = new.calls("Range") - old.calls("Range")
     unusual = read - _usual(old, new, old.range_bytes)
-    # A response is counted only when it is complete, which an OOM kill prevents.
+    # An OOM kill can come before a response is complete and counted in the metrics, so
+    # also check the calls in progress.
     is_stuck = running >= UNUSUAL_FACTOR * old.open_calls("Range") + STUCK_RANGES
     is_stuck &= running * new.counts.backend_in_use_bytes >= least
     if READ_COPIES * unusual < least and not is_stuck:
@@ -182,7 +186,10 @@ def _defragmentation(old: Facts, new: Facts) -> Cause | None:
 
 
 def _usual(old: Facts, new: Facts, total: int) -> float:
-    """Return the growth of a total that its rate since startup would still explain."""
+    """Return the most that ordinary traffic adds to a counter between two samples.
+
+    This extrapolates the counter's mean rate since startup, times `UNUSUAL_FACTOR`.
+    """
     uptime_s = old.capture.time_s - old.total("process_start_time_seconds")
     elapsed_s = new.capture.time_s - old.capture.time_s
     return UNUSUAL_FACTOR * total * elapsed_s / max(1, uptime_s)

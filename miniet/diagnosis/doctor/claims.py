@@ -1,10 +1,11 @@
-"""Split the live heap into parts.
+"""Split the live heap into the parts of the ledger.
 
-Each part makes a claim: its likely size, and the most that the evidence allows.
-Measurements replace the claims. Heap that nothing claims goes to a part only if no
-other part could hold it and the part's own traffic points to it, or if it is the only
-operation known to have been running. Otherwise it stays unexplained, with a list of
-suspects. No estimate exceeds a physical bound or replaces a current measurement.
+Each part has a *claim*: its likely size, and an upper bound from the evidence.
+Measurements replace the claims. Unclaimed heap is attributed to a part in only two
+cases: no other part could hold it and the part's own traffic points to it, or the part
+is the only operation known to have been running. Otherwise the heap stays unexplained,
+with a list of suspects. No estimate exceeds a physical bound or replaces a current
+measurement.
 """
 
 from collections.abc import Iterable, Iterator
@@ -31,22 +32,24 @@ from miniet.memory.predict.history import History
 from miniet.memory.predict.live_heap import live_heap
 
 _TOKEN_BYTES = 170
-"""A simple token, its user name, and their entries in two maps."""
+"""Heap for a simple token, its user name, and their entries in two maps."""
 _CALL_BYTES = 5_000
-"""The HTTP/2 stream, the metadata and the contexts of an open call."""
+"""Heap for the HTTP/2 stream, the metadata and the contexts of an open call."""
 _CALL_BYTES_MAX = 32_000
-"""With its last request and, before 3.5, its copy of the backend's read buffer."""
+"""Upper bound for an open call, including its last request and, before etcd 3.5, its
+copy of the backend's read buffer."""
 TOKEN_TTL_S = 300
 """The default of --auth-token-ttl."""
 _V2_NODE_BYTES = 300
-"""A node of the v2 store, without its key and value."""
+"""Heap for a node of the v2 store, without its key and value."""
 _BACKLOG_COPIES = 2
 """A watcher that catches up has its own decoded and encoded copy of the history."""
 _V2_COPIES = 2
-"""The v2 store itself, and its JSON form in the latest raft snapshot."""
+"""Copies of the v2 data: the store itself, and its JSON in the latest raft snapshot."""
 _UNBOUNDED = 1 << 60
 _GUESS_BYTES = 16 * MIB
-"""Replayed entries may all be small, so their guessed size is never a finding."""
+"""Cap on the guessed size of the entries replayed at startup. They may all be small, so
+the guess must stay too low for a finding."""
 _FORCED_COLLECTION_S = 120
 _PROFILE = "heap profile"
 _LOG = "raft_payload_bytes"
@@ -54,7 +57,7 @@ _LOG = "raft_payload_bytes"
 
 @dataclass(frozen=True, slots=True)
 class Heap:
-    """The live heap: entries that add up to it, and suspects for what they omit."""
+    """The live heap by part, and the suspects for any unexplained remainder."""
 
     entries: list[Entry]
     suspects: tuple[Suspect, ...] = ()
@@ -62,7 +65,7 @@ class Heap:
 
 @dataclass(frozen=True, slots=True)
 class _Room:
-    """The most that a part can hold, and how firmly the evidence points to it."""
+    """An upper bound on a part's heap, and how firmly the evidence points to it."""
 
     part: Part
     size_bytes: int
@@ -76,7 +79,8 @@ def split_heap(facts: Facts) -> Heap:
     if facts.is_miniet:
         return Heap(list((claims | _traced(facts, claims)).values()))
     go, live = facts.capture.go, facts.live_heap_bytes
-    # A profile that misses most of the heap was taken at another time.
+    # Use the profile only if it covers about half of the live heap or more. Otherwise
+    # it was taken at another time.
     if facts.profiled:
         entries = _profiled(facts, claims)
         if max(total(entries), facts.profiled.total()) >= (live - NOISE_BYTES) / 2:
@@ -85,8 +89,8 @@ def split_heap(facts: Facts) -> Heap:
         return Heap(list(claims.values()))
     rest = live - total(claims.values())
     if rest <= 0:
-        # Counted parts and a log that was never truncated may have grown since the
-        # last collection, but not beyond what is allocated.
+        # The claims exceed the live heap. Counted parts and a never-truncated raft log
+        # may have grown since the last GC, so allow them up to the allocated heap.
         known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
         room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
         if _has_all_writes(facts) or not live:
@@ -102,7 +106,8 @@ def split_heap(facts: Facts) -> Heap:
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     owner = _owner(rooms, rest)
     if facts.has_new_log_flags and rooms and rooms[0].part is Part.RAFT_LOG:
-        owner = owner or rooms[0]  # the startup has read the WAL of the old flags
+        # Startup replayed the WAL written under the old flags.
+        owner = owner or rooms[0]
     if owner and not (owner.part is Part.RANGES and facts.may_mistake_garbage):
         part, more = owner.part, min(rest, owner.size_bytes)
         size = more + (claims[part].size_bytes if part in claims else 0)
@@ -160,7 +165,7 @@ def _claims(facts: Facts) -> Iterator[Entry]:
     in_flight = counts.response_in_flight_bytes
     yield Entry(Part.RANGES, in_flight, Method.MEASURED, "server statistics")
     if not facts.setting("auth-token").startswith("jwt"):
-        # The tokens that have not expired, if logins came at an even rate.
+        # Estimate the unexpired tokens, assuming that logins arrived at an even rate.
         ttl_s = go_integer(facts.setting("auth-token-ttl")) or TOKEN_TTL_S
         tokens = int(facts.login_count * ttl_s / max(ttl_s, facts.uptime_s))
         size = tokens * _TOKEN_BYTES
@@ -168,7 +173,7 @@ def _claims(facts: Facts) -> Iterator[Entry]:
 
 
 def _go_model(facts: Facts) -> dict[str, int]:
-    """Return the heap of each `GoComponent`, without events that wait."""
+    """Return the modeled heap bytes of each `GoComponent`, without pending events."""
     counts = replace(facts.counts, pending_event_count=0, held_event_count=0)
     history = History(facts.profile)
     history.see(counts, is_restarted=facts.is_restarted, rested_s=0)
@@ -182,7 +187,7 @@ def _go_model(facts: Facts) -> dict[str, int]:
 
 
 def _python_model(facts: Facts) -> dict[str, int]:
-    """Return the same for a miniet server."""
+    """Return a miniet server's modeled heap bytes, keyed by `GoComponent`."""
     idle = replace(
         facts.counts, held_event_count=0, held_event_bytes=0, response_in_flight_bytes=0
     )
@@ -191,15 +196,18 @@ def _python_model(facts: Facts) -> dict[str, int]:
 
 
 def _has_all_writes(facts: Facts) -> bool:
-    """Return whether the raft log was never truncated, and nothing was replayed."""
+    """Return whether the raft log holds exactly the entries applied since startup.
+
+    That is the case if it was never truncated, and nothing was replayed from the WAL.
+    """
     return not facts.is_restarted and facts.log_count >= facts.applied_count - 1
 
 
 def _is_replay_garbage(facts: Facts, rest: int) -> bool:
-    """Return whether Go's last collection counted entries that the log has dropped.
+    """Return whether the `rest` unclaimed bytes are entries truncated after startup.
 
-    A startup loads the whole WAL since the last snapshot, and then truncates the log.
-    Go reports those entries as live until it collects again.
+    At startup, etcd loads the whole WAL since the last snapshot, and then truncates the
+    raft log. Go reports the dropped entries as live until its next collection.
     """
     counts = facts.counts
     is_truncated = counts.raft_first_index <= counts.raft_snapshot_index
@@ -227,7 +235,7 @@ def _backlog(facts: Facts) -> Entry:
     counts, part = facts.counts, Part.WATCH_BACKLOG
     if facts.knows("held_event_bytes"):
         return Entry(part, counts.held_event_bytes, Method.MEASURED, "event sizes")
-    # Watchers of the same keys share their events, so only one copy is sure to exist.
+    # Watchers of the same keys share their events, so count only one copy of each.
     events = max(0, counts.pending_event_count) // max(1, counts.watcher_count)
     size = min(events * facts.mean_put_bytes, facts.written_bytes)
     return Entry(part, size, Method.ESTIMATED, "pending events")
@@ -250,7 +258,7 @@ def _snapshot_file_bytes(facts: Facts) -> int | None:
 
 
 def _owner(rooms: list[_Room], rest: int) -> _Room | None:
-    """Return the part that the evidence singles out; None if it is undecided."""
+    """Return the one candidate that explains `rest` unclaimed bytes, or None."""
     shown = [room for room in rooms if room.is_shown]
     if len(shown) == 1 and (shown[0].is_current or len(rooms) == 1):
         return shown[0]
@@ -260,14 +268,14 @@ def _owner(rooms: list[_Room], rest: int) -> _Room | None:
 
 
 def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[_Room]:
-    """Yield how much each part could hold beyond its claim."""
+    """Yield how many bytes each part could hold beyond its claim."""
     for room in _upper_bounds(facts):
         claimed = claims[room.part].size_bytes if room.part in claims else 0
         yield replace(room, size_bytes=room.size_bytes - claimed)
 
 
 def _upper_bounds(facts: Facts) -> Iterator[_Room]:
-    """Yield the most that each open-ended part can hold, rarest symptom first."""
+    """Yield an upper bound for each part that no metric sizes, rarest symptom first."""
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
     backlog = _BACKLOG_COPIES * facts.replayed_bytes_max
@@ -302,7 +310,10 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
 
 
 def _beyond_log(facts: Facts, excess: int) -> Part | None:
-    """Return the operation that keeps raft entries which the log would have dropped."""
+    """Return the operation that retains `excess` bytes of raft entries, or None.
+
+    `excess` is what the heap profile shows beyond the raft log's expected size.
+    """
     for part in (Part.SLOW_PEER, Part.SNAPSHOT_SEND):
         seen = OPERATIONS[part].activity(facts)
         is_possible = seen.is_current or (seen.is_shown and facts.is_log_read)
@@ -312,29 +323,32 @@ def _beyond_log(facts: Facts, excess: int) -> Part | None:
 
 
 def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
-    """Return the profile's sizes, except where a current, exact count is better.
+    """Return each part's size from the heap profile, unless an exact claim is better.
 
-    A profile is a sample, and may be two collections old.
+    A profile is only a sample, and may be two garbage collections old.
     """
     sizes = facts.profiled
     fixed = min(sizes[Part.UNEXPLAINED], fitted.FIXED_BYTES)
     sizes[Part.UNEXPLAINED] -= fixed
     sizes[Part.BUFFERS] += fixed
     if calls := claims.get(Part.OPEN_CALLS):
-        # gRPC allocates the same objects for every method.
+        # gRPC allocates the same objects for every method, so the profile attributes
+        # open calls to watchers and connections. Move that share back.
         for part in (Part.WATCHERS, Part.CONNECTIONS):
             spare = max(0, sizes[part] - claims[part].size_bytes)
             moved = min(spare, calls.size_bytes - sizes[Part.OPEN_CALLS])
             sizes[part] -= moved
             sizes[Part.OPEN_CALLS] += moved
     if facts.knows("connection_count", "stream_count"):
-        # The transport allocates HTTP/2 streams before it knows their method.
+        # The transport allocates an HTTP/2 stream before it knows the method, so the
+        # profile attributes watch streams to connections. Move them to the watchers.
         streams = facts.counts.stream_count * max(fitted.HTTP_STREAM_BYTES)
         spare = sizes[Part.CONNECTIONS] - claims[Part.CONNECTIONS].size_bytes
         moved = max(0, min(streams, spare))
         sizes[Part.CONNECTIONS] -= moved
         sizes[Part.WATCHERS] += moved
-    # Without callers, a row shows who allocated memory, but not who holds it.
+    # A profile without callers shows which function allocated memory, but not which
+    # part holds it.
     heap = facts.evidence.heap
     method = Method.ESTIMATED if heap and not heap.has_callers else Method.SAMPLED
     entries = {
@@ -352,7 +366,8 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     go = facts.capture.go
     allocated_since = go.heap_alloc_bytes - sizes.total() if go else 0
     is_newer = 0 < -excess <= allocated_since + NOISE_BYTES and _has_all_writes(facts)
-    # A guessed first entry can hide whole batches of writes, which the profile shows.
+    # If the raft log's first index was guessed, the size from the WAL can miss whole
+    # batches of writes. A much larger size in the profile then takes priority.
     is_read = facts.is_log_read and (excess <= NOISE_BYTES or facts.is_exact(_LOG))
     if part_beyond or is_newer or is_read or _is_replay_garbage(facts, excess):
         entries[Part.RAFT_LOG] = log
@@ -369,7 +384,8 @@ def _traced(facts: Facts, claims: dict[Part, Entry]) -> dict[Part, Entry]:
     for component, counterparts in COUNTERPARTS.items():
         part = PART_OF[counterparts[0]] if counterparts else Part.BUFFERS
         sizes[part] = sizes.get(part, 0) + traced.bytes_by_component.get(component, 0)
-    # Tracing that began after startup has missed allocations: a lower bound.
+    # Tracing that began after startup has missed allocations, so its sizes are only
+    # lower bounds.
     is_complete = facts.setting("memory-trace") == "true"
     return {
         part: Entry(part, size, Method.MEASURED, "tracemalloc")

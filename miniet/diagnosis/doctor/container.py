@@ -3,8 +3,9 @@
     usage       = unreclaimable + active page cache + inactive page cache
     working set = usage - inactive page cache        what `kubectl top` shows
 
-Only unreclaimable memory causes an OOM kill. RSS is neither of these: it has the mapped
-pages of the database wherever they are charged, and no other file.
+Only unreclaimable memory causes an OOM kill. RSS differs from both totals: it includes
+the database's mapped pages, whichever cgroup they are charged to, and excludes the page
+cache of other files.
 """
 
 from collections.abc import Mapping
@@ -46,28 +47,30 @@ _LABELS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Container:
-    """The usage of a member's own cgroup."""
+    """The memory usage of a member's own cgroup."""
 
     usage_bytes: int
     working_set_bytes: int
     unreclaimable_bytes: int
     charges: Mapping[Charge, int]
-    """They add up to `usage_bytes`."""
+    """Bytes by kind of memory. They add up to `usage_bytes`."""
     is_measured: bool
-    """False for cAdvisor, whose page cache includes tmpfs and kernel memory."""
+    """False if the source is cAdvisor, which counts tmpfs and kernel memory as
+    cache."""
     peak_bytes: int | None = None
     """Highest usage, with the page cache, since the cgroup was created."""
 
 
 def container_of(facts: Facts, anonymous_bytes: int) -> Container | None:
-    """Split the container's usage; None if no source shows it.
+    """Split the container's memory usage by kind; None if no source reports it.
 
     Args:
-        anonymous_bytes: the ledger's heap and stacks, in case cAdvisor's are missing.
+        anonymous_bytes: the ledger's heap and stacks, used if cAdvisor reports no RSS.
     """
     cgroup = facts.own_cgroup
     if cgroup and cgroup.usage_bytes and cgroup.anonymous_bytes is not None:
-        # The kernel counts lazily freed pages both as anonymous and as inactive cache.
+        # The kernel counts lazily freed pages both as anonymous memory and as inactive
+        # cache, so subtract them once.
         process = facts.capture.process
         lazy = (process and process.lazy_free_bytes) or 0
         known = {
@@ -91,7 +94,10 @@ def container_of(facts: Facts, anonymous_bytes: int) -> Container | None:
 def _split(
     usage: int, known: Mapping[Charge, int], is_measured: bool, peak: int | None
 ) -> Container:
-    """Hand out the usage: the kernel's counters are not read at one instant."""
+    """Divide `usage` among the `known` charges; the remainder is active cache.
+
+    Each charge is capped, because the kernel's counters are not read at one instant.
+    """
     charges: dict[Charge, int] = {}
     for charge, size in known.items():
         charges[charge] = min(size, usage - sum(charges.values()))

@@ -1,6 +1,7 @@
 """Run all rules on a member's evidence, and rank their findings.
 
-A rule that lacks data is listed as not checked, so that silence never means healthy.
+A rule that lacks data is listed as not checked, so that missing data is never mistaken
+for a healthy member.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -43,10 +44,10 @@ class Rule:
     """One problem to look for."""
 
     subject: str
-    """What the rule judges, for the list of rules that lacked figures."""
+    """The rule's topic, shown in the list of rules that lacked data."""
     find: Callable[[Case], Finding | None]
     sources: Sequence[Source] = tuple(Source)
-    """The kinds of capture that the rule can judge."""
+    """The kinds of capture that the rule applies to."""
 
 
 _RUNNING = (Source.SERVER,)
@@ -56,7 +57,7 @@ _MEMBER = (Source.SERVER, Source.DIRECTORY)
 RULES = (
     Rule("damage", files.damage, _DEAD),
     Rule("alarms", files.saved_alarm, (Source.SNAPSHOT,)),
-    # No alarm can be cleared without a leader.
+    # A missing leader ranks first, because no alarm can be cleared without one.
     Rule("the leader", health.no_leader, _RUNNING),
     Rule("alarms", health.no_space, _MEMBER),
     Rule("alarms", health.corrupt, _MEMBER),
@@ -100,27 +101,27 @@ RULES = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
-    """Where a member's memory is, what is wrong, and which limit it needs."""
+    """A member's memory by part, its problems, and the memory limit that it needs."""
 
     findings: Sequence[Finding]
-    """The most urgent first, then by their effect on RSS; empty if none was found."""
+    """Sorted by urgency, then by effect on RSS; empty if no problem was found."""
     not_judged: Sequence[tuple[str, str]]
     """For each rule that could not run: its subject, and the missing data."""
     ledger: Ledger = field(default_factory=Ledger)
     largest_prefix: str = ""
     """A sentence on the prefix with the most data; empty if that is unknown."""
     limits: Sequence[MemoryLimit] = ()
-    """The limit for the worst case without any fix; for files, one per release."""
+    """The worst-case memory limit without any fix; for files, one per etcd release."""
     observed_limit: MemoryLimit | None = None
-    """The limit for the workload that a running member has had so far."""
+    """The memory limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
-    """A prediction, not advice: diagnose again before you lower a limit."""
+    """The predicted limit after the fixes. Diagnose again before you lower a limit."""
     startup_limit_bytes: int | None = None
-    """The limit under which a data directory starts."""
+    """The memory limit that etcd needs to start on the examined data directory."""
     listing_clients: int = 1
-    """Concurrent full listings that the limits cover."""
+    """How many clients can list all keys concurrently within the limits."""
     knows_recent_writes: bool = False
-    """Whether the limits rest on the newest writes, and not only on a mean size."""
+    """Whether the limits are based on the newest writes, not only on a mean size."""
     notes: Sequence[str] = ()
     """The deployment context, and what was skipped or assumed."""
     key_notes: Sequence[str] = ()
@@ -132,13 +133,15 @@ class Diagnosis:
     time_s: float = 0.0
     timeline: Timeline = field(default_factory=Timeline)
     limit_during_fixes: MemoryLimit | None = None
-    """Covers the load so far and all advised steps; None if `limits` is the advice."""
+    """The limit that covers the load so far and all advised steps; None if `limits` is
+    advised instead."""
     has_log_forecast: bool = False
     """Whether a finding or a note is about the growth of the raft log."""
     may_cover_old_wal: bool = False
     """Whether `limits` may still reflect the raft log flags before the last restart."""
     same_traffic_limit: MemoryLimit | None = None
-    """`limits` for the present mix of writes and probes; None without the WAL."""
+    """The worst-case limit if the present mix of writes and health probes continues;
+    None without the WAL."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -254,13 +257,14 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
 
 def _rank(finding: Finding) -> tuple[Severity, float]:
     weight = POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
-    if finding.kind == "freed-heap":  # a symptom ranks below every cause
+    # Freed heap is a symptom, so rank it below every cause.
+    if finding.kind == "freed-heap":
         weight = 0
     return finding.severity, -weight * finding.resident_bytes
 
 
 def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Leave out findings that an earlier one fixes too, and minor transient ones."""
+    """Drop the findings that an earlier remedy also fixes, and minor transient ones."""
     advised: list[set[str]] = []
     largest = max((finding.resident_bytes for finding in findings), default=0)
     for finding in findings:
@@ -328,7 +332,7 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
 
 
 def _key_notes(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
-    """Name notable keys, unless a finding does."""
+    """Yield notes on the hottest and largest keys, unless a finding names them."""
     notes = []
     if any(finding.kind == "no-space" for finding in findings):
         notes.append(storage.hottest_keys(case))

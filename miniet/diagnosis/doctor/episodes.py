@@ -26,30 +26,35 @@ from miniet.diagnosis.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PEAKS_MAX = 8
-"""Each costs two diagnoses, and lower peaks mostly repeat the causes of higher ones."""
+"""Peaks examined per process. Each costs two diagnoses, and lower peaks mostly have the
+same causes as higher ones."""
 _NEAR_SHARE = 0.95
-"""Sizes within this share of each other count as the same level."""
+"""Two sizes count as equal if the smaller is at least this share of the larger."""
 _SURVIVED_RATIO = 1.1
-"""A level that the process survived before is no reason to suspect a kill."""
+"""Suspect an OOM kill only if memory reached this multiple of the highest level that
+the process had survived before."""
 _REACHABLE_SHARE = 0.25
-"""From below this share of its limit, a process is seldom killed within one step."""
+"""A process below this share of its limit is seldom OOM-killed by the next sample."""
 _LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
-"""The end of a rise is this many steps, but within these shares of its time. Go's heap
-rests between two collections, so a single step says little."""
+"""The end of a rise is its last 5 sample intervals, clamped to 10 to 25 % of its
+duration. Go's heap is flat between collections, so one interval shows little."""
 _REST_STEPS = 6
-"""A process whose memory has rested for this many steps has survived its rise."""
+"""If memory has not grown for this many samples, the process survived its rise."""
 _REACH_STEPS = 3
-"""A limit is within reach if this many steps like the last one would pass it."""
+"""A limit is within reach if memory would exceed it after this many more samples at its
+latest slope."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
-"""A peak must exceed this share of the earlier samples and, if it recurs, of all."""
+"""A peak without a known cause must stand out from the 95th percentile of the earlier
+samples and, if it recurs, from the 80th percentile of all samples."""
 _LOGGED_SHARE = 0.25
-"""The share of a rise that logged reads must explain: etcd logs only the slow ones."""
+"""The share of a rise that logged reads must explain to count as its cause. It is low
+because etcd logs only slow reads."""
 _TOP_SHARE = 0.8
-"""Memory below this share of a peak has receded from it."""
+"""A peak has receded once memory falls below this share of it."""
 TEETH_MIN = 2
-"""One rise and fall may be a spike; a second makes it a cycle."""
+"""Similar peaks that make a sawtooth. A single rise and fall may be just a spike."""
 _LOG_SLACK_S = 1
-"""Some logs round their times to seconds."""
+"""Tolerance for matching log lines to samples: some logs round times to seconds."""
 
 
 class Shape(Enum):
@@ -57,11 +62,11 @@ class Shape(Enum):
 
     SPIKE = auto()
     GROWTH = auto()
-    """Steadily, until the last sample of the process."""
+    """Steady growth until the last sample of the process."""
     PAST_GROWTH = auto()
-    """Steadily, and then it stopped or receded."""
+    """Steady growth that later stopped or receded."""
     SAWTOOTH = auto()
-    """As it does before every truncation of the raft log."""
+    """A repeated rise, which ends at each truncation of the raft log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +84,7 @@ class Episode:
 
     @property
     def rise_bytes(self) -> int:
-        """The rise, without the page cache."""
+        """Size of the rise, without the page cache."""
         return round(self.run.used[self.peak] - self.run.used[self.start])
 
     @property
@@ -89,13 +94,13 @@ class Episode:
 
     @property
     def has_receded(self) -> bool:
-        """Whether the process outlived this rise."""
+        """Whether memory fell well below the peak again before the process ended."""
         used = self.run.used
         return min(used[self.peak :]) < _TOP_SHARE * used[self.peak]
 
     @property
     def is_rising(self) -> bool:
-        """Whether the end of the rise has at least half of its mean slope."""
+        """Whether memory still grew at the end, at half the mean rate or more."""
         times, used = self.run.times, self.run.used
         least, most = _LATE_SHARES
         share = min(max(least, _LATE_STEPS / max(1, self.peak - self.start)), most)
@@ -105,17 +110,18 @@ class Episode:
 
     @property
     def is_healthy(self) -> bool:
-        """Whether this is only a raft log of normal size filling up."""
+        """Whether the rise is only a raft log of normal size filling up."""
         full = self.cause.full_log_bytes if self.cause else 0
         return 0 < full <= HEALTHY_LOG_BYTES and not is_near_limit(self.at_peak)
 
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """An OOM kill between two times, and the rise before it.
+    """An OOM kill between `after_s` and `before_s`, and the rise that preceded it.
 
-    It is certain with a record of it, and likely if the member restarted while memory
-    rose towards a known limit. Otherwise a planned restart or a hang looks the same.
+    The kill is certain if a source records it, and likely if the member restarted while
+    memory rose towards a known limit. Otherwise it is only possible, because a planned
+    restart or a hang looks the same.
     """
 
     episode: Episode
@@ -150,7 +156,8 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         earlier = trends.quantile(used[: start + 1], _EARLIER_QUANTILE)
         if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
-        # Without a cause, a peak must stand out from garbage and from a sawtooth.
+        # A peak without a known cause counts only if neither garbage nor a sawtooth can
+        # explain it.
         elif part or (
             trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
             and trends.is_rise(earlier, used[peak])
@@ -160,7 +167,7 @@ def episodes_of(run: Run) -> Iterator[Episode]:
 
 
 def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
-    """Judge a process that ended before `end_s`; None without a sign of an OOM kill."""
+    """Return the OOM kill that may have ended `run` before `end_s`, or None."""
     last, last_s = len(run.used) - 1, run.times[-1]
     episode = _episode(run, trends.onset_of(run.times, run.used, last), last, end_s)
     episode = _as_growth(episode) or episode
@@ -171,7 +178,7 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     is_rising = episode.is_rising
     has_rested = run.used[max(0, last - _REST_STEPS)] > _NEAR_SHARE * run.used[last]
     is_suspect = has_risen and (is_rising or not has_rested) and not episode.is_healthy
-    if episode.is_healthy:  # the raft log is not to blame
+    if episode.is_healthy:  # a normal raft log does not cause a kill
         episode = _episode(run, last, last, end_s)
     logged = logged_end(run, end_s)
     if at_s := logged.get("oom"):
@@ -190,7 +197,8 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     reach = run.used[last] + _REACH_STEPS * (
         run.used[last] - run.used[max(0, last - 1)]
     )
-    # A member that never restarted may still be alive, thrashing at its memory limit.
+    # Without a restart, rate the kill as only possible: the member may still be alive,
+    # and thrashing at its memory limit.
     is_likely = following and is_rising and (is_full or (limit and reach >= limit))
     return Kill(
         episode,
@@ -211,7 +219,8 @@ def _proof(run: Run, following: Run) -> str:
     kills = run.samples[-1].series.get(OOM_KILLS)
     if kills is not None and following.samples[0].series.get(OOM_KILLS, 0) > kills:
         return "The OOM kill counter of the member's cgroup increased."
-    # The pod status lags, but then lasts until the next termination.
+    # The pod status is updated late, but then stays until the next termination, so read
+    # it from the middle of the next run.
     if following.samples[len(following.samples) // 2].series.get(AFTER_OOM_KILL):
         return "Kubernetes reports the container as OOMKilled."
     return ""
@@ -227,19 +236,25 @@ def _growth(run: Run, end_s: float) -> Episode | None:
         return None
     episode = _episode(run, growth.start, len(run.used) - 1, end_s)
     if _part(episode) is Part.RANGES and episode.duration_s <= SUDDEN_S:
-        return None  # a burst that is still building up
+        return None  # a burst of range requests that is still building up
     return replace(episode, shape=Shape.GROWTH, bytes_per_s=growth.bytes_per_s)
 
 
 def _highest_rss(run: Run, peak: int) -> int:
-    """Prefer an adjacent sample with as much heap and more RSS: reports show RSS."""
+    """Return the index of the sample at or next to `peak` with the highest RSS.
+
+    Reports show RSS, so a neighbor with about as much heap and more RSS is preferred.
+    """
     around = range(max(0, peak - 1), min(len(run.used), peak + 2))
     alike = (n for n in around if run.used[n] >= _NEAR_SHARE * run.used[peak])
     return max(alike, key=run.resident.__getitem__)
 
 
 def _as_growth(episode: Episode) -> Episode | None:
-    """Recognize growth that is too short for `_growth`, or below an earlier peak."""
+    """Return the episode as `Shape.GROWTH` if it is steady and has not receded.
+
+    This finds growth that `_growth` misses: too short, or below an earlier peak.
+    """
     if episode.has_receded or not _is_steady(episode, len(episode.run.used) - 1):
         return None
     rate = episode.rise_bytes / episode.duration_s
@@ -247,7 +262,7 @@ def _as_growth(episode: Episode) -> Episode | None:
 
 
 def _as_past_growth(episode: Episode) -> Episode | None:
-    """Recognize growth with a known cause that has ended."""
+    """Return the episode as `Shape.PAST_GROWTH` if it was steady and has a cause."""
     run, start = episode.run, episode.start
     top = run.used[start] + _NEAR_SHARE * episode.rise_bytes
     end = next(n for n in range(start, episode.peak + 1) if run.used[n] >= top)
@@ -283,7 +298,7 @@ def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
 
 
 def _profiled(run: Run, start: int, peak: int, before: Case) -> Cause | None:
-    """Ask the last heap profile of a rise, for causes that no metric shows."""
+    """Find a cause that no metric shows, from the last heap profile of the rise."""
     for detail in reversed(run.details):
         index = bisect_left(run.times, detail.time_s)
         if detail.heap and start < index <= peak:

@@ -1,4 +1,4 @@
-"""`Facts`: what the ledger and the rules need to know, whichever source has it.
+"""`Facts`: values for the ledger and the rules, derived from any available source.
 
 Each class adds one subject to the one before it:
 
@@ -32,34 +32,40 @@ from miniet.memory.predict.calibration import (
 from miniet.memory.predict.limit import DEFRAGMENTED_COPIES
 
 _RECORD_BYTES = 50
-"""What bbolt and the KeyValue message add to each stored key and value."""
+"""Overhead that bbolt and the KeyValue message add to each stored key-value pair."""
 _PAGE_FACTOR = 1.3
-"""Pages in use per byte of records; 1.2 to 1.35 were measured."""
+"""Bytes of database pages in use per byte of records; 1.2 to 1.35 were measured."""
 _PEAK_GOAL_SHARE = 0.75
-"""Under a steady load, the collector's goal stays above this share of the peak."""
+"""Under a steady load, Go's heap goal stays above this share of the heap's peak."""
 _GOAL_CYCLES = 5
-"""The goal over what a mean cycle allocates: 2 with GOGC=800, 15 during ranges."""
+"""Threshold for Go's heap goal divided by the bytes allocated in a mean GC cycle. That
+ratio is 2 with GOGC=800, and 15 during large ranges."""
 _REWRITES_MIN = 10
-"""Puts per key from which the mean put describes the history, not the live keys."""
+"""Above this many puts per key, the mean put size is typical of the old revisions,
+rather than of the live keys."""
 _SAMPLE_ERROR = 2
-"""How far a scan can underrate the history, which it infers from versions."""
+"""The factor by which a key scan can underestimate the history, which it infers from
+the keys' versions."""
 _INTERVALS_KEPT = 3
-"""kube-apiserver keeps one to two compaction intervals, and write rates vary."""
+"""History of up to this many compaction intervals counts as regularly compacted.
+kube-apiserver keeps one to two intervals, and write rates vary."""
 _HEADER_BYTES = 40
-"""The header of a response: two IDs, the revision and the term."""
+"""Size of a response header: two IDs, the revision and the term."""
 _EVENT_COPIES = 6
-"""Copies of a value for each watcher with prev_kv: the previous value decoded, both
-encoded, and all that again for the next event while gRPC sends the first."""
+"""Copies of a value for each watcher with prev_kv. An event takes three: the decoded
+previous value, and both values encoded. The next event takes three more while gRPC
+sends the first."""
 _REPLAYED_SPREAD = 6
-"""How far replayed events may exceed the mean write; 4 to 6 times were measured."""
+"""The factor by which events sent to a lagging watcher may be larger than the mean
+write; 4 to 6 were measured."""
 _READ_ALLOCATIONS = 4
 """Bytes that a range allocates for each byte that it returns; 2.2 to 4.2 were seen."""
 _OWN_PARTS = {"Watch", "Range", "RangeStream", "Txn", "DeleteRange", "Snapshot"}
-"""Methods whose calls the ledger counts as watchers or as operations."""
+"""gRPC methods that the ledger counts as watchers or operations, not as open calls."""
 
 
 def _largest_bytes(records: Sequence[RecordSizes | None], count: float) -> int:
-    """Return the pages of the `count` largest records, in any order."""
+    """Return the page bytes of the `count` largest records, adjacent or not."""
     groups = (g for r in records if r for g in zip(r.sizes, r.counts, strict=False))
     pages = 0.0
     for size, n in sorted(groups, reverse=True):
@@ -79,7 +85,7 @@ class Facts(RaftFacts):
 
     @cached_property
     def attribution(self) -> Attribution:
-        """The heap profile by part; empty without one."""
+        """The heap profile's bytes by part; empty without a profile."""
         if heap := self.evidence.heap:
             return attribute(
                 heap,
@@ -95,18 +101,18 @@ class Facts(RaftFacts):
 
     @property
     def profiled(self) -> Counter[Part]:
-        """Live bytes at the last collection; empty without a heap profile."""
+        """Live bytes by part at the last GC; empty without a heap profile."""
         heap, is_early = self.evidence.heap, self.sample.get(COLLECTIONS) in (0, 1)
         shows_live_heap = heap is None or (heap.shows_live_heap and not is_early)
         return +self.attribution.in_use if shows_live_heap else Counter()
 
     @property
     def allocated(self) -> Counter[Part]:
-        """Bytes ever allocated; empty without a heap profile."""
+        """Bytes allocated since startup, by part; empty without a heap profile."""
         return +self.attribution.allocated
 
     def largest_object_bytes(self, part: Part) -> int:
-        """Return the largest object that a part ever allocated; 0 without a profile."""
+        """Return the size of a part's largest allocation; 0 without a profile."""
         return self.attribution.largest[part]
 
     # The database
@@ -120,13 +126,13 @@ class Facts(RaftFacts):
 
     @property
     def batch_bytes(self) -> int:
-        """The pages that a startup or a defragmentation holds at a time, on average."""
+        """Mean page bytes that startup or a defragmentation holds at a time."""
         records = min(self.counts.index_revision_count, BATCH_OPERATIONS)
         return round(_PAGE_FACTOR * records * self.mean_record_bytes)
 
     @property
     def batch_bytes_max(self) -> int:
-        """The same if the largest values are adjacent, as after a bulk load."""
+        """Size of a batch if the largest values are adjacent, as after a bulk load."""
         likely, most = self.batch_range
         return max(likely if self.needs_value_sizes else most, self.live_batch_bytes())
 
@@ -138,7 +144,8 @@ class Facts(RaftFacts):
         largest = _largest_bytes(records, BATCH_OPERATIONS)
         likely = max(self.batch_bytes, min(largest, in_use))
         if keys and keys.has_all_batches:
-            # A compaction can move the live keys' batch next to that of the history.
+            # A compaction can make the largest batch of live keys adjacent to the
+            # largest batch of old revisions, so add the two.
             likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
         others = _largest_bytes(records, inf) - largest
@@ -149,16 +156,17 @@ class Facts(RaftFacts):
 
     @property
     def needs_value_sizes(self) -> bool:
-        """Whether unscanned values could double the limit of a running member."""
+        """Whether unknown value sizes could double a running member's limit."""
         likely, most = (DEFRAGMENTED_COPIES * each for each in self.batch_range)
         return self.is_running and most - 2 * likely > self.least_limit_bytes
 
     def live_batch_bytes(
         self, count: float = BATCH_OPERATIONS, *, after_deletes: bool = False
     ) -> int:
-        """Return that maximum after a compaction, for a batch of `count` keys.
+        """Return the largest size of a batch of `count` keys after a compaction.
 
-        Deleting the keys between large values makes those values adjacent.
+        Deleting the keys between large values makes those values adjacent, so
+        `after_deletes` ignores their present order.
         """
         share = count / max(1, count, self.counts.key_count)
         keys, live = self.evidence.keys, self.live_data_bytes
@@ -172,7 +180,7 @@ class Facts(RaftFacts):
 
     @property
     def old_revision_count(self) -> int:
-        """Revisions that a compaction would remove."""
+        """The number of revisions that a compaction would remove."""
         counts = self.counts
         if counts.compact_revision >= counts.current_revision:
             return 0
@@ -180,12 +188,12 @@ class Facts(RaftFacts):
 
     @property
     def has_key_sizes(self) -> bool:
-        """Whether `history_bytes` rests on the sizes of keys, not only on counts."""
+        """Whether `history_bytes` is based on key sizes, not only on counts."""
         return self.evidence.keys is not None and self.evidence.keys.is_complete
 
     @cached_property
     def history_bytes(self) -> int:
-        """Database pages that hold old revisions."""
+        """Size of the database pages that hold old revisions."""
         counts, keys, old = self.counts, self.evidence.keys, self.old_revision_count
         in_use = counts.backend_in_use_bytes
         if not old:
@@ -194,7 +202,8 @@ class Facts(RaftFacts):
         if keys is not None and keys.is_complete:
             live = self.read_live_bytes
             if not keys.is_exact or keys.history_bytes is None:
-                # A sample can miss large live values: rewrites must support the rest.
+                # A sampled scan can miss large live values, which would then look like
+                # history. So cap the history at what the rewrites can explain.
                 most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
                 return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
             history = keys.history_bytes + _RECORD_BYTES * old
@@ -212,7 +221,7 @@ class Facts(RaftFacts):
 
     @property
     def read_live_bytes(self) -> int:
-        """The records of the live keys that were read; no compaction frees them."""
+        """Size of the scanned live keys' records, which no compaction frees."""
         keys = self.evidence.keys
         if keys is None or not keys.is_complete:
             return 0
@@ -230,7 +239,7 @@ class Facts(RaftFacts):
 
     @cached_property
     def compacts_regularly(self) -> bool:
-        """Whether the history is about as short as past compactions kept it."""
+        """Whether the history spans only a few of the past compaction intervals."""
         counts = self.counts
         done = self.total(
             "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"
@@ -246,16 +255,17 @@ class Facts(RaftFacts):
 
     @property
     def defragment_count(self) -> int:
-        """Online defragmentations."""
+        """The number of online defragmentations since startup."""
         return self.total("etcd_disk_backend_defrag_duration_seconds_count")
 
     # Clients
 
     @cached_property
     def open_call_counts(self) -> Counter[str]:
-        """Open calls by method, without watches and operations."""
+        """Open calls by gRPC method, excluding watches and operations."""
         methods = self.sample.by_label("grpc_server_started_total", "grpc_method")
-        # Each has a goroutine. Filtered metrics may lack the calls that failed.
+        # Filtered metrics may omit failed calls, which then look open. Each open call
+        # has a goroutine, so cap the count at the number of goroutines.
         most = self.total("go_goroutines")
         return +Counter(
             {m: min(self.open_calls(m), most) for m in methods if m not in _OWN_PARTS}
@@ -263,7 +273,7 @@ class Facts(RaftFacts):
 
     @property
     def has_backlog(self) -> bool:
-        """Whether watch events wait for clients that do not read them."""
+        """Whether watch events are queued for clients that do not read them."""
         counts = self.counts
         waiting = max(counts.pending_event_count, counts.held_event_count)
         return waiting >= BACKLOG_EVENTS
@@ -276,21 +286,22 @@ class Facts(RaftFacts):
         return self.has_backlog or self.replayed_bytes > 0
 
     def fan_out_bytes(self, value_bytes: int) -> int:
-        """Return the most that sending one value to every watcher can take."""
+        """Return the most heap that sending one value to every watcher takes."""
         return _EVENT_COPIES * value_bytes * self.counts.watcher_count
 
     @property
     def event_count(self) -> int:
-        """Watch events sent."""
+        """The number of watch events sent since startup."""
         return self.total("etcd_debugging_mvcc_events_total")
 
     @cached_property
     def replayed_bytes(self) -> int:
-        """Events sent to watchers that were catching up.
+        """Estimated size of the events sent to watchers that were catching up.
 
-        A watcher that is up to date gets one response for each revision, and one that
-        is behind gets up to 1,000 revisions in each. Once a response is in gRPC's send
-        buffer, no metric counts it as pending, although the client may never read it.
+        This is inferred from events that outnumber responses: an up-to-date watcher
+        gets one response per revision, and a lagging one gets up to 1,000 revisions per
+        response. Once a response is in gRPC's send buffer, no metric counts it as
+        pending, although the client may never read it.
         """
         sent, received = (
             self.total(f"grpc_server_msg_{way}_total", grpc_method="Watch")
@@ -305,7 +316,7 @@ class Facts(RaftFacts):
 
     @property
     def replayed_bytes_max(self) -> int:
-        """The same if those events were large, which makes watchers fall behind."""
+        """Upper bound on `replayed_bytes`: large events make watchers lag."""
         return min(_REPLAYED_SPREAD * self.replayed_bytes, self.sent_bytes)
 
     @property
@@ -315,7 +326,10 @@ class Facts(RaftFacts):
 
     @property
     def read_count(self) -> int:
-        """Calls that return ranges. Most transactions write, so they count last."""
+        """The number of range calls, or of Txn calls if there are none.
+
+        Txn calls are only a fallback because most transactions write.
+        """
         return self.calls("Range") + self.calls("RangeStream") or self.calls("Txn")
 
     @cached_property
@@ -327,20 +341,23 @@ class Facts(RaftFacts):
         if self.profiled_discarded_bytes:
             return True
         usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes_max)
-        # A profile records every allocation of several MiB, so it outranks the mean.
+        # A profile records every allocation of several MiB, so use the mean response
+        # size only if the profile has no range allocations.
         return not largest and self.range_bytes > usual
 
     @property
     def may_mistake_garbage(self) -> bool:
-        """Whether an unknown, high GOGC would explain the heap as well as ranges do.
+        """Whether an unknown, high GOGC explains the heap as well as ranges do.
 
-        It makes every collection cycle long, and keeps the collector's goal at the
-        heap's peak. A moderate mean response also fits paginated lists.
+        A high GOGC makes every GC cycle long, and keeps Go's heap goal at the heap's
+        peak. A moderate mean response size is no proof of large ranges, because
+        paginated lists have one too.
         """
         go = self.capture.go
         if go is None or self.setting("GOGC") or self.logged_ranges:
             return False
-        # A profile also records small responses, and those prove nothing.
+        # A profile also records small responses, so only a large one proves that ranges
+        # are the cause.
         is_seen = self.concurrent_range_bytes >= LARGE_RESPONSE_BYTES
         if is_seen or self.open_calls("Range") or self.profiled_discarded_bytes:
             return False
@@ -354,7 +371,8 @@ class Facts(RaftFacts):
     @property
     def unary_bytes(self) -> int:
         """Bytes sent to clients that watch events and backups do not explain."""
-        return self._unary_bytes(values_per_event=2)  # with the previous value
+        # Each event may also carry the previous value.
+        return self._unary_bytes(values_per_event=2)
 
     @cached_property
     def range_bytes(self) -> int:
@@ -363,7 +381,7 @@ class Facts(RaftFacts):
 
     @property
     def range_bytes_max(self) -> int:
-        """The same if no watcher asks for previous values."""
+        """Upper bound on `range_bytes`, if no watcher requests prev_kv."""
         return self._of_ranges(self._unary_bytes(values_per_event=1))
 
     def _of_ranges(self, unary_bytes: int) -> int:
@@ -379,7 +397,7 @@ class Facts(RaftFacts):
         return max(0, self.sent_bytes - events - headers - backups)
 
     def discarded_bytes(self, group: RequestGroup) -> int:
-        """Return the most that one logged read can have loaded without returning it."""
+        """Return the most bytes that one logged read loaded but did not return."""
         if group.is_sorted:
             return self.counts.backend_in_use_bytes
         if group.is_keys_only and self.release.reads_values_for_keys:
@@ -388,8 +406,12 @@ class Facts(RaftFacts):
 
     @property
     def profiled_discarded_bytes(self) -> int:
-        """What reads allocated since startup beyond any use; 0 without a profile."""
-        # A transaction's compare also reads the value that it replaces.
+        """Bytes that reads allocated beyond their needs; 0 without a profile.
+
+        This is a sign of reads that load values without returning them, such as sorts.
+        """
+        # A transaction's compare also reads the value that it replaces, which is no
+        # waste.
         compared = round(READ_COPIES * self.written_bytes)
         used = _READ_ALLOCATIONS * self.range_bytes_max + compared
         unused = self.allocated[Part.RANGES] - used
@@ -397,7 +419,7 @@ class Facts(RaftFacts):
 
     @property
     def has_large_deletes(self) -> bool:
-        """Whether the log or the profile shows deletes that returned much."""
+        """Whether the log or the profile shows deletes with large responses."""
         if self.concurrent_delete_bytes >= LARGE_RESPONSE_BYTES:
             return True
         count = max(1, self.key_change_count - self.counts.put_total)
@@ -416,12 +438,12 @@ class Facts(RaftFacts):
 
     @property
     def logged_ranges(self) -> Sequence[RequestGroup]:
-        """Large reads in the log: those with a client first, then by size."""
+        """Large reads in the log, those with a known client first, then by size."""
         return [g for g in self._logged_responses if g.method != "DeleteRange"]
 
     @property
     def logged_deletes(self) -> Sequence[RequestGroup]:
-        """Deletes with large responses in the log, in the same order."""
+        """Deletes with large responses in the log, sorted like `logged_ranges`."""
         return [g for g in self._logged_responses if g.method == "DeleteRange"]
 
     @property
@@ -435,7 +457,7 @@ class Facts(RaftFacts):
 
     @property
     def concurrent_delete_bytes(self) -> int:
-        """The same for deletes."""
+        """The most delete response bytes known to have been in progress together."""
         return self._concurrent_bytes(Part.DELETES, self.logged_deletes)
 
     def _concurrent_bytes(self, part: Part, groups: Sequence[RequestGroup]) -> int:

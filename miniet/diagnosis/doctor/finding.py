@@ -11,13 +11,13 @@ class Severity(IntEnum):
     """How urgent a finding is, the most urgent first."""
 
     STOPPED = 0
-    """The server refuses requests."""
+    """The server rejects requests."""
     SOON = 1
-    """The server will soon refuse requests, or would after one more failure."""
+    """The server will soon reject requests, or would after one more failure."""
     COSTS = 2
     """The server holds more memory or disk than it needs."""
     PASSES = 3
-    """The server holds more than it needs, but frees it after minutes without load."""
+    """The server holds excess memory, but frees it after a few minutes without load."""
 
 
 class Confidence(StrEnum):
@@ -43,29 +43,32 @@ class How(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One thing to do. The steps of a finding are in the order to do them."""
+    """One action of a remedy. A finding lists its steps in execution order."""
 
     how: How
     text: str
-    """The command or the flags to paste; for a step by hand, a sentence."""
+    """The command or the flags to paste, or a sentence for a manual step."""
     arguments: tuple[str, ...] = ()
     """`text` as an argument list; empty if it needs a shell or is not a command."""
     member: str = ""
     """The member that the step acts on; empty for the examined one or the cluster."""
     precondition: str = ""
-    """What the user must ensure first."""
+    """Text that precedes the step, such as a condition to check first."""
     side_effect: str = ""
     place: str = ""
     """For a setting, the sentence that introduces it: `In /etc/etcd.yaml, set:`."""
     restarts: bool = False
-    """Whether a member starts, and so reads its WAL. New settings imply that."""
+    """Whether the step starts a member, which then replays its WAL. This is always true
+    for new settings."""
     defragments: bool = False
     demands_limit: bool = False
     """Whether the text or the precondition states a minimum memory limit."""
     limit_request: str = ""
-    """The sentence in either of them that asks for more memory before the fixes."""
+    """The sentence of `text` or `precondition` that requests a higher memory limit
+    before the fixes."""
     lacks_limit: bool = False
-    """Whether the step asks for a higher limit in place of one that states its size."""
+    """Whether the step advises a higher memory limit but states no size. It is replaced
+    once the size is known."""
 
     def __post_init__(self) -> None:
         if self.how is How.START_WITH:
@@ -92,7 +95,7 @@ def run_at_server(command: ShellCommand | str, **details: str) -> Step:
 def by_hand(
     sentence: str, *, restarts: bool = False, defragments: bool = False
 ) -> Step:
-    """Return a step that the reader does by hand."""
+    """Return a manual step, which has no command."""
     return Step(How.BY_HAND, sentence, restarts=restarts, defragments=defragments)
 
 
@@ -108,13 +111,14 @@ class Finding:
     evidence: Sequence[str]
     """Sentences with the supporting values."""
     at_stake_bytes: int | None = None
-    """Bytes that the problem is about; None if it is not about bytes."""
+    """The size of the problem, usually the reclaimable bytes; None if it has no
+    size."""
     basis: str = ""
     """What `at_stake_bytes` counts, and how it is known."""
     steps: Sequence[Step]
-    """What to do."""
+    """The remedy."""
     price: str
-    """What the steps cost, and when they take effect."""
+    """Sentences on the cost of the steps, and on when they take effect."""
     estimated: Sequence[str] = ()
     """The basis of each estimated value."""
     confidence: Confidence = Confidence.CERTAIN
@@ -123,11 +127,14 @@ class Finding:
     flags: Mapping[str, int] = field(default_factory=dict, hash=False)
     """The raft log flags that `steps` set, by name."""
     condition: str = ""
-    """What qualifies `at_stake_bytes`, such as `if all keys are deleted`."""
+    """A qualifier for `at_stake_bytes`, such as `if all keys are deleted`."""
 
     @property
     def title_confidence(self) -> Confidence:
-        """How sure the title is. A merely possible OOM kill is titled as a restart."""
+        """The confidence of the title alone.
+
+        A merely possible OOM kill is titled as a restart, which is certain.
+        """
         is_restart = (self.kind, self.confidence) == ("oom-kill", Confidence.POSSIBLE)
         return Confidence.CERTAIN if is_restart else self.confidence
 

@@ -1,4 +1,4 @@
-"""Add up the owners of a heap profile's stacks into the parts of the ledger."""
+"""Attribute the stacks of a heap profile to the parts of the ledger."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -28,10 +28,12 @@ _PARTS = {
     Owner.HOST_PROGRAM: Part.HOST_PROGRAM,
     Owner.OTHER: Part.UNEXPLAINED,
 }
-"""Owners whose part does not depend on other evidence. The default is `BUFFERS`."""
+"""The ledger part of each owner that needs no other evidence. `attribute` adds the
+owners that do, and any remaining owner counts as `BUFFERS`."""
 
 _ENCODED_RATIO = 4
-"""A call in progress also holds its decoded values; a finished one does not."""
+"""Encoded responses count as unread if they exceed this multiple of the decoded values.
+A call in progress still holds its decoded values, and a finished one does not."""
 
 PART_OF = {
     GoComponent.RAFT: Part.RAFT_LOG,
@@ -49,15 +51,15 @@ PART_OF = {
 
 @dataclass(slots=True)
 class Attribution:
-    """A heap profile by part."""
+    """A heap profile's bytes, summed by ledger part."""
 
     in_use: Counter[Part] = field(default_factory=Counter)
     allocated: Counter[Part] = field(default_factory=Counter)
-    """Since startup, including what was freed."""
+    """Bytes allocated since startup, including those that were freed."""
     largest: Counter[Part] = field(default_factory=Counter)
-    """The largest object since startup, such as the buffer of a response."""
+    """Size of the largest object since startup, such as the buffer of a response."""
     unread_count: int = 0
-    """The responses in `Part.UNREAD`."""
+    """The number of responses in `Part.UNREAD`."""
 
 
 def attribute(
@@ -71,7 +73,7 @@ def attribute(
 
     Args:
         has_backlog: whether watch events may be waiting for slow clients.
-        fan_out_bytes_max: more watch responses than this are a backlog all the same.
+        fan_out_bytes_max: watch responses above this size always count as a backlog.
         is_embedded: whether etcd shares its process with another program.
     """
     is_embedded &= profile.has_callers
@@ -114,7 +116,7 @@ def attribute(
 
 
 def _small_responses(stacks: Iterable[HeapStack]) -> tuple[int, int]:
-    """Count and add up the buffers that pagination would not make smaller."""
+    """Return the count and bytes of the responses that are too small to paginate."""
     small = [
         stack
         for stack in stacks

@@ -28,16 +28,16 @@ _INPUTS = {
     Part.WATCHERS: "watcher_count",
     Part.CONNECTIONS: "connection_count",
 }
-"""The count on which each measured or counted part rests."""
+"""The field of `Counts` from which each measured or counted part is derived."""
 _STACK_BYTES_MAX = 32 << 10
-"""The most stack that a connection or a call is given."""
+"""The most goroutine stack that is attributed to one connection or call."""
 _STREAM_STACKS = 2
-"""A watch stream's goroutines take about twice as much."""
+"""A watch stream takes about this many times the stack of a connection or call."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ledger:
-    """Where a member's memory is."""
+    """A member's memory, split into parts."""
 
     entries: Sequence[Entry] = ()
     """Largest first, at most one for each part. They add up to `resident_bytes`."""
@@ -46,9 +46,9 @@ class Ledger:
     peak_bytes: int | None = None
     """Highest RSS since startup."""
     is_peak_measured: bool = False
-    """False if the peak is derived from the largest size that Go's heap has had."""
+    """False if `peak_bytes` is estimated from the peak size of Go's heap."""
     limit_bytes: int | None = None
-    """The memory limit in force."""
+    """The member's current memory limit."""
     suspects: Sequence[Suspect] = ()
     """The parts that may hold the unexplained memory, the likeliest first."""
     spike: Spike | None = None
@@ -72,7 +72,7 @@ class Ledger:
         return next(found, Entry(part, 0, Method.ESTIMATED, ""))
 
     def suspected(self, part: Part) -> int:
-        """Return how much of the unexplained memory a part may hold."""
+        """Return how many of the unexplained bytes a part may hold."""
         return sum(each.size_bytes for each in self.suspects if each.part is part)
 
     def size(self, part: Part) -> int:
@@ -81,7 +81,7 @@ class Ledger:
 
 
 def ledger_of(evidence: Evidence | Facts) -> Ledger:
-    """Account for a member's memory."""
+    """Split a member's memory into the parts of a ledger."""
     facts = evidence if isinstance(evidence, Facts) else Facts(evidence)
     capture = facts.capture
     is_observed = capture.process or capture.go or facts.profiled
@@ -111,12 +111,12 @@ def ledger_of(evidence: Evidence | Facts) -> Ledger:
 
 
 def reconciled(facts: Facts, ledger: Ledger) -> Capture:
-    """Return the member's capture, with the ledger's raft log if that is estimated."""
+    """Return the member's capture, with the ledger's estimate of an unread raft log."""
     capture, log = facts.capture, ledger.entry(Part.RAFT_LOG)
     if facts.is_log_read or not facts.evidence.metrics or not facts.log_count:
         return capture
     if ledger.suspected(Part.RAFT_LOG):
-        return capture  # its size is open
+        return capture  # the ledger is unsure of the log's size too
     counts = replace(
         capture.counts,
         raft_entry_count=facts.log_count,
@@ -160,9 +160,10 @@ def _with_stacks(facts: Facts, entries: list[Entry]) -> list[Entry]:
 def _split_resident(
     facts: Facts, process: ProcessMemory, live: list[Entry], heap_bytes: int
 ) -> list[Entry]:
-    """Hand out RSS, the surest parts first.
+    """Split RSS into entries, starting with the most reliably known parts.
 
-    Go also counts pages that it never touched, so its figures can exceed what is left.
+    Go's statistics include pages that it never touched, so they can exceed the RSS that
+    remains. Each entry is therefore capped at that remainder.
     """
     entries: list[Entry] = []
 
@@ -170,7 +171,7 @@ def _split_resident(
         return process.resident_bytes - total(entries)
 
     def take(part: Part, size: int, method: Method, basis: str) -> None:
-        if size > left():  # a remainder of estimates
+        if size > left():  # a capped size depends on the earlier estimates
             size, method = left(), Method.ESTIMATED
         entries.append(Entry(part, max(0, size), method, basis))
 
@@ -179,7 +180,7 @@ def _split_resident(
     take(Part.RUNTIME, _runtime_bytes(facts, process), Method.ESTIMATED, "memory model")
     entries += fit(live, left())
     if go := facts.capture.go:
-        # This includes what was allocated since the last collection, and is still live.
+        # This "garbage" includes live objects that were allocated since the last GC.
         take(Part.GARBAGE, go.heap_in_use_bytes - heap_bytes, Method.ESTIMATED, _GO)
         freed, method = go.heap_idle_bytes - go.heap_released_bytes, Method.MEASURED
         if process.lazy_free_bytes is not None:
@@ -201,7 +202,8 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     """Return the resident pages of the executable, and the runtime's own tables."""
     baseline, go = facts.capture.baseline, facts.capture.go
     if facts.is_miniet and baseline is not None:
-        # A baseline from when tracing began includes what the parts held then.
+        # A baseline taken when tracing began includes what the components already held,
+        # so subtract that.
         traced = facts.capture.traced
         held = sum((traced.untraced_bytes or {}).values()) if traced else 0
         return baseline.resident_bytes - (baseline.mapped_bytes or 0) - held
@@ -212,7 +214,9 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     tables = sum(facts.total(f"go_memstats_{name}_sys_bytes") for name in names)
     heap = go.heap_in_use_bytes + go.heap_idle_bytes if go else 0
     modelled = round(fitted.RUNTIME_BYTES[1] + fitted.RUNTIME_SHARE * heap)
-    if go and not tables:  # the model gets only what the measurements leave
+    # Without these metrics, cap the modeled tables at the RSS that the measurements
+    # leave over.
+    if go and not tables:
         measured = heap - go.heap_released_bytes + (process.mapped_bytes or 0)
         tables = max(1, process.resident_bytes - program - measured)
     return program + min(tables or modelled, modelled)

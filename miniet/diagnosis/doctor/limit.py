@@ -1,10 +1,10 @@
 """The limit policy: memory limits for the observed workload and for the worst case.
 
-Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
-is below the observed peak or an OOM kill. The worst case adds a raft log full of the
-newest writes, and clients that list all keys. The advised limit also covers the
-advised steps, but extends no write rate into the future. Only the predicted limit after
-the fixes does that.
+Both limits cover a restart, a defragmentation and, in a cluster, a snapshot send.
+Neither is below the observed peak or the usage at an OOM kill. The worst case adds a
+raft log full of the newest writes, and clients that list all keys. The advised limit
+also covers the advised steps, but does not extrapolate the write rate. Only the
+predicted limit after the fixes does.
 """
 
 from collections.abc import Mapping, Sequence
@@ -68,12 +68,12 @@ from miniet.releases import CURRENT, release_of
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """A fact without which no limit is advised."""
+    """A missing fact that prevents the doctor from advising a memory limit."""
 
     text: str
     """The fact, and how to obtain it."""
     asks_for_source: bool = False
-    """Whether the text ends with a further source to pass."""
+    """Whether `text` ends by asking the user to pass another source."""
 
 
 _FREED_BY = {
@@ -121,7 +121,7 @@ _DAMAGED_VALUES = Unknown(
     "snapshot instead, if necessary from another member"
 )
 _OPEN_WALS = 2
-"""The file that etcd writes, and the one that it has preallocated."""
+"""WAL files that always exist: the one being written, and a preallocated one."""
 _PURGE_INTERVAL_S = 30
 """etcd deletes WAL files beyond --max-wals this often."""
 
@@ -133,29 +133,33 @@ class ReducedLimit:
     limit_bytes: int
     go_limit_bytes: int | None
     depends_on: Sequence[str]
-    """The kinds of these findings."""
+    """The kinds of the findings that the prediction assumes to be fixed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sizing:
-    """Calculates the limits for one moment of a member."""
+    """Calculates a member's memory limits from its state at one point in time."""
 
     case: Case
     findings: Sequence[Finding] = ()
     listing_clients: int = 1
     full_log_bytes: int = 0
-    """A raft log full of the writes that a time series has shown."""
+    """Size of a raft log that is full of the writes seen in a time series."""
     replication: Replication | None = None
-    """Replaces that of the moment, such as by the highest rate of a whole period."""
+    """Overrides the replication facts of `case`, such as with a period's highest
+    rate."""
     least_bytes: int = 0
-    """The lowest limit that agrees with the findings and their steps."""
+    """A lower bound on the limit, so that it agrees with the findings and their
+    steps."""
     is_past: bool = False
-    """Only the present backend can still be defragmented, or have its keys scanned."""
+    """Whether `case` is an earlier sample. Its backend can no longer be defragmented or
+    scanned, so the limit omits the worst-case batch."""
 
     def worst_case(self) -> list[MemoryLimit]:
-        """Return the limit without any fix; for files, one for each release that fits.
+        """Return the worst-case limit without any fix.
 
-        The list is empty if the member's contents, usage or release are unknown.
+        For files, there is one limit for each release that can open them. The list is
+        empty if the member's contents, usage or release are unknown.
         """
         case = self.case
         if not case.knows("backend_in_use_bytes"):
@@ -171,7 +175,7 @@ class Sizing:
     def for_release(
         self, release: str = "", variables: Mapping[str, str] | None = None
     ) -> MemoryLimit:
-        """Return the worst case under an etcd release, by default the member's own.
+        """Return the worst-case limit for a release, by default the member's own.
 
         Args:
             variables: Go's variables to change, such as GOGC.
@@ -191,7 +195,7 @@ class Sizing:
         return self._for_entries(mean_entry_bytes(self.case, held))
 
     def same_traffic(self) -> MemoryLimit:
-        """Return the worst case, but with the present mix of writes and probes."""
+        """Return the worst-case limit for the present mix of writes and probes."""
         facts, observed = self.case.facts, self._measurements()
         means = facts.mean_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
         each = max(
@@ -203,16 +207,18 @@ class Sizing:
         return self._limit(self._capture(facts.log_length), mixed, self.listing_clients)
 
     def without_forecast(self) -> MemoryLimit:
-        """Return the same, but let the raft log grow only as this process has shown.
+        """Return the limit for the load so far, without a raft log forecast.
 
-        The present entries may come from a burst, and say little about the next ones.
+        The log may grow only by as much as this process has already shown. The present
+        entries may come from a burst, so they are a poor guide to the next ones.
         """
         facts, held = self.case.facts, self.case.ledger.size(Part.RAFT_LOG)
         count, mean = facts.full_log_count, mean_entry_bytes(self.case, held)
         if facts.applied_count > count:
             missing = max(0, count - facts.log_count)
             held += facts.log_heap_bytes(facts.log_payload_bytes(missing), missing)
-        if facts.counts.raft_last_index > count:  # the limit assumes a full log
+        # The limit assumes a full log, so spread the held bytes over that many entries.
+        if facts.counts.raft_last_index > count:
             mean = min(mean, held // count)
         return self._for_entries(mean)
 
@@ -221,18 +227,22 @@ class Sizing:
         return self._limit(self._capture(self.case.facts.log_length), observed, 0)
 
     def after_remedies(self) -> ReducedLimit | None:
-        """Return `predicted` if there are fixes, and nothing that it has to omit."""
+        """Return the predicted limit after the fixes.
+
+        The result is None if nothing is fixed, or if the prediction would be
+        incomplete.
+        """
         case, fixed = self.case, self._fixed()
         limit = self.predicted(advised_retention_s(case, self.findings))
         hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
         if case.facts.has_large_reads and hides_ranges:
-            return None  # their peak is hidden in the heap that the fixes would free
+            return None  # the heap that the fixes would free hides the ranges' peak
         if not fixed or limit.lacks_write_rate:
             return None
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
     def later_bytes(self) -> int:
-        """Return the limit once the fixes apply to the writes so far; else 0."""
+        """Return the limit after the fixes, for the writes so far; 0 without fixes."""
         case, retention = self.case, advised_retention_s(self.case, self.findings)
         has_filled = retention and case.facts.uptime_s >= kept_s(case, retention)
         if not self._fixed():
@@ -240,7 +250,10 @@ class Sizing:
         return self.predicted(retention if has_filled else None).limit_bytes
 
     def predicted(self, retention: float | None) -> MemoryLimit:
-        """Return the worst case after the fixes; None keeps the present history."""
+        """Return the worst-case limit after the fixes.
+
+        `retention` is in seconds. With None, the history keeps its present size.
+        """
         case, facts, ledger = self.case, self.case.facts, self.case.ledger
         fixed = self._fixed()
         length = facts.log_length.with_flags(self._flags_of_findings())
@@ -257,7 +270,8 @@ class Sizing:
         freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
         spike, spike_bytes = ledger.spike, observed.spike_bytes
         if spike and spike.suspects and spike.suspects[0].part in fixed:
-            # Fixing a reader leaves whatever share of the spike the writers had.
+            # Fixing the spike's main cause still leaves the share that writes may have
+            # caused, unless the raft log is fixed too.
             spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
         each = burst_bytes(case, length.longest) // length.longest
         observed = replace(
@@ -327,7 +341,7 @@ class Sizing:
 
 
 def limit_text(limit_bytes: int, go_limit_bytes: int | None) -> str:
-    """Return a limit with the variable that it requires."""
+    """Format a memory limit, with the GOMEMLIMIT that it requires."""
     text = f"{limit_bytes // MIB} MiB"
     return (
         f"{text}, with GOMEMLIMIT={go_limit_bytes // MIB}MiB"
@@ -338,7 +352,7 @@ def limit_text(limit_bytes: int, go_limit_bytes: int | None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Advice:
-    """A member's limits, and its findings in agreement with them."""
+    """A member's memory limits, and its findings, adjusted to agree with them."""
 
     findings: Sequence[Finding]
     worst_case: Sequence[MemoryLimit] = ()
@@ -346,7 +360,7 @@ class Advice:
     after_remedies: ReducedLimit | None = None
     knows_recent_writes: bool = False
     withheld: Unknown | None = None
-    """Why there is no limit."""
+    """The missing fact that prevents advising a limit, if any."""
     startup_bytes: int | None = None
     with_fixes: MemoryLimit | None = None
     same_traffic: MemoryLimit | None = None
@@ -396,18 +410,23 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
-    # With new flags, the raft log never reaches the length of the worst case.
+    # With new flags, the raft log never reaches its worst-case length, so advise the
+    # limit for the observed workload.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
     advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
-    if case.evidence.wal is None:  # only it shows whether probes accompany the writes
+    # Only the WAL shows whether probes accompany the writes.
+    if case.evidence.wal is None:
         return advice
     same = max((each.same_traffic() for each in raised), key=_size)
     return replace(advice, same_traffic=same)
 
 
 def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
-    """Return whether a startup on the WAL of higher flags may have raised a limit."""
+    """Return whether `limit` may be inflated by the WAL from before a flag change.
+
+    The first startup with lower raft log flags still replays the old, longer WAL.
+    """
     facts, spike = case.facts, case.ledger.spike
     is_first_startup = facts.has_replayed_long_wal
     if not (case.is_running and facts.is_restarted):
@@ -416,7 +435,7 @@ def may_cover_old_wal(case: Case, limit: MemoryLimit) -> bool:
         return False
     full = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
     if facts.has_replayed_log and case.ledger.size(Part.RAFT_LOG) > full + NOISE_BYTES:
-        return True  # its entries are still in the heap
+        return True  # the replayed entries are still in the heap
     is_from_peak = limit.largest.situation is Situation.SPIKE or limit.terms[Term.PEAK]
     if spike is None or not is_from_peak:
         return False
@@ -435,7 +454,7 @@ def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
 
 
 def _unknown_fact(period: Period) -> Unknown | None:
-    """Name what even a limit for the present state would have to guess."""
+    """Return the missing fact that prevents even a limit for the present state."""
     case, facts = period.present, period.present.facts
     if facts.has_unmeasured_tmpfs:
         return MEMORY_VOLUME
@@ -454,11 +473,12 @@ def _unknown_fact(period: Period) -> Unknown | None:
 
 
 def _unread_log(case: Case) -> Unknown | None:
-    """Name what is missing to know the raft entries that a restart would load."""
+    """Return the missing fact if the raft entries that a restart loads are unknown."""
     facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
     most = known + case.ledger.suspected(Part.RAFT_LOG)
     if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
-        known = min(known, facts.written_bytes)  # the ledger assumes the rest
+        # The ledger only assumes that the remainder is raft log.
+        known = min(known, facts.written_bytes)
     if most - known > max(known, NOISE_BYTES):
         return _UNREAD_WAL
     if not facts.needs_wal:
@@ -467,16 +487,18 @@ def _unread_log(case: Case) -> Unknown | None:
 
 
 def _unknown_growth(case: Case) -> Unknown | None:
-    """Name what is missing to know the size of a full raft log."""
+    """Return the missing fact if the size of a full raft log is unknown."""
     return _unknown_flags(case) or uncounted_entries(case)
 
 
 def uncounted_entries(case: Case) -> Unknown | None:
-    """Name the entries' size if txns of many keys could use up the limit's reserve."""
+    """Return the missing fact if multi-key txns could use up the limit's margin."""
     facts = case.facts
     if facts.is_log_read:
         return None
-    # Other entries hide the number of writes, as keys hide the number of entries.
+    # The metrics bound the counts only loosely: other entries hide the number of
+    # writes, and multi-key txns hide the number of entries. Assume the fewest and
+    # largest.
     largest = facts.put_bytes // max(1, facts.write_count_min)
     excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
     if facts.may_overcount_entries:
@@ -494,9 +516,10 @@ def uncounted_entries(case: Case) -> Unknown | None:
 
 
 def _unknown_flags(case: Case) -> Unknown | None:
-    """Name the flags if they were not read, and a full raft log doubles the limit."""
+    """Return the missing fact if unknown raft log flags could double the limit."""
     facts, each = case.facts, entry_bytes(case)
-    # The heap shows the length of a log that writes have filled, but not of probes.
+    # Once writes have filled the raft log, the heap reveals its length. A log that is
+    # full of probes is too small for that.
     has_cycled = facts.write_count_max > facts.full_log_count
     is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
     if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
@@ -529,8 +552,8 @@ def _raising_first(
     """Make a higher limit the precondition of steps that may exceed the present one.
 
     Args:
-        needed: the peak of the steps; None if it is unknown.
-        advised: the limit that a finding already asks for.
+        needed: the peak bytes during the steps; None if unknown.
+        advised: the limit in bytes that a finding already advises.
     """
     present = case.ledger.limit_bytes
     if case.is_miniet or (not present and case.facts.own_cgroup):
@@ -551,7 +574,7 @@ def _raising_first(
 
 
 def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
-    """Return the sentence that takes the place of a limit."""
+    """Return the note that explains why no full memory limit is advised."""
     reason = unknown.text
     if any(step.demands_limit for finding in findings for step in finding.steps):
         return f"The limit in the steps is a minimum. The full one depends on {reason}."
@@ -559,7 +582,7 @@ def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
 
 
 def unmeasured_load(case: Case) -> Unknown | None:
-    """Name what a limit for the future load would have to guess, if anything."""
+    """Return the missing fact that prevents a limit for the future load, if any."""
     return (
         unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
     )
@@ -604,7 +627,10 @@ def _size(limit: MemoryLimit | ReducedLimit) -> int:
 
 
 def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
-    """Return the limit under which no recorded usage is close to an OOM kill."""
+    """Return the lowest limit that leaves a safe margin above all recorded usage.
+
+    It is 0 unless a finding reports an OOM kill or usage near the limit.
+    """
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         return 0
     ends = [kill.episode.at_peak for kill in period.kills]
@@ -614,7 +640,7 @@ def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
 
 
 def _after_remedies(period: Period, sizings: Sequence[Sizing]) -> ReducedLimit | None:
-    """Return the prediction if the fixes cover every peak and each kill's cause."""
+    """Return the limit after the fixes, if they cover each peak and OOM kill cause."""
     limits = [sizing.after_remedies() for sizing in sizings]
     if None in limits or (period.present.facts.was_oom_killed and not period.kills):
         return None
@@ -629,7 +655,7 @@ def _in_agreement(
     needed: MemoryLimit,
     sizings: Sequence[Sizing],
 ) -> list[Finding]:
-    """Advise a higher limit exactly if the present one is below what is needed."""
+    """Make the findings advise a higher limit if and only if `needed` exceeds it."""
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         too_low = limit_too_low(case, needed)
         if too_low and not _rests_on_forecast(case, findings, sizings):
@@ -647,7 +673,7 @@ def _in_agreement(
 def _rests_on_forecast(
     case: Case, findings: Sequence[Finding], sizings: Sequence[Sizing]
 ) -> bool:
-    """Return whether the limit suffices unless a raft log that is no finding grows."""
+    """Return whether the limit is too low only if an unreported raft log grows."""
     if any(finding.kind == "raft-log" for finding in findings):
         return False
     return not any(limit_too_low(case, each.without_forecast()) for each in sizings)
@@ -663,7 +689,8 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
         step = by_hand("Raise the memory limit; see the note on it.")
     elif needed.largest.situation is Situation.DEFRAGMENTATION:
         likely, most = case.facts.batch_range
-        least -= DEFRAGMENTED_COPIES * (most - likely)  # a worst case is no finding
+        # A finding must be based on the likely batch size, not on the worst case.
+        least -= DEFRAGMENTED_COPIES * (most - likely)
     if present is None or present >= least:
         return None
     return Finding(
@@ -680,7 +707,7 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
 
 
 def pinned_bytes(facts: Facts) -> int:
-    """Return the most that files on tmpfs, or locked pages, will take."""
+    """Return the most bytes that files on tmpfs, or locked pages, will take."""
     counts = facts.counts
     if not facts.tmpfs_bytes:
         return max(facts.locked_bytes, facts.lockable_bytes)

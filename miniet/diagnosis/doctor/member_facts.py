@@ -32,15 +32,17 @@ DEFAULT_HEAP_FACTOR = 2.0
 _ARENA_BYTES = 64 << 20
 """Old Go releases map heap in steps of this size, without touching it."""
 _OFF = 1 << 60
-"""With GOGC=off and no GOMEMLIMIT, the collector's goal is at least this."""
+"""With GOGC=off and no GOMEMLIMIT, Go's heap goal is at least this many bytes."""
 _GOAL_RATIO_MAX = 2.5
-"""With the default GOGC, the collector's goal is at most twice the heap."""
+"""A higher ratio of Go's heap goal to its heap implies a raised GOGC. With the default,
+the ratio is at most 2."""
 _EMPTY_GOAL_BYTES = 2 * HEAP_MIN_BYTES
-"""Below this, the goal follows Go's minimum heap and says nothing about GOGC."""
+"""Below this heap size, the goal follows Go's minimum heap and does not reveal GOGC."""
 COLLECTIONS = "go_gc_duration_seconds_count"
 _COLLECTED = "go_memstats_last_gc_time_seconds"
 _OWN_PROCESSES_MAX = 4
-"""A container may also have an init process, a wrapper script and a probe."""
+"""A cgroup with more processes counts as shared. Besides etcd, a container may have an
+init process, a wrapper script and a probe."""
 
 
 class MemberFacts(Traffic):
@@ -89,7 +91,7 @@ class MemberFacts(Traffic):
 
     @cached_property
     def catch_up_flag(self) -> str:
-        """The flag's name if the member is sure to accept it; otherwise empty."""
+        """The catch-up flag's name if the member surely accepts it; else empty."""
         if self.is_miniet:
             return CATCH_UP
         if not self.knows_release:
@@ -100,9 +102,10 @@ class MemberFacts(Traffic):
 
     @cached_property
     def has_peers(self) -> bool:
-        """False only if a source shows that this member is alone.
+        """Whether the member may have peers; False only if shown to be alone.
 
-        A time series may have dropped the peer metrics. A whole scrape has them.
+        Missing peer metrics prove that only in a complete scrape, because a time series
+        may have dropped them.
         """
         health, evidence = self.capture.health, self.evidence
         if self.peer_count or (health and health.members):
@@ -113,7 +116,7 @@ class MemberFacts(Traffic):
         return received > 0 or not self.knows("peer_received_bytes_total")
 
     def _typical_counts(self) -> Counts:
-        """Return the capture's counts, with typical values for those a scrape lacks."""
+        """Return the capture's counts, with typical values for the missing ones."""
         counts = self.capture.counts
         leased = min(counts.lease_count, counts.key_count)
         typical = {
@@ -129,7 +132,11 @@ class MemberFacts(Traffic):
 
     @cached_property
     def gogc(self) -> int | None:
-        """GOGC; None if it is off. If unknown, the least that Go's statistics allow."""
+        """GOGC, or None if it is off.
+
+        If no source states it, this is the lowest value that fits Go's memory
+        statistics.
+        """
         go, stated = self.capture.go, self.setting("GOGC")
         if stated or go is None:
             return 0 if go_integer(stated) == 0 else parse_gogc(stated)
@@ -140,7 +147,8 @@ class MemberFacts(Traffic):
         heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, _EMPTY_GOAL_BYTES)
         ratio = go.next_gc_bytes / heap
         if collections:
-            # The live heap was at most the peak, less what a mean collection freed.
+            # The live heap was at most the peak minus what an average GC freed, which
+            # gives a second lower bound on the ratio.
             freed = self.total("go_memstats_alloc_bytes_total") - go.heap_alloc_bytes
             live = max(peak - freed / collections, _EMPTY_GOAL_BYTES)
             ratio = max(ratio, peak / live)
@@ -154,13 +162,13 @@ class MemberFacts(Traffic):
 
     @property
     def heap_factor(self) -> float:
-        """How far Go lets the heap grow between collections, per live byte."""
+        """The multiple of its live size that the heap reaches between two GCs."""
         gogc = 100 if self.gogc is None else self.gogc
         return 1.0 if self.is_miniet else 1 + gogc / 100
 
     @property
     def cost_factor(self) -> float:
-        """RSS per live byte that is a part's own fault, and not that of GOGC."""
+        """RSS to attribute to a part per live byte, excluding a raised GOGC."""
         return min(self.heap_factor, DEFAULT_HEAP_FACTOR)
 
     def with_garbage(self, live_bytes: float, heap_factor: float) -> float:
@@ -170,10 +178,10 @@ class MemberFacts(Traffic):
 
     @cached_property
     def live_heap_bytes(self) -> int:
-        """The live heap at the last collection, from the goal of the next; 0: unknown.
+        """The live heap at the last GC, inferred from Go's heap goal; 0 if unknown.
 
-        Near GOMEMLIMIT the goal follows the limit instead, and little heap is garbage,
-        unless a high GOGC is what fills the limit.
+        Near GOMEMLIMIT, the goal follows that limit instead. The whole allocated heap
+        then counts as live, unless a high GOGC may have filled it with garbage.
         """
         go, limit = self.capture.go, self.go_limit_bytes
         if go is None or self.gogc is None:
@@ -196,16 +204,19 @@ class MemberFacts(Traffic):
 
     @property
     def least_limit_bytes(self) -> int:
-        """What every limit includes. An unknown of this size could double a limit."""
+        """A floor for any limit. An unknown of this size could double the limit."""
         return self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
 
     def is_after_collection(self, time_s: float | None) -> bool:
-        """Return whether something that ended then outlasted the last collection."""
+        """Return whether `time_s` is at or after Go's last garbage collection."""
         collected_s = self.sample.get(_COLLECTED)
         return bool(time_s and collected_s and time_s + 1 >= collected_s)
 
     def may_be_recent(self, count: int) -> bool:
-        """Return whether one of `count` undated events may be in the heap."""
+        """Return whether one of `count` undated events may still affect the heap.
+
+        This is assumed if the events occurred at least once per `RECENT_S` on average.
+        """
         return 0 < self.uptime_s <= RECENT_S * count
 
     def logged_times(self, kind: str) -> list[float]:
@@ -226,7 +237,10 @@ class MemberFacts(Traffic):
 
     @cached_property
     def uptime_s(self) -> float:
-        """Time since startup; 0 if unknown. Go's last collection dates a scrape."""
+        """Time since startup; 0 if unknown.
+
+        The time of Go's last collection serves as the time of the scrape.
+        """
         started = self.sample.get(STARTED)
         now_s = self.sample.get(_COLLECTED) or self.sample.time_s
         return max(0.0, now_s - started) if started and now_s else 0.0
@@ -257,7 +271,7 @@ class MemberFacts(Traffic):
 
     @property
     def tmpfs_bytes(self) -> int:
-        """The member's files on a file system in memory."""
+        """Size of the member's files on an in-memory file system."""
         process = self.evidence.process
         return (process and process.tmpfs_bytes) or 0
 
@@ -270,20 +284,20 @@ class MemberFacts(Traffic):
 
     @property
     def has_unlimited_wal_on_tmpfs(self) -> bool:
-        """Whether the WAL is in memory, and etcd never deletes a file of it."""
+        """Whether the WAL is on tmpfs, and etcd never deletes old WAL files."""
         has_wal = self.tmpfs_bytes - self.counts.backend_size_bytes > SEGMENT_BYTES // 2
         return has_wal and go_integer(self.setting("max-wals")) == 0
 
     @property
     def lockable_bytes(self) -> int:
-        """The part of the database that --memory-mlock locks at startup."""
+        """The bytes of the database that --memory-mlock locks at startup."""
         names = ("memory-mlock", "experimental-memory-mlock")
         is_set = any(self.setting(name) in ("true", "1") for name in names)
         return is_set * self.counts.backend_size_bytes
 
     @property
     def locked_bytes(self) -> int:
-        """Pages of the database that are locked now, and are therefore part of RSS."""
+        """The bytes of the database that are locked now, and so are part of RSS."""
         process, memory = self.evidence.process, self.capture.process
         if process and process.locked_bytes is not None:
             return process.locked_bytes

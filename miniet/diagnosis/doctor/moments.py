@@ -23,7 +23,7 @@ _HEAP = [f"go_memstats_heap_{name}_bytes" for name in ("inuse", "idle", "release
 
 @dataclass(frozen=True, kw_only=True)
 class _Explained(Case):
-    """A moment during a rise: what grew without a count belongs to the cause."""
+    """A `Case` during a rise, which attributes all unmeasured growth to `part`."""
 
     part: Part
     before: Ledger
@@ -65,14 +65,15 @@ def explained(case: Case, part: Part, before: Ledger) -> Case:
 
 
 class Run:
-    """The samples from one startup to the next."""
+    """A member's metric samples from one startup to the next."""
 
     def __init__(self, present: Case, samples: Sequence[MetricSample]) -> None:
         self.samples = samples
         self.times = [time_of(sample) for sample in samples]
         self.resident = [int(sample.series[RESIDENT]) for sample in samples]
         self.used = [_used_bytes(sample) for sample in samples]
-        """RSS without the page cache, which cannot cause an OOM kill."""
+        """Each sample's RSS in bytes, without the page cache, which cannot cause an OOM
+        kill."""
         self.started_s = samples[0].series.get(STARTED, self.times[0])
         details = (present.evidence.history or History()).details
         self.details = [
@@ -83,7 +84,7 @@ class Run:
     def case(
         self, index: int, log: LogDigest | None = None, *, profile: bool = False
     ) -> Case:
-        """Return a sample with what else is known of its time, but nothing later."""
+        """Return sample `index` as a `Case`, with the evidence up to its time."""
         present, sample, now_s = self._present, self.samples[index], self.times[index]
         whole = present.evidence
         detail = next((d for d in reversed(self.details) if d.time_s <= now_s), None)
@@ -115,7 +116,7 @@ class Run:
         )
 
     def log_between(self, start_s: float, end_s: float) -> LogDigest | None:
-        """Return the part of the member's log that may concern a period."""
+        """Return the part of the member's log that may overlap a time range."""
         log = self._present.evidence.log
         return log and LogDigest(
             requests=[
@@ -133,7 +134,8 @@ def runs_of(present: Case) -> list[Run]:
     samples = [
         s for s in evidence.metrics if s.time_s and s.series.get(RESIDENT, 0) > 0
     ]
-    # One reading of a server has two scrapes, for rates.
+    # A single reading of a server already has two scrapes, to compute rates, so two
+    # samples are not yet a time series.
     if len(samples) < (2 if evidence.history else 3):
         return []
     pairs = enumerate(pairwise(samples), 1)

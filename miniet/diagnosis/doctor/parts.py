@@ -19,7 +19,7 @@ class Part(StrEnum):
     """Streams and calls that stay open, other than watches."""
     RANGES = "ranges"
     UNREAD = "unread-responses"
-    """Encoded responses that wait for their client."""
+    """Encoded responses that their client has not read."""
     DELETES = "deletes"
     FAN_OUT = "watch-fan-out"
     """Events on their way to watchers that are not slow."""
@@ -76,10 +76,10 @@ _NOT_LIVE = {
 
 
 class Method(StrEnum):
-    """How a size is known, the most reliable first."""
+    """How a size was determined, the most reliable method first."""
 
     MEASURED = "measured"
-    """Read, and current: from the kernel, Go's statistics or the member's files."""
+    """A current value from the kernel, Go's statistics or the member's files."""
     COUNTED = "counted"
     """An exact count of objects of a known, fixed size."""
     SAMPLED = "sampled"
@@ -110,11 +110,11 @@ class Suspect:
 
     part: Part
     size_bytes: int
-    """The most that the evidence allows it to explain."""
+    """The most bytes that the part can explain, given the evidence."""
 
 
 def rough_part(part_bytes: int, *whole_bytes: int) -> str:
-    """Return an estimate, with more digits if rounding would take it past a whole."""
+    """Format an estimate, with more digits if rounding would exceed `whole_bytes`."""
     rough = rough_size(part_bytes)
     is_past = any(part_bytes <= whole < parse_size(rough) for whole in whole_bytes)
     return size(part_bytes) if is_past else rough

@@ -16,28 +16,29 @@ from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.predict import calibration as fitted
 
 _SLACK = 1.2
-"""How far a busy heap exceeds the collector's goal, through fragmentation."""
+"""The factor by which fragmentation lets a busy heap exceed Go's heap goal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spike:
-    """Heap beyond what the member's lasting contents need."""
+    """The past peak of Go's heap, beyond what the member's long-lived data needs."""
 
     size_bytes: int
     suspects: Sequence[Suspect]
     """Possible causes, the likeliest first."""
     write_bytes_max: int = 0
-    """The most that a burst of writes can have contributed."""
+    """The most bytes of the spike that a burst of writes can explain."""
 
 
 def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     """Return the spike, or None if the heap never outgrew its contents."""
     if not facts.live_heap_bytes and (facts.gogc is None or facts.gogc > 100):
-        return None  # garbage alone fills the heap
+        return None  # a high GOGC fills the heap with garbage even without a spike
     lasting = total(entry for entry in heap.entries if entry.part not in OPERATIONS)
     if heap.suspects and heap.suspects[0].part in OPERATIONS:
         lasting -= heap.suspects[0].size_bytes
-    if facts.raft_snapshots and facts.log_count:  # the log has been full before
+    # The raft log has been full before, so count it at its full size.
+    if facts.raft_snapshots and facts.log_count:
         log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
     peak, needed = facts.heap_peak_bytes, facts.heap_factor * lasting
@@ -50,7 +51,8 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
     replayed = facts.heap_factor * _dropped_at_startup_bytes(facts)
-    # A startup's decoded records are live until they are indexed, so Go's goal rises.
+    # At startup, decoded records stay live until they are indexed, which raises Go's
+    # heap goal.
     startup = facts.heap_factor * (lasting + facts.batch_bytes) - needed
     suspects = [
         Suspect(part, min(size, round(most)))
@@ -84,11 +86,13 @@ def _upper_bounds(
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
     usual = max(min(writes, burst), *routine.values())
-    # Paginated lists add up to many bytes too, so a total decides only if the spike is
-    # too large for routine work or for a full raft log of ordinary values.
+    # Paginated lists also add up to many bytes. So rank an operation first on its total
+    # alone only if the spike is too large for routine work, or for a full raft log of
+    # ordinary values.
     for part, activity in list(seen.items()):
         is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
-        # Clients list after every startup, so those two always occur together.
+        # Clients list after every startup, so ranges must also be weighed against the
+        # startup's own spike.
         other = max(usual, startup) if part is Part.RANGES else usual
         is_routine = other >= SUSPECT_SHARE * size
         if is_measured or (activity.is_shown and not is_routine):

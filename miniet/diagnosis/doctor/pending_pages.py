@@ -8,11 +8,12 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.memory.predict.planned_member import pair_bytes
 
 _FREE_SHARE_MAX = 0.02
-"""While freed pages are pending, writes use up all others."""
+"""A larger share of free pages rules out pending pages: while a backup keeps freed
+pages from reuse, writes use up all other free pages."""
 
 
 def pending_bytes(facts: Facts) -> int:
-    """Estimate the pages in use that no revision needs; 0 without an open backup."""
+    """Estimate the bytes in use that no revision needs; 0 without an open backup."""
     counts, keys = facts.counts, facts.evidence.keys
     in_use, revisions = counts.backend_in_use_bytes, counts.index_revision_count
     if not facts.open_backup_count or not revisions:
@@ -24,5 +25,5 @@ def pending_bytes(facts: Facts) -> int:
     elif counts.put_total >= revisions:
         mean = facts.mean_put_bytes
     else:
-        return 0  # most revisions are older than the counters
+        return 0  # most revisions predate the put counters, so their size is unknown
     return max(0, round(in_use - revisions * pair_bytes(mean)))

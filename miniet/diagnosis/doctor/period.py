@@ -32,9 +32,10 @@ from miniet.diagnosis.evidence.model import History
 
 POINTS = 400
 _RUNS_MAX = 20
-"""Of a crash loop, only the first and the latest processes are examined."""
+"""In a crash loop, only the first process and this many of the latest are examined."""
 _FULL_SHARE = 0.99
-"""etcd rejects the write that would exceed the quota, so the file may stay below it."""
+"""A database at this share of its quota counts as full. etcd rejects the write that
+would exceed the quota, so the file may never reach it."""
 _WRITTEN = (Part.RAFT_LOG, Part.INDEX, Part.LEASES)
 """Parts that cannot grow while the database is full."""
 _SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
@@ -58,7 +59,10 @@ _NEEDED = {
 
 
 class Period:
-    """The runs, rises and OOM kills up to the `present`; a single moment has none."""
+    """A member's runs, memory rises and OOM kills up to the `present` case.
+
+    All three lists are empty if the evidence is not a time series.
+    """
 
     def __init__(self, present: Case) -> None:
         self.runs = runs = runs_of(present)
@@ -83,13 +87,13 @@ class Period:
 
     @property
     def down_s(self) -> float | None:
-        """When the member failed to respond, if no sample is newer."""
+        """The time when the member failed to respond; None if a sample is newer."""
         down_s = self.history.down_s
         return down_s if down_s and self.runs and down_s > self._end_s else None
 
     @property
     def peaks(self) -> list[Case]:
-        """The moments that a memory limit must cover."""
+        """The cases that a memory limit must cover: the present and each peak."""
         cases = [self.present, *(episode.at_peak for episode in self.episodes)]
         if run := max(self.runs, key=lambda run: max(run.resident), default=None):
             cases.append(self._case(run, run.resident.index(max(run.resident))))
@@ -97,7 +101,7 @@ class Period:
 
     @cached_property
     def has_healthy_log(self) -> bool:
-        """Whether the raft log was seen to cycle, and is of normal size when full."""
+        """Whether the raft log was truncated repeatedly, and has a normal full size."""
         facts = self.present.facts
         if not self.runs or facts.release.memory_snapshot_count:
             return False
@@ -108,7 +112,7 @@ class Period:
 
     @cached_property
     def growing(self) -> Episode | None:
-        """The growth of memory that continues at the present."""
+        """The episode of memory growth that is still going on, if any."""
         for episode in self.episodes:
             is_current = episode.run is self.runs[-1] and not self.down_s
             is_growth = episode.shape is Shape.GROWTH and not episode.is_healthy
@@ -118,7 +122,7 @@ class Period:
 
     @cached_property
     def is_database_full(self) -> bool:
-        """Whether etcd rejects writes at the present."""
+        """Whether etcd currently rejects writes because of its quota."""
         health, facts = self.present.capture.health, self.present.facts
         if health and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
             return True
@@ -133,7 +137,7 @@ class Period:
 
     @cached_property
     def memory_forecast(self) -> Forecast | None:
-        """When memory that cannot be reclaimed reaches the limit."""
+        """The forecast of when unreclaimable memory reaches the limit."""
         if self.growing is None:
             return None
         ledger, cause = self.present.ledger, self.growing.cause
@@ -149,7 +153,7 @@ class Period:
 
     @cached_property
     def database_forecast(self) -> Forecast | None:
-        """When the database file reaches the quota; None once it has."""
+        """The forecast of when the database reaches its quota; None once it has."""
         if self.is_database_full:
             return None
         sizes = {
@@ -173,7 +177,7 @@ class Period:
         return self._end_s - self.runs[0].times[0]
 
     def notes(self) -> Iterator[str]:
-        """Yield what the samples cannot show."""
+        """Yield notes on missing metrics, replaced members and unexplained restarts."""
         if not self.runs or self.present.is_miniet:
             return
         metric = self.present.evidence.metric
@@ -201,7 +205,7 @@ class Period:
             )
 
     def timeline(self) -> Timeline:
-        """Compute the ledger at each step."""
+        """Return the ledgers, events and forecasts of the period."""
         present = self.present
         database = present.capture.counts.backend_size_bytes or None
         if not self.runs:
@@ -231,7 +235,7 @@ class Period:
         return self._explained(run.case(index, profile=True), run, index)
 
     def _explained(self, case: Case, run: Run, index: int) -> Case:
-        """Apply the cause of the latest rise that has not receded by then."""
+        """Attribute a sample's growth to the latest rise that has not receded."""
         begun = (e for e in self.episodes if e.run is run and e.start < index)
         for episode in sorted(begun, key=lambda episode: -episode.start):
             half = run.used[episode.start] + episode.rise_bytes / 2
@@ -241,11 +245,13 @@ class Period:
                     continue
                 return explained(case, episode.cause.part, episode.before.ledger)
             if not episode.cause and episode.shape is Shape.GROWTH:
-                # The traffic has ruled out what a single scrape would suspect.
+                # The traffic during this growth ruled out the parts that a single
+                # scrape would suspect, so leave it unexplained.
                 return explained(case, Part.UNEXPLAINED, episode.before.ledger)
         if not self.has_healthy_log:
             return case
-        # No metric shows how far the raft log is into its cycle.
+        # No metric shows how full the raft log is between truncations, so attribute
+        # unexplained memory to it, up to about its full size.
         ledger = case.ledger
         most = ledger.size(Part.RAFT_LOG) + ledger.size(Part.UNEXPLAINED)
         if most > _full_log_bytes(case) + RISE_BYTES_MIN:
@@ -309,7 +315,10 @@ class Period:
 
 
 def _with_pod_status(kill: Kill, present: Case) -> Kill:
-    """Apply the reason of the last termination, whose time is not known."""
+    """Mark a kill as likely if the pod's last termination was an OOM kill.
+
+    The time of that termination is unknown, so it cannot make the kill certain.
+    """
     is_recorded = present.evidence.configuration.was_oom_killed
     if not is_recorded or kill.confidence is Confidence.CERTAIN:
         return kill
@@ -323,7 +332,10 @@ def _full_log_bytes(case: Case) -> int:
 
 
 def _restart_s(run: Run, following: Run) -> float:
-    """Return the start time, within what the samples allow: clocks differ."""
+    """Return the start time of `following`, clamped to the gap between the runs.
+
+    The member's clock may differ from the clock that dated the samples.
+    """
     return min(max(following.started_s, run.times[-1]), following.times[0])
 
 
@@ -332,7 +344,10 @@ def _database_bytes(sample: MetricSample) -> int | None:
 
 
 def _changes(samples: Sequence[MetricSample]) -> Iterator[Event]:
-    """Yield at most one event of a kind for each step."""
+    """Yield compactions, defragmentations and raft snapshots between the samples.
+
+    Each pair of adjacent samples yields at most one event of each kind.
+    """
     for old, new in pairwise(samples):
         for name, kind in _COUNTED_EVENTS.items():
             if name in old.series and new.series.get(name, -1) > max(

@@ -1,6 +1,6 @@
 """`RaftFacts`: what the evidence shows of a member's raft log and WAL.
 
-Three things are counted, and none stands in for another:
+Three things are counted, and they are not interchangeable:
 
     entry  One request in the raft log. A health probe, a lease grant, a login, a
            compaction and a failed txn are entries too. etcd truncates the log by
@@ -45,10 +45,12 @@ from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, MAX_TXN_OPS
 _TXNS_OF_SEVERAL_OPERATIONS = ("etcd_mvcc_txn_total", "etcd_debugging_mvcc_txn_total")
 _RANGE_TOTAL = ("etcd_mvcc_range_total", "etcd_debugging_mvcc_range_total")
 _V2_SNAPSHOT_COPIES = 12_000
-"""Heap for a raft snapshot, in multiples of one v2 write. The v2 store keeps 1,000
-events, each with its new and previous value, and a snapshot copies them six times."""
+"""Heap that a raft snapshot needs, in multiples of the size of one v2 write. The v2
+store keeps 1,000 events, each with its new and previous value, and a snapshot copies
+them six times."""
 _PROFILE_ERROR = 2
-"""How far a heap profile, which is a sample, can underrate a raft log of a few MiB."""
+"""The factor by which a sampled heap profile can underestimate a raft log of a few
+MiB."""
 
 
 class RaftFacts(MemberFacts):
@@ -58,7 +60,7 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def raft_snapshots(self) -> int:
-        """Raft snapshots written."""
+        """The number of raft snapshots written since startup."""
         return self.total("etcd_debugging_snap_save_total_duration_seconds_count")
 
     @cached_property
@@ -68,7 +70,8 @@ class RaftFacts(MemberFacts):
             return count
         default, written = self.release.snapshot_count, self.raft_snapshots
         if written > self.applied_count // default + self.is_restarted:
-            return max(1, round(self.applied_count / (written + 0.5)))  # mid-interval
+            # Assume that half of the next interval has passed.
+            return max(1, round(self.applied_count / (written + 0.5)))
         return default
 
     @cached_property
@@ -79,7 +82,8 @@ class RaftFacts(MemberFacts):
     @property
     def knows_snapshot_count(self) -> bool:
         """Whether `snapshot_count` was read, or agrees with the snapshots written."""
-        # One snapshot fits up to two intervals, and batches lengthen each of them.
+        # Allow three intervals per snapshot: a single snapshot can mean almost two
+        # intervals of entries, and batching lengthens each interval.
         most = 3 * self.raft_snapshots * self.snapshot_count
         return bool(self.setting("snapshot-count")) or self.applied_count < most
 
@@ -116,7 +120,7 @@ class RaftFacts(MemberFacts):
 
     @property
     def applied_count_min(self) -> int:
-        """The fewest raft entries that can hold the writes since startup."""
+        """A lower bound on the raft entries applied since startup."""
         if self.knows_applied_count:
             return self.applied_count
         keys = self._txn_keys_max
@@ -142,15 +146,16 @@ class RaftFacts(MemberFacts):
 
     @property
     def has_new_log_flags(self) -> bool:
-        """Whether the raft log has not cycled since a restart with lowered flags."""
+        """Whether replayed entries may remain after a restart with lowered flags."""
         return self.is_running and self.has_replayed_log and self.has_low_log_flags
 
     @cached_property
     def request_bytes_max(self) -> int:
         """The largest request that the member accepts, which bounds a raft entry.
 
-        The default is an assumption, so larger writes that were measured outrank it.
-        With 0 etcd rejects every write, so its data was written under another limit.
+        If the flag is unknown, this is the default or a larger measured write. A flag
+        of 0 counts as unknown: etcd then rejects every write, so its data was written
+        under another limit.
         """
         if stated := go_integer(self.setting("max-request-bytes")):
             return stated
@@ -160,7 +165,7 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def replication(self) -> Replication:
-        """What the member's followers need of its raft log."""
+        """The facts that determine how many entries the followers need to catch up."""
         return Replication(
             has_peers=self.has_peers,
             database_bytes=self.counts.backend_size_bytes,
@@ -189,9 +194,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def wal_replay_bytes(self) -> int:
-        """The most that a restart reads; 0 if the raft log is a good guide to that.
+        """The most WAL bytes that a restart replays; 0 if the raft log is a good guide.
 
-        From 3.6 on, etcd truncates the log between the snapshots on disk.
+        From 3.6 on, etcd also truncates the raft log between snapshots on disk, so the
+        WAL can be much longer than the log.
         """
         if not (self.release.memory_snapshot_count and self.is_running):
             return 0
@@ -204,19 +210,22 @@ class RaftFacts(MemberFacts):
 
     @property
     def _wal_count(self) -> int:
-        """The most entries since the last snapshot on disk."""
+        """An upper bound on the entries since the last snapshot on disk."""
         last = self.counts.raft_last_index
         return min(last, self.snapshot_count) if self.knows_snapshot_count else last
 
     @property
     def _earlier_wal_bytes(self) -> int:
-        """The most WAL data from before startup; the heap's peak included all of it."""
+        """An upper bound on the WAL bytes from before startup.
+
+        Startup loaded all of them, so they cannot exceed the heap's peak.
+        """
         count = 0 if self.raft_snapshots else self._wal_count - self.applied_count
         return min(max(0, count) * self.request_bytes_max, self.heap_peak_bytes)
 
     @property
     def needs_wal(self) -> bool:
-        """Whether entries that only the unread WAL has could double the limit."""
+        """Whether the WAL was not read, and its entries could double the limit."""
         count = min(self._wal_count, self.snapshot_count)
         known = 2 * self.log_payload_bytes(count)
         if self._earlier_wal_bytes > NOISE_BYTES:
@@ -228,7 +237,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def recent_count(self) -> int:
-        """How many entries show the present load, which a restart may have changed."""
+        """How many of the newest entries represent the present load.
+
+        A restart may have changed the load, so the entries since startup are preferred.
+        """
         if max(self.write_count_max, self.load_count) < CHUNK_ENTRIES:
             return RECENT_ENTRIES
         return min(RECENT_ENTRIES, max(CHUNK_ENTRIES, self.load_count))
@@ -241,18 +253,21 @@ class RaftFacts(MemberFacts):
 
     @property
     def sustained_entry_bytes(self) -> int:
-        """The same for the present load, apart from a few large entries."""
+        """Mean entry size under the present load, ignoring a few large entries."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
         return self._of_present_load(means) if means else 0
 
     @property
     def has_burst_ended(self) -> bool:
-        """Whether the WAL shows that much smaller writes have followed that load."""
+        """Whether the newest WAL entries are much smaller than the recent mean."""
         means = self.evidence.wal.sustained_entry_bytes if self.evidence.wal else ()
         return bool(means) and means[0] < CONTINUING_SHARE * self.sustained_entry_bytes
 
     def _of_present_load(self, means: Sequence[int]) -> int:
-        """Choose among the means of the newest 100, 200, ... 500 entries."""
+        """Return the mean that covers `recent_count` entries.
+
+        `means` are the mean sizes of the newest 100, 200, ... 500 entries.
+        """
         return means[: self.recent_count // CHUNK_ENTRIES][-1]
 
     def tail_entry_bytes(self, least: int = RECENT_ENTRIES) -> Iterator[int]:
@@ -272,7 +287,7 @@ class RaftFacts(MemberFacts):
         return go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
 
     def _requests(self, method: str) -> int:
-        """Return the entries of a method; before 3.5, its calls to this member."""
+        """Count a method's applied entries or, before 3.5, its calls to this member."""
         return self.applies(method) if self.request_count else self.calls(method)
 
     @property
@@ -280,34 +295,38 @@ class RaftFacts(MemberFacts):
         return self.request_count > 0 or not self.has_peers
 
     def _rejected(self, method: str) -> int:
-        """Return how many of those requests ended with an error."""
+        """Return how many requests of a gRPC method ended with an error."""
         if self.request_count:
             return self.applies(method, success="false")
         handled = "grpc_server_handled_total"
-        if not self.sample.by_label(handled, "grpc_code"):  # as in a time series
+        # No status codes, as in a time series.
+        if not self.sample.by_label(handled, "grpc_code"):
             return 0
         succeeded = self.total(handled, grpc_method=method, grpc_code="OK")
         return self.total(handled, grpc_method=method) - succeeded
 
     @cached_property
     def _attempt_count(self) -> int:
-        """Accepted puts and txns that the member counted, failed txns included."""
+        """The puts and txns that ended without an error, even if a compare failed."""
         return sum(self._requests(m) - self._rejected(m) for m in ("Put", "Txn"))
 
     @property
     def _attempt_count_max(self) -> int:
-        """The same with those that other members may have received."""
+        """An upper bound on `_attempt_count` that includes other members' requests."""
         count = self._attempt_count if self._sees_all_requests else 0
         return min(count or self.applied_count, self.applied_count)
 
     def _within_revisions(self, write_count: int) -> int:
-        """Cap a count at the store's revisions, of which each write creates one."""
+        """Cap `write_count` at the store's revisions, since each write creates one."""
         revision = self.counts.current_revision
         return min(write_count, revision - 1) if revision else write_count
 
     @cached_property
     def write_count_max(self) -> int:
-        """The most writes since startup. Exact if each put one key, or none failed."""
+        """An upper bound on the writes since startup.
+
+        It is exact if each write put one key, or if no txn failed.
+        """
         most = min(self.counts.put_total, self._attempt_count_max)
         if self.new_revision_count is not None:
             most = min(most, self.new_revision_count)
@@ -315,20 +334,22 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def write_count_min(self) -> int:
-        """The fewest: failed txns beside large ones look like txns of one key.
+        """A lower bound on the writes since startup.
 
-        It can be too high after a restart, if failed txns have several reads, and
-        without the WAL, if as many leases were revoked as txns put several keys.
+        The exact count is unknown, because a mix of failed txns and multi-key txns
+        looks like single-key txns in the metrics. The bound can be too high in two
+        cases: after a restart, if failed txns have several reads; and without the WAL,
+        if as many leases were revoked as txns put several keys.
         """
         count = max(self._writes_by_keys, self._writes_by_revisions)
         v2_count = self.v2_write_count
-        if self.is_restarted:  # the metric also counts replayed writes
+        if self.is_restarted:  # the v2 metric also counts writes replayed at startup
             v2_count -= min(v2_count, self.snapshot_count)
         return min(self.write_count_max, count + v2_count)
 
     @property
     def load_count(self) -> int:
-        """`write_count_min`, or the WAL's large entries since startup if more."""
+        """The larger of `write_count_min` and the WAL's large entries since startup."""
         ages = self._wal_writes.large_ages[1:] if self._wal_writes else ()
         large = CHUNK_ENTRIES * sum(age < self.applied_count for age in ages)
         return max(self.write_count_min, self.is_running * large)
@@ -347,7 +368,7 @@ class RaftFacts(MemberFacts):
 
     @property
     def _writes_by_keys(self) -> int:
-        """The fewest writes that can have put all keys.
+        """A lower bound on the writes, inferred from the number of keys put.
 
         A *batch* is a txn that puts several keys. etcd counts batches together with
         other txns of several operations, so their number gives only a likely bound.
@@ -363,7 +384,9 @@ class RaftFacts(MemberFacts):
         certain = max(
             ceil(keys / keys_max),
             keys - (keys_max - 1) * self.total(*_TXNS_OF_SEVERAL_OPERATIONS),
-            # A failed txn has several operations only if it has two reads.
+            # A failed txn counts as having several operations only if it ran at least
+            # two reads, so at most half as many failed txns as reads are in
+            # `_batch_count`.
             min(self._batch_count - self._txn_read_count // 2, keys // 2),
         )
         return puts + max(likely, certain)
@@ -393,13 +416,13 @@ class RaftFacts(MemberFacts):
 
     @property
     def _batch_count_max(self) -> int:
-        """The txns that may have put several keys."""
+        """An upper bound on the txns that put several keys."""
         every, wal = self.total(*_TXNS_OF_SEVERAL_OPERATIONS), self.evidence.wal
         if self.counts.put_total > self.write_count_max:
             return every
         if wal is None:
             return every if self._long_txn_count else 0
-        if len(wal.batches) >= TOP_COUNT:  # the list is incomplete
+        if len(wal.batches) >= TOP_COUNT:  # the list holds only the top `TOP_COUNT`
             return every
         logged = self._since_startup(sum(share.count for share in wal.batches))
         return min(every, max(logged, self._batch_count))
@@ -441,21 +464,22 @@ class RaftFacts(MemberFacts):
         return self._bytes_of(self.write_count_max)
 
     def _bytes_of(self, count: int) -> int:
-        """Return the size of `count` entries, if no other entry has a value."""
+        """Return the size of `count` entries, if all others are as small as probes."""
         others = PROBE_BYTES_MAX * max(0, self.applied_count - count)
         return min(max(0, self.written_bytes - others), count * self.request_bytes_max)
 
     @property
     def knows_mean_write(self) -> bool:
-        """Whether the writes since startup are enough to predict later ones."""
+        """Whether there were enough writes since startup to predict later sizes."""
         return self.is_running and is_learnt(self.write_count_min, self.put_bytes)
 
     @cached_property
     def mean_write_bytes(self) -> int:
-        """Mean size of a write since startup, at most; 0 without any."""
+        """An upper bound on the mean write size since startup; 0 without writes."""
         if not self.write_count_min:
             return 0
-        # An entry is larger than what it puts, above all if it compares a value.
+        # An entry is larger than the data that it puts, especially if it compares a
+        # value, so also estimate from the bytes written to the WAL.
         rejected = self._rejected("Put") + self._rejected("Txn")
         count = max(1, self._attempt_count_max + rejected + self.v2_write_count)
         stored = self.put_bytes // self.write_count_min
@@ -463,7 +487,7 @@ class RaftFacts(MemberFacts):
 
     @property
     def mean_put_bytes(self) -> int:
-        """Mean size of a written key and value."""
+        """Mean size of a written key-value pair."""
         written = self.counts.put_bytes_total or self.written_bytes
         mean = written // self.counts.put_total if self.counts.put_total else 0
         return min(mean, self.request_bytes_max)
@@ -476,10 +500,11 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def _log_write_count(self) -> int:
-        """Entries in the raft log, without those that a source shows to be no writes.
+        """The number of raft log entries, minus those known not to be writes.
 
-        The WAL does not record whether a request succeeded. The metrics do. Failed
-        entries would lower the mean, so large ones count only if few writes succeeded.
+        Only the metrics show whether requests succeeded; the WAL does not. Counting
+        failed entries would lower the mean write size, so large failed entries count
+        only if few writes succeeded.
         """
         count, others = self.log_count, self.applied_count - self.write_count_min
         if writes := self._wal_writes:
@@ -494,7 +519,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def _log_write_count_min(self) -> int:
-        """The same if the log has every entry that has ever created no revision."""
+        """A lower bound on the writes in the raft log.
+
+        It assumes that every entry that ever created no revision is still in the log.
+        """
         counts = self.counts
         others = max(0, counts.raft_last_index - counts.current_revision)
         count = self.log_count - others
@@ -512,7 +540,7 @@ class RaftFacts(MemberFacts):
 
     @property
     def _typical_writes(self) -> WalWrites | None:
-        """The WAL's writes, unless they are too few, or may all have failed."""
+        """The WAL's writes; None if they are too few, or may all have failed."""
         writes = self._wal_writes
         if writes is None or not is_learnt(writes.count, writes.size_bytes):
             return None
@@ -530,7 +558,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def diluted_bytes(self) -> int:
-        """Mean size of all entries between the newest large ones; 0 without the WAL."""
+        """Mean entry size if the newest large writes are spread over all entries.
+
+        The small entries between those writes lower this mean. It is 0 without the WAL.
+        """
         writes = self._wal_writes
         if writes is None or len(writes.large_ages) < 2:
             return self.sustained_entry_bytes
@@ -538,7 +569,8 @@ class RaftFacts(MemberFacts):
         spans = zip(WINDOWS, (age - newest + 1 for age in ages), strict=False)
         each = max(writes.size_bytes // writes.large_count, self.recent_write_bytes)
         means = [each * count // span for count, span in spans]
-        # In a pause between batches, include the earlier pauses.
+        # If the writes are currently paused, use a longer window that includes earlier
+        # pauses.
         return self._of_present_load(means) if newest > CHUNK_ENTRIES else means[0]
 
     @property
@@ -556,24 +588,25 @@ class RaftFacts(MemberFacts):
         return _V2_SNAPSHOT_COPIES * max(0, size - PROBE_BYTES_MAX * entries) // count
 
     def undiluted_bytes(self, log_bytes: int) -> int:
-        """Return a write's mean size, whatever else the raft log has; 0 if unknown.
+        """Return the mean size of a write, ignoring other entries; 0 if unknown.
 
         Args:
-            log_bytes: the raft log's data, for when the WAL was not read.
+            log_bytes: the size of the raft log's data, used if the WAL was not read.
         """
         wal, writes = self.evidence.wal, self._typical_writes
         if not (wal and writes):
             return self.knows_mean_write * self._remaining_write_bytes(log_bytes)
         if self.knows_mean_write and not self.v2_write_count:
             each = self._remaining_write_bytes(writes.size_bytes)
-        else:  # the failed txns may be the small ones
+        else:  # the failed txns may be the small entries
             each = writes.size_bytes // max(1, self._log_write_count)
         if self.put_bytes <= self.write_count_max * wal.entry_bytes_max:
-            each = min(each, wal.entry_bytes_max)  # no larger writes have left the log
+            # No larger write has been truncated from the log.
+            each = min(each, wal.entry_bytes_max)
         return max(each, writes.size_bytes // writes.count)
 
     def _remaining_write_bytes(self, log_bytes: int) -> int:
-        """Return `mean_write_bytes`, unless the larger writes have left the log."""
+        """Return `mean_write_bytes`, or less if the larger writes were truncated."""
         mean, count = self.mean_write_bytes, self._log_write_count_min
         if count < LEARNT_ENTRIES or self.applied_count <= self.log_count:
             return mean

@@ -11,7 +11,8 @@ _BURST_FACTOR = 2
 """The mean since startup includes quiet periods, so expect this multiple of it."""
 _RECENT_S = 300
 _RECENT_S_MIN = 2
-"""The two scrapes of a single reading are too close to show the usual rate."""
+"""The shortest period for a rate. The two scrapes of a single reading are too close
+together to show the usual rate."""
 _APPLIED = "etcd_server_proposals_applied_total"
 _BYTES = "etcd_debugging_mvcc_total_put_size_in_bytes"
 
@@ -58,7 +59,10 @@ def recent_rate(samples: Sequence[MetricSample], *names: str) -> float | None:
 def _windows(
     samples: Sequence[MetricSample],
 ) -> Iterator[tuple[MetricSample, MetricSample]]:
-    """Yield adjoining periods, each as long as a restart. The last may be shorter."""
+    """Yield the first and last sample of consecutive windows of about `RESTART_S`.
+
+    The last window may be shorter.
+    """
     timed = [sample for sample in samples if sample.time_s]
     start = 0
     while start < len(timed) - 1:

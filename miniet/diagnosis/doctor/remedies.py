@@ -26,7 +26,8 @@ from miniet.memory.capture import Source
 from miniet.memory.health import Member
 
 ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
-"""What to wait for: this read needs a quorum, and works under any alarm."""
+"""The condition to wait for between steps. This read needs a quorum, and works under
+any alarm."""
 _MEMORY_VOLUME = (
     "The data is on a volume in memory, which a new container or pod loses. Run "
     "`etcdctl snapshot save` first, and be ready to restore it."
@@ -42,7 +43,7 @@ _AUTO_COMPACTION = {
 
 @dataclass(frozen=True)
 class Change:
-    """Settings and the sentences that introduce them, or else advice for a person."""
+    """A change of settings with its introductory text, or only advice in `text`."""
 
     text: str
     settings: Settings = field(default_factory=dict)
@@ -84,7 +85,7 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
 
 
 def regular_compaction(case: Case) -> Change | None:
-    """Keep the history short from now on; None if Kubernetes already does."""
+    """Return the change that keeps history short; None if Kubernetes already does."""
     facts = case.facts
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
@@ -121,7 +122,7 @@ def regular_compaction(case: Case) -> Change | None:
 
 
 def apply(case: Case, *changes: Change | None) -> list[Step]:
-    """Make all changes with one restart, which follows the last setting."""
+    """Return the steps that make all changes with a single restart at the end."""
     given = [change for change in changes if change]
     advice = [by_hand(change.text) for change in given if not change.settings]
     settings = {name: v for change in given for name, v in change.settings.items()}
@@ -140,7 +141,7 @@ def is_stopped(case: Case) -> bool:
 
 
 def start_with(case: Case, *changes: Change | None) -> list[Step]:
-    """Make each change, and only then start the stopped member."""
+    """Return the steps that make each change, and then start the stopped member."""
     steps = [
         replace(step, side_effect="") for each in changes for step in apply(case, each)
     ]
@@ -156,7 +157,7 @@ def start_with(case: Case, *changes: Change | None) -> list[Step]:
 
 
 def defragment(case: Case) -> list[Step]:
-    """Return free pages to the file system: offline if an etcd is not running."""
+    """Return the steps to defragment: offline for a stopped etcd, otherwise online."""
     files = None if case.is_running else case.capture.files
     if files is None or not files.data_dir or files.is_in_use or case.is_miniet:
         return defragment_online(case)
@@ -179,7 +180,7 @@ def make_room(case: Case) -> list[Step]:
 
 
 def drop_history(case: Case) -> list[Step]:
-    """Make room, and keep the history short from then on."""
+    """Shrink the database, and set up compaction to keep the history short."""
     steps, retention = make_room(case), regular_compaction(case)
     if is_stopped(case):
         return [*start_with(case, retention), *steps]
@@ -209,7 +210,7 @@ def restart(case: Case) -> list[Step]:
 
 
 def _backup_first(case: Case, steps: Sequence[Step]) -> list[Step]:
-    """Warn before the steps of a restart if that can erase the member's data."""
+    """Add a backup warning to the first step if a restart can erase the data."""
     first, *others = steps
     if case.evidence.configuration.has_memory_volume:
         text = f"{_MEMORY_VOLUME} {first.precondition}".strip()
@@ -228,7 +229,8 @@ def replace_members(
 ) -> list[Step]:
     """Give `members` a new copy of the data; all commands go to `healthy`.
 
-    All of them leave before any rejoins, so that none can lead and pass on its data.
+    All of `members` are removed before any rejoins, so that none can become leader and
+    replicate its own data.
     """
     ctl = case.ctl.at(endpoint_of(case, healthy))
     steps = backup(case, healthy)
@@ -270,7 +272,8 @@ def knows_alarms(case: Case) -> bool:
     files = case.capture.files
     if (files and files.data_dir) or (health and health.members):
         return True
-    if evidence.status:  # that of 3.3 has neither the applied index nor the alarms
+    # etcd 3.3's status has neither the applied index nor the alarms.
+    if evidence.status:
         return evidence.status.applied_index is not None
     is_recorded = ALARM in case.facts.sample.series
     return is_recorded or not (evidence.metrics or evidence.log)
@@ -294,7 +297,7 @@ def check_and_disarm(case: Case, precondition: str) -> list[Step]:
 def endpoint_of(case: Case, member: Member) -> str:
     """Return an endpoint that is known to reach `member`; empty if there is none."""
     if not case.ctl.endpoint:
-        return ""  # saved evidence: from here, its URLs may lead to another cluster
+        return ""  # saved evidence, whose URLs may reach another cluster from this host
     is_examined = member.member_id == case.health.member_id
     return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
 
@@ -329,9 +332,10 @@ def defragment_online(case: Case) -> list[Step]:
 
 
 def _caught_up(case: Case, member: Member) -> Step:
-    """Return a read that needs a quorum, and a member that has applied its backlog.
+    """Return a step that waits until `member` has a quorum and has caught up.
 
-    `endpoint health` makes the same read, but also fails while an alarm is active.
+    The step is a linearizable read. `endpoint health` makes the same read, but also
+    fails while an alarm is active.
     """
     ctl = case.ctl.at(endpoint_of(case, member))
     return run(
@@ -342,7 +346,7 @@ def _caught_up(case: Case, member: Member) -> Step:
 
 
 def _no_backup(case: Case) -> str:
-    """Return the precondition of a defragmentation, which waits for all readers."""
+    """Return the text that warns against defragmenting while a backup is running."""
     if count := case.facts.open_backup_count:
         first = (
             f"This member has {counted(count, 'open snapshot stream')}. Wait for that "
@@ -356,8 +360,8 @@ def _no_backup(case: Case) -> str:
 def timeout_flag(case: Case) -> str:
     """Return a timeout that suffices to rewrite the database on a slow disk.
 
-    After its default of 5 s etcdctl exits, but the member continues. The next command
-    would then block a second member.
+    With the default timeout of 5 s, etcdctl exits while the member keeps working. The
+    next command would then block a second member.
     """
     minutes = case.capture.counts.backend_size_bytes // _SLOW_DISK_BYTES_PER_S // 60
     return f"--command-timeout={max(_TIMEOUT_MINUTES_MIN, minutes)}m"

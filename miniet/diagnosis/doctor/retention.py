@@ -17,7 +17,7 @@ APISERVER_INTERVAL_S = 300
 
 
 def retention_s(case: Case) -> float | None:
-    """Return the member's retention; None without periodic compaction."""
+    """Return the member's history retention; None without periodic compaction."""
     if case.evidence.context.has_apiserver_compaction:
         return APISERVER_INTERVAL_S
     if case.facts.setting("auto-compaction-mode") != "revision":
@@ -37,15 +37,16 @@ def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None
 
 def kept_s(case: Case, retention: float) -> float:
     """Return the age of the oldest revision right before a compaction."""
-    # Compaction runs once per retention period; etcd's runs at least hourly.
+    # Add one compaction interval. It equals the retention, except that etcd's own
+    # compactor runs at least hourly.
     is_external = case.evidence.context.has_apiserver_compaction
     return retention + (retention if is_external else min(retention, HOUR_S))
 
 
 def retained_batch_bytes(case: Case, retention: float) -> int:
-    """Return the pages of a defragmentation's batch, with a full retained history.
+    """Return the size of a defragmentation batch once the retained history is full.
 
-    This takes the mean rate since startup, because the load may have paused.
+    This uses the mean write rate since startup, because the load may have paused.
     """
     facts = case.facts
     old = min(_retained_puts(case, retention), BATCH_OPERATIONS)
@@ -56,7 +57,7 @@ def retained_batch_bytes(case: Case, retention: float) -> int:
 
 
 def growth_note(case: Case, findings: Sequence[Finding]) -> str:
-    """Describe history that is still to come, which no advised limit covers."""
+    """Return a note on future history growth, which no advised limit covers."""
     facts, retention = case.facts, advised_retention_s(case, findings)
     if not (retention and facts.uptime_s):
         return ""

@@ -39,14 +39,14 @@ _NO_CONTEXT = Context()
 
 
 def can_configure(context: Context, name: str = "") -> bool:
-    """Return whether the deployment lets users set a setting, or by default all."""
+    """Return whether the deployment lets users change a setting, or by default all."""
     if context.distribution is Distribution.GARDENER:
         return name in _DRUID_KEYS
     return context.distribution not in _WITHOUT_SETTINGS
 
 
 def no_setting(context: Context, names: Iterable[str]) -> str:
-    """Say that the deployment, for which `can_configure` is false, lacks settings."""
+    """Return a sentence that reports that the deployment cannot set `names`."""
     assert context.distribution is not None
     return (
         f"{_WITHOUT_SETTINGS[context.distribution]} generates etcd's configuration, "
@@ -82,7 +82,7 @@ def setting_steps(
 
 
 def _manifest_to_edit(configuration: Configuration, context: Context) -> str:
-    """Name the definition from which the member starts; empty if it is unknown."""
+    """Return the manifest or command that starts the member; empty if it is unknown."""
     if context.distribution is Distribution.KUBEADM:
         return "/etc/kubernetes/manifests/etcd.yaml on each control plane node"
     if not configuration.is_saved_state:
@@ -93,7 +93,10 @@ def _manifest_to_edit(configuration: Configuration, context: Context) -> str:
 
 
 def _rancher_steps(distribution: Distribution, settings: Settings) -> list[Step]:
-    """Both write `etcd-arg` into etcd's config file, so it takes that file's names."""
+    """Return the steps that apply `settings` in RKE2 or k3s.
+
+    Both copy `etcd-arg` into etcd's config file, so it needs that file's key names.
+    """
     lines: dict[str, list[str]] = {}
     for name, value in settings.items():
         key = "etcd-extra-env" if name.isupper() else "etcd-arg"
@@ -138,14 +141,17 @@ def _direct_steps(configuration: Configuration, settings: Settings) -> list[Step
 
 
 def _name_in_use(configuration: Configuration, name: str) -> str:
-    """Keep an experimental name that is in use: etcd rejects it beside the new one."""
+    """Return the flag's experimental name if the member uses it, otherwise `name`.
+
+    etcd rejects a configuration that has both names.
+    """
     old = f"experimental-{name}"
     setting = configuration.settings.get(old)
     return old if setting and setting.form is not Form.REPORTED else name
 
 
 def _merged(configuration: Configuration, name: str, value: int | str) -> int | str:
-    """Keep the other options of GODEBUG, which is a list."""
+    """Return the value to set. For GODEBUG, a list, it keeps the other options."""
     current = configuration.settings.get(name)
     if name != "GODEBUG" or current is None:
         return value
@@ -161,13 +167,14 @@ def _form(configuration: Configuration, name: str) -> Form | None:
     setting = configuration.settings.get(name)
     if setting is not None and setting.form is not Form.REPORTED:
         return setting.form
-    # Seen remotely, a command line does not rule out a variable for this flag.
+    # A command line that was read remotely does not show whether an environment
+    # variable also sets this flag.
     is_doubtful = configuration.form is Form.FLAG and not configuration.is_complete
     return None if is_doubtful else configuration.form
 
 
 def _config_file(configuration: Configuration) -> str:
-    """Name the config file so that a user in another directory finds it."""
+    """Return the config file's path, with a hint if it is relative."""
     path = configuration.config_file
     if not path:
         return "the config file"

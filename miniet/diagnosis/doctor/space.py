@@ -26,7 +26,7 @@ from miniet.releases import QUOTA_BYTES
 _QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _MINOR_SHARE = 0.1
-"""A smaller share of the data is not worth discarding, or naming."""
+"""Data below this share of the total is not worth discarding or reporting."""
 
 
 class Filler(Enum):
@@ -41,16 +41,20 @@ class Filler(Enum):
 
 @dataclass(frozen=True)
 class Space:
-    """The backends of a cluster, as far as they were read."""
+    """The sizes and quotas of those backends of a cluster that could be read."""
 
     case: Case
     backends: dict[str, Backend]
-    """By the name of their member; the examined member's name may be empty."""
+    """Keyed by member name, which may be empty for the examined member."""
     knows_quota: bool = True
 
     @classmethod
     def of(cls, case: Case) -> "Space":
-        """Raises `NotKnownError` unless a backend's size and its quota are known."""
+        """Return a case's backends.
+
+        Raises:
+            NotKnownError: the backend's size or its quota is unknown.
+        """
         members = case.capture.health.members if case.capture.health else ()
         backends = {each.label: each.backend for each in members if each.backend}
         if len(backends) < 2:
@@ -61,7 +65,7 @@ class Space:
 
     @classmethod
     def at_unknown_quota(cls, case: Case) -> "Space":
-        """Assume that the backend has stopped growing at its quota."""
+        """Return the examined backend, assuming that its size equals its quota."""
         whole = case.counts.backend_size_bytes
         is_read = case.knows("backend_in_use_bytes")
         in_use = case.counts.backend_in_use_bytes if is_read else whole
@@ -69,17 +73,17 @@ class Space:
 
     @cached_property
     def member(self) -> str:
-        """The member that is closest to its quota."""
+        """The name of the member that is closest to its quota."""
         return max(self.backends, key=lambda name: self.backends[name].share)
 
     @property
     def fullest(self) -> Backend:
-        """That member's backend."""
+        """The backend that is closest to its quota."""
         return self.backends[self.member]
 
     @property
     def has_all_members(self) -> bool:
-        """Whether no other member can be fuller."""
+        """Whether every member's backend was read, so that none can be fuller."""
         health = self.case.capture.health
         if health and health.members:
             return len(self.backends) == len(health.members)
@@ -92,7 +96,8 @@ class Space:
             return Filler.UNKNOWN
         backend, facts = self.fullest, self.case.facts
         roomy = ROOMY_SHARE * backend.quota_bytes
-        # etcd rejects the write that would exceed the quota.
+        # etcd rejects the write that would exceed the quota, so a backend within one
+        # request of its quota is full.
         is_full = backend.size_bytes + facts.request_bytes_max > backend.quota_bytes > 0
         if backend.share < QUOTA_SHARE and not is_full:
             return Filler.NOTHING
@@ -167,14 +172,17 @@ class Space:
         return steps
 
     def _retention(self) -> Change | None:
-        """Return what keeps history from filling the backend again."""
+        """Return the change that keeps history from filling the backend again."""
         is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
         if self.filler is Filler.LIVE_KEYS:  # history would fill a larger quota too
             is_about_history = self._has_much_history
         return remedies.regular_compaction(self.case) if is_about_history else None
 
     def _quota_at_start(self) -> Change | None:
-        """Decide from the files: a check after the start could need a restart."""
+        """Return the quota change to make before a stopped member starts, if any.
+
+        It is decided from the files, because a later check could need another restart.
+        """
         if self.filler not in (Filler.LIVE_KEYS, Filler.UNKNOWN):
             return None
         if self.knows_quota:
@@ -187,7 +195,7 @@ class Space:
 
     @property
     def _in_use_bytes(self) -> int:
-        """The pages in use, without those that only an open backup keeps."""
+        """The bytes in use, excluding pages that only an open backup retains."""
         return max(0, self.fullest.in_use_bytes - pending_bytes(self.case.facts))
 
     @property
@@ -211,7 +219,8 @@ class Space:
     @property
     def _needs_compaction(self) -> bool:
         facts, in_use = self.case.facts, self._in_use_bytes
-        if self.filler is Filler.FREE_PAGES:  # spare a second defragmentation
+        # Compact now, to avoid a second defragmentation.
+        if self.filler is Filler.FREE_PAGES:
             return facts.history_bytes >= max(WASTE_BYTES_MIN, WASTE_SHARE * in_use)
         if self.filler is not Filler.UNKNOWN:
             return self.filler is Filler.HISTORY
@@ -220,7 +229,10 @@ class Space:
         return bool(remedies.compact(self.case))
 
     def _larger_quota(self, condition: str = "") -> Change:
-        """Double the quota until every backend has room, and lower no member's."""
+        """Return a change that doubles the quota until every backend has room.
+
+        The new quota is never below any member's present one.
+        """
         largest = max(each.size_bytes for each in self.backends.values())
         quota = 2 * max(1, self.fullest.quota_bytes)
         while largest >= ROOMY_SHARE * quota:
@@ -285,7 +297,7 @@ def _live_bytes(row: PrefixRow) -> int:
 
 
 def _check_size(case: Case, most: str) -> list[Step]:
-    """Show whether compaction has made room; if it has not, live keys are the cause."""
+    """Return the steps that check the size after compaction, then for a key leak."""
     status = run(case.ctl("endpoint", "status", "--write-out=table"))
     first, *others = _check_for_leak(case)
     when = f"If DB SIZE is still above {most}, live keys fill the backend."
@@ -294,7 +306,10 @@ def _check_size(case: Case, most: str) -> list[Step]:
 
 
 def _check_for_leak(case: Case) -> list[Step]:
-    """Ask about the live keys. Only their owner knows which ones can be deleted."""
+    """Return the steps that ask the user whether the live keys are a leak.
+
+    Only the owner of the keys knows which ones can be deleted.
+    """
     start = "start the member, " if remedies.is_stopped(case) else ""
     question = by_hand(
         "Are the live keys a leak? Then a larger quota would fill up too. Instead, "

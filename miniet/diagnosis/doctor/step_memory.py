@@ -1,7 +1,7 @@
 """The memory that the advised restarts, deletes and defragmentations need.
 
-They run before any fix has taken effect: on the present WAL, and under the present
-GOMEMLIMIT. So they can need more than the member has ever used.
+These steps run before any fix has taken effect, with the present WAL and GOMEMLIMIT. So
+they can need more memory than the member has ever used.
 """
 
 from collections.abc import Sequence
@@ -18,11 +18,12 @@ from miniet.memory.predict.limit import (
 )
 
 _TOMBSTONE_BYTES = 128
-"""A deleted key's new arrays of two generations and two revisions, until compaction."""
+"""Heap that deleting a key adds to its keyIndex until the next compaction: new arrays
+for two generations and two revisions."""
 
 
 def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
-    """Return the peak of unreclaimable memory; 0 if no step adds to the load."""
+    """Return the peak unreclaimable bytes during the steps; 0 if they add no load."""
     needs = {need.situation: need.live_bytes for need in load.needs}
     held, peak = needs[Situation.LOAD], 0
     batch = max(facts.batch_bytes_max, *facts.batch_range)
@@ -37,14 +38,15 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
         if _restarts(finding):
             held = max(held, replayed)
             peak = max(peak, held + batch)
-        # Without key sizes, a compaction may leave all large values.
+        # Assume that a compaction shrinks the batch only if key sizes are known.
+        # Otherwise all large values may be live.
         if knows_live_batch and any("compact" in s.arguments for s in finding.steps):
             batch = live_batch
         if finding.kind == "keys":
             held += _TOMBSTONE_BYTES * facts.counts.key_count
             batch = max(batch, live_batch)
-        # With fewer sources, the steps for a full backend include a defragmentation,
-        # and that report refers to this one for the limit.
+        # Always allow for defragmenting a full backend. A report from fewer sources
+        # advises that step, and refers to this report for the limit.
         is_full = finding.kind in ("quota", "no-space") and _restarts(finding)
         if _defragments(finding) or is_full:
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)

@@ -1,4 +1,4 @@
-"""`Timeline`: a member's ledger at each step of a period, and what happened meanwhile.
+"""`Timeline`: a member's ledger over time, with the events of that period.
 
 Times are seconds since 1970. A single moment is a timeline with one point.
 """
@@ -20,7 +20,7 @@ class Point:
 
 
 class EventKind(StrEnum):
-    """What happened; the value is its name in JSON."""
+    """The type of an event; the value is its name in JSON."""
 
     RESTART = "restart"
     OOM_KILL = "oom-kill"
@@ -46,7 +46,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class Forecast:
-    """When a limit is reached if the present growth continues."""
+    """A prediction of when a limit is reached if the present growth continues."""
 
     subject: str
     """`memory` or `database`."""
@@ -66,4 +66,4 @@ class Timeline:
     """Oldest first."""
     forecasts: Sequence[Forecast] = ()
     summary: str = ""
-    """The shape of the period in one sentence; empty for a single moment."""
+    """One sentence on how RSS changed during the period; empty for a single moment."""

@@ -9,25 +9,27 @@ from statistics import linear_regression
 from miniet.diagnosis.doctor.thresholds import GROWTH_RATIO, PEAK_RATIO, RISE_BYTES_MIN
 
 _WINDOWS = 6
-"""The lows of this many windows seldom rise in a row by chance."""
+"""A period is split into this many windows to detect growth. Their minimums seldom all
+rise by chance."""
 _SHRINK = 0.7
-"""Each period that is tried for growth is this much of the one before."""
+"""If a period shows no growth, the next attempt uses this share of its length."""
 _EVEN_SHARE = 0.25
-"""Steady growth adds at least this share of its mean in every window."""
+"""Growth is steady if every window adds at least this share of the mean increase."""
 _QUARTERS = 4
-"""The windows of a rise that is too short for `_WINDOWS`."""
+"""The number of windows for a rise that is too short for `_WINDOWS`."""
 _LOW_QUANTILE, _TOP_QUANTILE = 0.1, 0.9
-"""The usual low and top of a series, without its outliers."""
+"""The quantiles that give the usual low and high of a series, without outliers."""
 _CALM_QUANTILE = 0.2
-"""Peaks are measured from this, so they may fill most of a series."""
+"""The quantile that serves as the baseline for peaks. It is low, so that peaks are
+found even if they fill most of a series."""
 _ONSET_SHARE = 0.05
 """A rise has begun once it has covered this share of its height."""
 _WARM_UP_SHARE = 1 / 3
-"""A slow climb of more than this share belongs to the rise."""
+"""A slow initial climb is part of a rise if it exceeds this share of the height."""
 _LEAD_UP = 30
-"""Samples before a peak in which its rise is looked for first."""
+"""The start of a rise is first searched for within this many samples of its peak."""
 _KNEE_RATIO = 6
-"""Where a rise begins, the slope increases at least this many times."""
+"""The slope must increase by at least this factor at the start of a rise."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,21 +46,22 @@ def quantile(sizes: Sequence[float], share: float) -> float:
 
 
 def is_rise(low: float, high: float, ratio: float = PEAK_RATIO) -> bool:
-    """Return whether a difference matters, both in bytes and as a ratio."""
+    """Return whether `high` exceeds `low` by enough, both in bytes and as a ratio."""
     return high >= max(ratio * low, low + RISE_BYTES_MIN)
 
 
 def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
-    """Find the longest final period in which the lows keep rising.
+    """Find the longest period at the end of a series in which the minimums rise.
 
-    Spikes and sawtooths return to their lows; a leak does not. The last tooth of a
-    sawtooth rises too, so growth must also exceed what was usual before it.
+    The period is split into windows, and their minimums are compared. Spikes and
+    sawtooths return to their minimum, but a leak does not. The last tooth of a sawtooth
+    rises too, so growth must also exceed the usual level before it.
     """
     span_s = times[-1] - times[0]
     while span_s:
         marks = (times[-1] - span_s * n / _WINDOWS for n in range(_WINDOWS, 0, -1))
         edges = [*(bisect_left(times, mark) for mark in marks), len(times)]
-        if len(times) - edges[0] < 2 * _WINDOWS:  # a low needs two samples
+        if len(times) - edges[0] < 2 * _WINDOWS:  # each window needs two samples
             break
         gap_s = max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
         if gap_s > span_s / _WINDOWS / 2:
@@ -88,7 +91,11 @@ def _earlier_low(
     window_s: float,
     least: float,
 ) -> int:
-    """Follow growth back in time while each window's low is lower by `least`."""
+    """Return the index where growth began, searching back from sample `low`.
+
+    The search continues while each earlier window's minimum is over `least` bytes
+    lower.
+    """
     while window := range(bisect_left(times, times[low] - window_s), low):
         earlier = min(window, key=sizes.__getitem__)
         if sizes[low] - sizes[earlier] <= least:
@@ -108,7 +115,7 @@ def is_steady(times: Sequence[float], sizes: Sequence[float]) -> bool:
 
 
 def peaks_of(sizes: Sequence[float]) -> list[int]:
-    """Return the top of each excursion far above the usual size, highest first."""
+    """Return the index of each peak far above the usual size, highest first."""
     usual, tops = quantile(sizes, _CALM_QUANTILE), []
     for is_high, run in groupby(range(len(sizes)), lambda n: is_rise(usual, sizes[n])):
         if is_high:
@@ -117,7 +124,7 @@ def peaks_of(sizes: Sequence[float]) -> list[int]:
 
 
 def onset_of(times: Sequence[float], sizes: Sequence[float], peak: int) -> int:
-    """Return the last sample before the rise to a peak."""
+    """Return the index of the last sample before the rise to sample `peak`."""
     first = _after_earlier_peak(sizes, peak)
     top = sizes[peak]
     low = min(top, quantile(sizes[first : peak + 1], _LOW_QUANTILE))
@@ -140,7 +147,7 @@ def _after_earlier_peak(sizes: Sequence[float], peak: int) -> int:
 
 
 def _knee(times: Sequence[float], sizes: Sequence[float], start: int, peak: int) -> int:
-    """Skip a slow and small climb, such as a warm-up, before the actual rise."""
+    """Return the index where the rise begins, after any slow and small warm-up."""
 
     def slope(a: int, b: int) -> float:
         return (sizes[b] - sizes[a]) / (times[b] - times[a] or 1)

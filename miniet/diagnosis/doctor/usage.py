@@ -1,4 +1,4 @@
-"""Decide whether a part of the ledger is large enough for a finding, and how sure."""
+"""Decide whether a ledger part is large enough for a finding, and how certainly."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -22,15 +22,17 @@ class Usage:
 
     size_bytes: int
     resident_bytes: int
-    """Its effect on RSS: with the garbage that Go allows for it, and with its spike."""
+    """The effect on RSS, including the garbage that Go allows for it and its spike."""
     confidence: Confidence
     basis: str
     candidate: tuple[Part, list[Step]] | None = None
-    """For a part that is only suspected: the part, and the steps that would decide."""
+    """For a part that is only suspected: the part, and the steps that would confirm
+    it."""
     is_exact: bool = True
-    """False if the cause may be certain, but its size is not."""
+    """False if the size is an estimate, even if the cause is certain."""
     whole_bytes: int = 0
-    """The size of what it is a part of."""
+    """The total that includes `size_bytes`. Rounding must not make `amount` exceed
+    it."""
 
     @property
     def amount(self) -> str:
@@ -53,7 +55,8 @@ class Usage:
     ) -> Finding:
         """Return a finding whose steps free all but `remaining_bytes`.
 
-        Empty sentences of `evidence` are dropped. A suspicion never advises a change.
+        Empty sentences of `evidence` are dropped. For a `candidate`, the steps that
+        would confirm it replace `steps`.
         """
         if self.candidate:
             part, steps = self.candidate
@@ -74,13 +77,13 @@ class Usage:
 
 
 def is_large(case: Case, resident_bytes: float) -> bool:
-    """Return whether so much RSS deserves a finding in this process."""
+    """Return whether `resident_bytes` is large enough for a finding in this process."""
     share = RESIDENT_SHARE_MIN * case.ledger.total_bytes
     return resident_bytes >= max(case.facts.cost_factor * LIVE_BYTES_MIN, share)
 
 
 def usage_of(case: Case, part: Part) -> Usage | None:
-    """Return what a part holds, or is suspected of; None if that is small."""
+    """Return the memory that a part holds or may hold; None if it is too small."""
     ledger, factor = case.ledger, case.facts.cost_factor
     entry = ledger.entry(part)
     held, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
@@ -100,12 +103,13 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     spike = spike_bytes(case, part)
     if confidence is Confidence.POSSIBLE and spike > resident:
         held, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
-    # The spike includes an operation that is still in flight.
+    # The spike already includes an operation that is still in flight, so do not add
+    # them.
     resident = max(resident, spike) if part in OPERATIONS else resident + spike
     if not is_large(case, resident):
         return None
     if confidence is Confidence.POSSIBLE and not ledger.suspected(part):
-        confidence = Confidence.LIKELY  # large only together with its spike
+        confidence = Confidence.LIKELY  # the part is large only together with its spike
     candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
     is_exact = entry.method.is_exact
     return Usage(
@@ -124,7 +128,8 @@ def spike_bytes(case: Case, part: Part) -> int:
     spike = case.ledger.spike
     if spike is None or not spike.suspects or spike.suspects[0].part is not part:
         return 0
-    # The other causes are past, or not shown firmly: `freed_heap` reports them.
+    # Count only clearly shown operations and a watch backlog. The rule `freed_heap`
+    # reports the causes that are over or uncertain.
     is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
     is_shown &= not (part is Part.RANGES and case.facts.may_mistake_garbage)
     is_shown |= part is Part.WATCH_BACKLOG
@@ -148,7 +153,7 @@ def is_spike_notable(case: Case) -> bool:
 
 
 def settle(case: Case) -> list[Step]:
-    """Return the step that shows what the present sources do not."""
+    """Return the steps that profile or trace the member's unexplained memory."""
     if case.is_miniet:
         effect = (
             "Tracing shows which component allocates, but makes puts several times "

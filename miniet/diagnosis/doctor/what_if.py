@@ -65,11 +65,12 @@ class Scenario:
     value_bytes: int
     """Mean size of a write."""
     writes_per_s: float | None
-    """None if unknown."""
+    """The write rate; None if unknown."""
     retention_s: float | None
-    """None without periodic compaction: the history keeps its present size."""
+    """The history retention. With None, there is no periodic compaction, and the
+    history keeps its present size."""
     data_bytes: int
-    """Database pages of the live keys."""
+    """Size of the database pages that hold the live keys."""
     snapshot_count: int
     catch_up_count: int
     list_count: int = 0
@@ -130,7 +131,10 @@ def what_if(case: Case, scenario: Scenario) -> Outcome:
 
 
 def _write_bytes(case: Case) -> int:
-    """Prefer the raft log's entries: they include batches and failed transactions."""
+    """Return the mean write size, from the raft log's entries if possible.
+
+    Those entries also reflect batches and failed transactions.
+    """
     facts = case.facts
     is_known = facts.log_count >= LEARNT_ENTRIES and knows_entry_bytes(case)
     if is_known and case.ledger.size(Part.RAFT_LOG):
@@ -139,7 +143,7 @@ def _write_bytes(case: Case) -> int:
 
 
 def _writes_per_s(case: Case) -> float | None:
-    """Prefer the recent samples to the mean since startup."""
+    """Return the write rate from the recent samples, or else the mean since startup."""
     facts, samples = case.facts, case.evidence.metrics
     if (puts := rates.recent_rate(samples, *PUT_TOTAL)) is not None:
         return puts + (rates.recent_rate(samples, *DELETE_TOTAL) or 0)
@@ -147,7 +151,7 @@ def _writes_per_s(case: Case) -> float | None:
 
 
 def _write_rate(case: Case, scenario: Scenario) -> WriteRate | None:
-    """Return the rate that a follower restart must survive in a scenario."""
+    """Return the write rate to assume while a follower restarts in a scenario."""
     typed, seen = scenario.writes_per_s, case.facts.replication.rate
     if typed is None or (seen and typed == _writes_per_s(case)):
         if seen is None or scenario.value_bytes == _write_bytes(case):
@@ -190,7 +194,7 @@ class _Projection:
 
     @cached_property
     def counts(self) -> Counts:
-        """The contents right before a compaction and a log truncation."""
+        """The member's counts right before a compaction and a log truncation."""
         scenario, now = self.scenario, self.facts.counts
         old, history = self.facts.old_revision_count, self.facts.history_bytes
         if scenario.retention_s and scenario.writes_per_s is not None:
@@ -207,7 +211,7 @@ class _Projection:
 
     @cached_property
     def lasting(self) -> Counter[Part]:
-        """Live memory other than the raft log and list responses."""
+        """Live bytes by part, except for the raft log and list responses."""
         ledger = self.case.ledger
         sizes = self._modelled(self.counts, self.profile)
         if not self.facts.is_miniet:
@@ -218,7 +222,7 @@ class _Projection:
 
     @property
     def garbage_share(self) -> float:
-        """GOGC as a ratio; a scrape can show it although the settings are unknown."""
+        """Garbage per live byte, GOGC / 100. It may be inferred from a scrape."""
         return 1 if self.facts.is_miniet else self.facts.heap_factor - 1
 
     @cached_property

@@ -39,7 +39,7 @@ class _Control:
     label: str
     hint: str
     stops: str
-    """The slider's values. Typed values must lie between the first and the last."""
+    """The slider's space-separated values. Typed values must lie in their range."""
     parse: Callable[[str], float] = parse_count
     format: Callable[[float], str] = number
 
@@ -96,7 +96,8 @@ _CONTROLS = {
         label="Retention",
         hint="History that compaction keeps",
         stops="10s 1m 2m 5m 10m 30m 1h 2h 6h 12h 1d 3d 7d 30d",
-        parse=lambda text: parse_seconds(text, unit_s=3600),  # as etcd's flag
+        # A bare number means hours, as in etcd's flag.
+        parse=lambda text: parse_seconds(text, unit_s=3600),
         format=format_seconds,
     ),
     "data_bytes": _Control(
@@ -122,11 +123,11 @@ _CONTROLS = {
         stops="0 1 2 3 5 10 20 50 100 200 500 1k",
     ),
 }
-"""By field of `Scenario`."""
+"""The controls, keyed by the name of their `Scenario` field."""
 
 
 def submit(evidence: Evidence, fields: Mapping[str, str]) -> dict[str, Any]:
-    """Return both ledgers, the advice as HTML, and the state of all controls.
+    """Return the measured and predicted ledgers, HTML advice, and control states.
 
     Args:
         fields: the changed controls; the others take the member's present values.
@@ -181,7 +182,8 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         )
     yield Paragraph(" ".join([*text, *outcome.notes]))
     if scenario == present_scenario(case):
-        # The diagnosis has the limit for this case, and knows more than the form.
+        # For an unchanged scenario, the diagnosis already shows a limit, which is based
+        # on more evidence.
         yield Paragraph(
             "Move a slider, or enter a value, to see that scenario's limit."
         )
@@ -194,13 +196,16 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
 
 
 def _why_no_limit(case: Case, scenario: Scenario) -> Unknown | None:
-    """Name what the limit would have to guess; a typed write size needs no count."""
+    """Return the missing fact that prevents a limit for the scenario, if any.
+
+    If the user entered a write size, the number of raft entries is not needed.
+    """
     is_typed = scenario.value_bytes != present_scenario(case).value_bytes
     return unmeasured_contents(case) or (None if is_typed else uncounted_entries(case))
 
 
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
-    """Yield the limit, after the condition under which it is safe."""
+    """Yield the sentences that state the scenario's limit and when it is safe."""
     if reason := _why_no_limit(case, scenario):
         yield withheld_note(reason)
         return
@@ -223,7 +228,10 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
 
 
 def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:
-    """Explain a limit below the predicted peak, which assumes no memory pressure."""
+    """Yield the reasons why the limit is below the predicted peak, if it is.
+
+    The predicted peak assumes no memory pressure.
+    """
     ledger, limit = outcome.ledger, outcome.limit
     if ledger.total_bytes <= limit.limit_bytes:
         return

@@ -14,7 +14,7 @@ POINTS_MAX = 360
 _RESCAN_S = 600
 _EARLY_RESCAN_S = 60
 _DRIFT_SHARE = 0.2
-"""A key scan no longer describes a database whose size has changed by this much."""
+"""A key scan is outdated once the database size has changed by this share."""
 _OUTDATED_SCAN = (
     "The largest prefixes are hidden because the backend size has changed by more "
     f"than {_DRIFT_SHARE:.0%} since the last key scan. They return with the next scan, "
@@ -23,7 +23,7 @@ _OUTDATED_SCAN = (
 
 
 class MemberHistory:
-    """Keeps `report` up to date with the readings that it is given."""
+    """Diagnoses each new reading of one member, and keeps the result in `report`."""
 
     def __init__(self, diagnose: Callable[[Evidence], Diagnosis]) -> None:
         self._diagnose = diagnose
@@ -44,14 +44,16 @@ class MemberHistory:
         self.report = self._continued(self._with_scan(evidence))
 
     def _with_scan(self, evidence: Evidence) -> Evidence:
-        """Reuse the last scan of keys and WAL, which costs too much to repeat."""
+        """Add the last scan of keys and WAL, which is too costly for every reading."""
         scan = self._scan or evidence
         then, now = scan.capture.counts, evidence.capture.counts
-        if now.current_revision < then.current_revision:  # restored, or set up again
+        # The member was restored or recreated.
+        if now.current_revision < then.current_revision:
             self._scan = None
             return evidence
         if scan.wal:
-            # The log's total size is current; only the sizes by key and age lag.
+            # The raft log's total size stays current. Only its sizes by key and by age
+            # come from the old scan.
             evidence = replace(evidence, wal=scan.wal)
             appended = now.raft_last_index - then.raft_last_index
             self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
@@ -75,17 +77,19 @@ class MemberHistory:
             history = History(gaps=series.gaps_in(samples))
             evidence = replace(evidence, metrics=samples, history=history)
         diagnosis = self._diagnose(evidence)
-        # Earlier ledgers had heap profiles, so they beat those derived from metrics.
+        # Keep the earlier points: their ledgers used heap profiles, so they are more
+        # accurate than ledgers recomputed from metrics.
         points = [*before.diagnosis.timeline.points, diagnosis.timeline.points[-1]]
         timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
         return MemberReport(evidence, replace(diagnosis, timeline=timeline))
 
 
 def _with_state(evidence: Evidence) -> MetricSample:
-    """Return the latest sample with alarms and limit, which etcd does not export.
+    """Return the latest sample, plus the alarms and limit, which etcd does not export.
 
-    Its time and RSS become those of the ledger. A local process is read a moment after
-    the scrape, and findings and chart must not show two values for one reading.
+    The sample's time and RSS are replaced by the ledger's. A local process is read a
+    moment after the scrape, and findings and chart must not show two values for one
+    reading.
     """
     sample, capture = evidence.metrics[-1], evidence.capture
     values, health = dict(sample.series), capture.health

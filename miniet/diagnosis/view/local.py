@@ -53,7 +53,7 @@ class LocalServer(ThreadingTCPServer):
 
 
 class LocalHandler(BaseHTTPRequestHandler):
-    """Each `do_*` method of a subclass must begin with `admit`."""
+    """Base class for handlers. Each `do_*` method must call `admit` first."""
 
     server: LocalServer
     timeout = 30

@@ -1,4 +1,4 @@
-"""`Monitor`: read each member at its own pace, and know how old each reading is.
+"""`Monitor`: read each member independently, and track the age of each reading.
 
 A reading is stale once the next one fails or takes more than 10 seconds. The page then
 shows a banner, as it does while updates are paused or `view` itself does not respond.
@@ -36,14 +36,15 @@ class Reading:
 
     members: Sequence[MemberReport]
     ages: Sequence[Age] = ()
-    """Of `members` in order, then of those that were never read; empty for files."""
+    """One age for each of `members`, in order, followed by those of the members that
+    were never read. Empty if the sources are files."""
 
 
 class Monitor:
     """Keeps the latest reading of each member. Any thread may call it.
 
     Args:
-        members: the first evidence, with a key scan.
+        members: the initial evidence of each member, including a key scan.
         collect: reads a target again; its second argument is whether to scan keys.
         named: the URLs that the user gave, whether they have responded or not.
         interval_s: the pause between two readings of a member.
@@ -88,7 +89,7 @@ class Monitor:
             return Reading([*self._shown(reports)], [self._age(seat) for seat in seats])
 
     def targets(self) -> list[Target]:
-        """Return what is to be read at present."""
+        """Return the targets that should currently be read."""
         with self._lock:
             return self._roster.targets()
 
@@ -122,7 +123,7 @@ class Monitor:
                 self._is_current(seat) and self._histories[seat].needs_scan(read_s)
                 for seat in self._roster.expected_at(target)
             )
-        # A scan loads its member, so the members take turns.
+        # A key scan puts load on a member, so scan only one member at a time.
         scans = is_due and self._scanning.acquire(blocking=False)
         try:
             evidence = self._collect(target, scans)
@@ -143,7 +144,8 @@ class Monitor:
     ) -> None:
         if (seat := self._roster.place(evidence, target, read_s)) is None:
             return
-        if seat.listed or seat.advertised:  # a partial reading has no name
+        # A partial reading lacks the name, so use the known one.
+        if seat.listed or seat.advertised:
             identity = replace(evidence.identity, name=seat.name)
             evidence = replace(evidence, identity=identity)
         reports = self._reports()
@@ -170,7 +172,11 @@ class Monitor:
         }
 
     def _shown(self, reports: dict[Seat, MemberReport]) -> Iterator[MemberReport]:
-        """Mark the stale members, and a leader that a later reading has deposed."""
+        """Yield the reports to display, with stale members marked.
+
+        If several members report being the leader, only the latest reading keeps that
+        role.
+        """
         leaders = {
             seat.cluster_id: seat
             for seat in sorted(reports, key=lambda seat: seat.read_s)
@@ -198,6 +204,6 @@ class Monitor:
 
 
 def _named_target(evidence: Evidence, named: Sequence[str]) -> Target:
-    """Return the named URLs of a member, such as its client URL and metrics port."""
+    """Return a member's user-given URLs, such as its client URL and metrics port."""
     origins = {origin.name.removesuffix("/metrics") for origin in evidence.origins}
     return Target(tuple(url for url in named if url in origins))

@@ -1,8 +1,8 @@
 """`Roster`: which members `view` shows, and where it reads them.
 
 A member that the user did not name is read only at a URL where it has responded with
-its own ID. A member leaves the page when the others no longer list it, or when its
-whole cluster is silent and a new one responds at the named endpoint.
+its own ID. A member is removed from the page when its peers no longer list it, or when
+its whole cluster stops responding and a new cluster responds at the named endpoint.
 """
 
 from collections.abc import Collection, Iterable
@@ -31,21 +31,21 @@ class Seat:
     member_id: int | str | None = None
     cluster_id: int | None = None
     key: str = field(default_factory=lambda: f"member-{next(_NUMBERS)}")
-    """Identifies the member in the browser, while others come and go."""
+    """A stable ID for the browser, which does not change with the membership."""
     source: Target | None = None
-    """Where the member last responded."""
+    """The target at which the member last responded."""
     advertised: Target | None = None
-    """Where another reading last verified the member's ID."""
+    """The target at which another member's reading last verified this member's ID."""
     listed: Collection[int] = ()
     """The IDs of the cluster's members, as of this member's last reading."""
     read_s: float = 0.0
-    """When that reading began."""
+    """The clock time at which the member's last reading began."""
     error: str = ""
     """The error of the last attempt to read the member; empty if it succeeded."""
 
 
 class Roster:
-    """Follows the member lists of the members that respond.
+    """Tracks the members to show, using the member lists of those that respond.
 
     Args:
         follows_cluster: also read the members that the user did not name.
@@ -58,17 +58,17 @@ class Roster:
         self.seats = [Seat(name=each.urls[0], source=each) for each in self._named]
 
     def targets(self) -> list[Target]:
-        """Return the named targets, and those of the members that they do not reach."""
+        """Return the user's targets, plus one for each member that they miss."""
         urls = {url for target in self._named for url in target.urls}
         others = (s.advertised for s in self.seats if s not in self._named.values())
         return [*self._named, *(t for t in others if t and t.urls[0] not in urls)]
 
     def expected_at(self, target: Target) -> list[Seat]:
-        """Return the members that a target should lead to."""
+        """Return the members that are expected to respond at a target."""
         return [s for s in self.seats if target == (s.source or s.advertised)]
 
     def fail(self, target: Target, error: str) -> None:
-        """Record that a target gave no reading."""
+        """Record that reading a target failed."""
         if target in self._named:
             self._named[target] = None
         for seat in self.expected_at(target):
@@ -85,17 +85,19 @@ class Roster:
         if seat is None:
             seat = self._new_seat(member_id, target.urls[0])
         elif read_s < seat.read_s:
-            return None  # overtaken by a reading at another URL
+            return None  # a newer reading at another URL has already arrived
         seat.name = who.name or seat.name
         seat.cluster_id = who.cluster_id or seat.cluster_id
         seat.source, seat.read_s, seat.error = target, read_s, ""
-        if seat.listed and not health:  # its metrics alone do not show that it serves
+        # Metrics alone do not prove that the member serves clients.
+        if seat.listed and not health:
             seat.error = "only its metrics respond"
         if health and health.members:
             seat.listed = {member.member_id for member in health.members}
         if target in self._named:
             self._named[target] = seat
-        # A load balancer leads to several members of one cluster in turn.
+        # Another member was expected at this target. That is no error within one
+        # cluster, because a load balancer may route to several of its members in turn.
         for other in self.expected_at(target):
             if other is not seat and not _lists(seat, other):
                 other.error = f"another server responds at {target.urls[0]}"
@@ -119,7 +121,8 @@ class Roster:
                 each for each in peers if each.listed and each.read_s > seat.read_s
             ]
             return bool(later) and not any(_lists(each, seat) for each in peers)
-        # Its whole cluster is silent, and another one has taken over a named endpoint.
+        # No member of this seat's cluster responds. It has left if another cluster now
+        # responds at one of its named endpoints.
         successors = (self._named.get(each.source) for each in cluster if each.source)
         return any(each in current for each in successors)
 
@@ -136,7 +139,7 @@ class Roster:
                 peer.advertised = Target((url,), evidence.endpoint)
 
     def _new_seat(self, member_id: int | str, url: str) -> Seat:
-        """Add a member, in place of its URL if that was named and has been silent."""
+        """Add a member, reusing the placeholder seat of its URL if there is one."""
         silent = {seat.name: seat for seat in self.seats if seat.member_id is None}
         if (seat := silent.get(url)) is None:
             self.seats.append(seat := Seat(name=url))
@@ -144,7 +147,11 @@ class Roster:
         return seat
 
     def _find(self, member_id: int | str, cluster_id: int | None) -> Seat | None:
-        """Two clusters can share a member ID, and metrics have no cluster ID."""
+        """Return the seat with this member ID, unless its cluster ID differs.
+
+        Two clusters can share a member ID. A missing cluster ID matches any cluster,
+        because metrics do not include one.
+        """
         for seat in self.seats:
             clusters = {seat.cluster_id, cluster_id} - {None}
             if seat.member_id == member_id and len(clusters) < 2:

@@ -44,7 +44,8 @@ class _Handler(LocalHandler):
             self.send_json(_what_if(reading, query))
         elif route == "update":
             update = page_update(diagnosis_page(reading.members, reading.ages))
-            # One response, so that the report and the form show the same reading.
+            # Send both in one response, so that the report and the form show the same
+            # reading.
             self.send_json(update | {"whatIf": query and _what_if(reading, query)})
         elif route == "":
             page = diagnosis_page(reading.members, reading.ages)

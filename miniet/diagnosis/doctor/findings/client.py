@@ -21,9 +21,10 @@ from miniet.memory.go_numbers import go_integer
 from miniet.memory.open_calls import call_remedy
 
 _ALIKE_SHARE = 0.8
-"""Counts that belong together still differ by the well-behaved clients."""
+"""Connection, stream and watcher counts match if the smallest exceeds this share of the
+largest. Well-behaved clients keep them from being equal."""
 _LEASE_RESIDENT_BYTES = 1600
-"""A lease with one key, and as much garbage."""
+"""RSS per lease with one key: its live heap, plus the same amount of garbage."""
 _REVOKED_LEASE_BYTES = 120
 """Heap that stays allocated per revoked lease: 91 to 144 bytes on etcd 3.4 to 3.7."""
 _ONE_WATCH_EACH = (
@@ -34,10 +35,11 @@ _ONE_WATCH_EACH = (
 
 
 def slow_watchers(case: Case) -> Finding | None:
-    """Find events that wait for watch clients that do not read them."""
+    """Find a backlog of events for watch clients that do not read them."""
     usage, counts = usage_of(case, Part.WATCH_BACKLOG), case.facts.counts
     if usage is None:
-        # Stalled watchers matter early: catching up costs far more than waiting.
+        # Report stalled watchers even while the backlog is small, because catching up
+        # takes far more memory than the queued events do.
         held = case.ledger.size(Part.WATCH_BACKLOG)
         is_stalled = case.counts.slow_watcher_count and case.facts.has_backlog
         if not is_stalled or held < FLOOR_BYTES:
@@ -101,7 +103,7 @@ def watchers(case: Case) -> Finding | None:
 
 
 def open_calls(case: Case) -> Finding | None:
-    """Find leaked streams and calls that wait, each of which has its own goroutines."""
+    """Find leaked streams and blocked calls, each of which has its own goroutines."""
     usage, counts = usage_of(case, Part.OPEN_CALLS), case.facts.open_call_counts
     if usage is None or not counts:
         return None
@@ -234,7 +236,7 @@ def _client_hosts(case: Case) -> str:
 
 
 def _list_clients(case: Case) -> list[Step]:
-    """Count connections by client host, if the client port is known."""
+    """Return a step that counts connections by client host, if the port is known."""
     port = case.ctl.endpoint.rpartition(":")[2]
     if not port.isdigit() or case.ctl.endpoint.startswith("unix"):
         return []

@@ -41,7 +41,7 @@ def unreclaimable_bytes(case: Case) -> int:
 
 def highest_bytes(case: Case) -> int:
     """Return the most unreclaimable memory that this process is known to have had."""
-    # The kernel reclaims mapped pages before it kills.
+    # Subtract mapped pages, which the kernel reclaims before an OOM kill.
     mapped = case.facts.counts.backend_size_bytes + case.release.program_bytes
     return max((case.ledger.peak_bytes or 0) - mapped, unreclaimable_bytes(case))
 
@@ -86,7 +86,7 @@ def near_limit(case: Case) -> Finding | None:
 
 
 def startup_limit_bytes(case: Case) -> int:
-    """Return the memory limit under which a stopped member starts."""
+    """Return the memory limit that a stopped member needs in order to start."""
     facts = case.facts
     heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes_max
     needed = heap + facts.release.program_bytes + CACHE_BYTES
@@ -94,12 +94,12 @@ def startup_limit_bytes(case: Case) -> int:
 
 
 def _startup_heap(case: Case) -> float:
-    """Return the heap of a startup, with the garbage from decoding its files."""
+    """Return the heap bytes at startup, including garbage from decoding the files."""
     return case.facts.with_garbage(highest_bytes(case), case.facts.heap_factor)
 
 
 def _cannot_start(case: Case, limit: int, used: int) -> Finding:
-    """Describe files that need more memory than the limit before etcd serves."""
+    """Return the finding for a member whose startup needs more memory than `limit`."""
     advised, is_sure = startup_limit_bytes(case) // MIB, used >= limit
     is_down = is_sure and not case.files.is_in_use
     advice = f"First raise the memory limit to at least {advised} MiB."
@@ -133,7 +133,8 @@ def page_cache(case: Case) -> Finding | None:
     facts = case.facts
     if facts.is_just_restarted and not is_near_limit:
         backend = facts.counts.backend_size_bytes - ledger.size(Part.MAPPED_FILE)
-        unmapped = min(unmapped, backend)  # the rest is the WAL
+        # Any other cache holds the WAL that startup read.
+        unmapped = min(unmapped, backend)
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
     return Finding(
@@ -193,7 +194,7 @@ def pinned_files(case: Case) -> Finding | None:
 
 
 def cgroup_notes(case: Case) -> Iterator[str]:
-    """Yield what a cgroup shows that is not about this member alone."""
+    """Yield notes on a cgroup limit or OOM kills shared with other processes."""
     cgroup = case.evidence.process.cgroup if case.evidence.process else None
     if cgroup is None:
         return

@@ -23,7 +23,7 @@ def garbage(case: Case) -> Finding | None:
         return None
     live = _live_bytes(case)
     idle = ledger.size(Part.GARBAGE) + ledger.size(Part.FREED_HEAP)
-    # What a spike left over is not the setting's fault.
+    # Count only the garbage that GOGC allows, not what a spike left behind.
     allowed = idle if gogc is None else min(idle, live * max(gogc / 100, 1))
     excess = round(allowed - live)
     if not is_large(case, excess):

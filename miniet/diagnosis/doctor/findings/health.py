@@ -1,4 +1,4 @@
-"""Rules about what stops a cluster: alarms, no leader, members that are down."""
+"""Rules about cluster availability: alarms, no leader, and members that are down."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -31,12 +31,13 @@ def no_space(case: Case) -> Finding | None:
     space = None
     try:
         space = Space.of(case)
-    except NotKnownError:  # an alarm is reported however little is known
+    except NotKnownError:  # report the alarm even if the quota is unknown
         if case.knows("backend_size_bytes"):
             space = Space.at_unknown_quota(case)
     if space:
         evidence += space.describe()
-    # A log may end before the disarm, and etcd's metric can stay above 0 after it.
+    # Logs and metrics do not prove that the alarm is still active: a log may end before
+    # the disarm, and etcd's metric can stay above 0 after it.
     is_stated = remedies.knows_alarms(case) or case.evidence.alarms
     if not is_stated:
         evidence.append("The sources do not show whether the alarm was cleared.")
@@ -58,7 +59,8 @@ def no_space(case: Case) -> Finding | None:
 def corrupt(case: Case) -> Finding | None:
     """Find a CORRUPT alarm, and the members whose data differs from the majority's.
 
-    The alarm is no evidence of who is corrupt: a corrupt leader blames its followers.
+    The alarm does not identify the corrupt member, because a corrupt leader blames its
+    followers.
     """
     raised = _raised(case, "CORRUPT")
     if not raised:
@@ -134,7 +136,8 @@ def no_leader(case: Case) -> Finding | None:
 def members_away(case: Case) -> Finding | None:
     """Find members that did not respond: each is down, or its state is unknown.
 
-    A peer connection proves nothing, because it outlives a process that hangs.
+    An open peer connection does not prove that a member is up, because it stays open
+    while the process hangs.
     """
     health = case.health
     if health.has_leader is False:
@@ -146,7 +149,8 @@ def members_away(case: Case) -> Finding | None:
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
     spare = sum(member not in silent for member in health.voters) - quorum
-    # A leader needs a quorum. Without one here, this host cannot reach running members.
+    # The cluster has a leader, and so a quorum. If fewer members responded, some are
+    # running but unreachable from this host, so report only those known to be down.
     suspects = down if spare < 0 else down + unknown
     if unknown and not suspects:
         raise NotKnownError(f"the status of {_list(unknown)}")
@@ -296,10 +300,10 @@ def _free_space(
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:
-    """Return the majority of voters with equal data; empty if that is not proven.
+    """Return the majority of voters with equal data hashes; empty if unproven.
 
-    Every voter needs a hash: an unchecked one could become leader and send its data to
-    the replaced member.
+    Every voter needs a hash, because an unchecked voter could become leader and send
+    its data to the replaced member.
     """
     voters = case.health.voters
     named = {alarm.member_id for alarm in raised}
@@ -369,7 +373,7 @@ def _silent(members: Sequence[Member]) -> list[Member]:
 def _recover(case: Case, member: Member) -> list[Step]:
     if member.name or not member.is_learner:
         return [_start(member)]
-    # An observer that is killed while it joins has no name yet.
+    # An observer that was killed while joining has no name, so this may be one.
     check = (
         f"Learner {member.label} ({', '.join(member.peer_urls)}) was added but never "
         "started. Start it, or remove it if it is not needed:"

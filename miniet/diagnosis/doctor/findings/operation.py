@@ -1,4 +1,4 @@
-"""The rule for every row of `OPERATIONS`."""
+"""The rule that is applied to each operation in `OPERATIONS`."""
 
 from dataclasses import replace
 
@@ -40,7 +40,8 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
         price=operation.price,
         condition="at the peak",
     )
-    # A peak that has doubled the process decides its memory limit.
+    # A past peak that doubled the process's memory determines its limit, so only a
+    # smaller one counts as transient.
     if operation.is_routine and is_past and peak < case.ledger.total_bytes:
         return replace(finding, severity=Severity.PASSES)
     return finding

@@ -1,6 +1,7 @@
-"""Findings that need time: OOM kills, spikes, leaks, and a quota that comes closer.
+"""Findings from a time series: OOM kills, spikes, leaks and an approaching quota.
 
-The remedy for a past rise comes from the usual rule, applied to the moment of its peak.
+The remedy for a past rise comes from the rule for its cause, applied to the sample at
+its peak.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -46,9 +47,11 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
 }
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
 _TOTALS = {"large-ranges": "Range call"}
-"""Marks a rule's sentence on totals since startup, which a cause gives for the rise."""
+"""By kind of finding, a phrase that identifies the rule's sentence on totals since
+startup. That sentence is dropped if the cause reports the same totals for the rise."""
 _RATE_BYTES_MIN = 16 * MIB
-"""A rate gets the shortest unit of time in which it reaches this."""
+"""A growth rate is printed per minute, hour or day: the shortest unit in which it
+reaches this many bytes."""
 _RECORD = (
     "To catch the next rise with a heap profile, start etcd with --enable-pprof and "
     "run miniet record on its host."
@@ -56,7 +59,7 @@ _RECORD = (
 
 
 def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
-    """Add the period's findings to those of the `present`, or replace them."""
+    """Merge the period's findings with the `present` ones, which they may replace."""
     by_kind: dict[str, list[Episode]] = {}
     for episode in period.episodes:
         is_visible = episode.cause or episode.rise_bytes >= RISE_BYTES_MIN
@@ -140,7 +143,7 @@ def _kill(period: Period) -> Iterator[Finding]:
 
 
 def _kill_title(period: Period, kill: Kill) -> str:
-    """Name an OOM kill only with evidence; otherwise, say what the samples show."""
+    """Return a title that claims an OOM kill only if the kill is likely or certain."""
     episode, time = kill.episode, utc(kill.after_s)
     if kill.confidence is not Confidence.POSSIBLE:
         return f"The member was OOM-killed at {time} {_because(episode)}"
@@ -176,7 +179,7 @@ def _down(period: Period) -> Iterator[Finding]:
 def _rise(
     period: Period, episodes: Sequence[Episode], present: Sequence[Finding]
 ) -> Finding:
-    """Describe the rise that continues, or else the largest, of those of one cause."""
+    """Return the finding for a cause's ongoing rise, or else for its largest rise."""
     episode = max(episodes, key=lambda e: (e is period.growing, e.rise_bytes))
     finding, own = _remedy(period, episode, present), episode.run
     low, high = size(own.resident[episode.start]), size(own.resident[episode.peak])
@@ -236,14 +239,16 @@ def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Fin
         is_operation = episode.cause.part in OPERATIONS
         _, name, rule = _CAUSES[episode.cause.part]
         advice = f"If this load is expected, size the memory limit for {name}."
-        # The present may have more sources, such as the WAL with its hottest keys.
+        # Prefer the finding for the present, which may have more sources, such as the
+        # WAL with its hottest keys.
         for finding in present:
             is_sure = finding.confidence is Confidence.CERTAIN
             if finding.kind == kind and is_sure and not is_operation:
                 return finding
         with suppress(NotKnownError):
             if found := rule(episode.at_peak):
-                # An operation's price describes a peak of the running process.
+                # An operation's `price` describes a peak of the running process, so
+                # omit it for a past rise.
                 return replace(found, price="") if is_operation else found
     return Finding(
         kind=kind,

@@ -1,4 +1,4 @@
-"""Rules about the whole process: its peak, and what is not explained."""
+"""Rules about the whole process: its peak and its unexplained memory."""
 
 from miniet.common.units import counted, duration, rough_size, size
 from miniet.diagnosis.doctor.case import Case
@@ -62,7 +62,7 @@ def no_evidence(case: Case) -> Finding | None:
 
 
 def no_wal(case: Case) -> Finding | None:
-    """Report a data directory whose WAL, and so its raft log, is somewhere else."""
+    """Report a data directory without a WAL, which leaves the raft log unknown."""
     if case.knows("raft_entry_count") or case.files.damages:
         return None
     return Finding(
@@ -75,7 +75,7 @@ def no_wal(case: Case) -> Finding | None:
 
 
 def unexplained(case: Case) -> Finding | None:
-    """Report much memory that the ledger cannot attribute, and how to settle it."""
+    """Report much unexplained memory, with the steps that would identify its owner."""
     ledger = case.ledger
     rest, whole = ledger.size(Part.UNEXPLAINED), ledger.total_bytes
     resident = DEFAULT_HEAP_FACTOR * rest
@@ -112,7 +112,7 @@ def unexplained(case: Case) -> Finding | None:
 
 
 def _spare_stack_bytes(case: Case) -> int:
-    """Return the goroutine stacks that cannot belong to any part."""
+    """Return the bytes of goroutine stacks that no ledger part can account for."""
     go, owners = case.capture.go, (Part.WATCHERS, Part.CONNECTIONS, Part.OPEN_CALLS)
     return go.stack_in_use_bytes - sum(map(case.ledger.size, owners)) if go else 0
 

@@ -36,9 +36,10 @@ from miniet.memory.predict.raft_log import (
 from miniet.releases import CATCHUP_ENTRIES
 
 _SAVED_SHARE_MIN = 0.25
-"""Flags that free less of the log are no fix for it."""
+"""Flags count as a fix only if they free at least this share of the raft log."""
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
-"""Advised flags aim at a mean, and the log varies. A second fix must free this much."""
+"""The least that a second fix must free once the flags were lowered. The advised flags
+target a mean size, around which the raft log varies."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 RAISE_FOR_LOG = Step(
     How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
@@ -117,7 +118,7 @@ def _is_capped(case: Case) -> bool:
 
 
 def _filling_entry_bytes(case: Case, limit: int) -> int:
-    """Return the size of the recent entries if more would exceed the limit; else 0."""
+    """Return the heap per entry if a full log takes the member past `limit`; else 0."""
     facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
         return 0
@@ -130,7 +131,8 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
     if outgrows:
         _require_growth_facts(case, each * facts.full_log_count, limit)
         return each
-    # Only the WAL shows whether the other entries accompany the writes.
+    # A log of only writes would exceed the limit. Only the WAL shows whether small
+    # entries, such as probes, keep arriving between the writes.
     only_writes = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
     if not facts.sustained_entry_bytes and _outgrows(case, only_writes, limit):
         raise NotKnownError("the WAL")
@@ -138,7 +140,10 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
 
 
 def filling_note(case: Case) -> str:
-    """State the forecast for a raft log that is no finding; empty without one."""
+    """Return a note if the raft log may outgrow the memory limit; otherwise empty.
+
+    The note is for a log that does not have a finding yet.
+    """
     facts, limit = case.facts, case.ledger.limit_bytes or 0
     try:
         each = _filling_entry_bytes(case, limit)
@@ -158,7 +163,7 @@ def filling_note(case: Case) -> str:
 
 
 def _filling_log(case: Case) -> Finding | None:
-    """Find a raft log that is well on its way past the memory limit."""
+    """Find a growing raft log that will take the member past its memory limit."""
     facts, limit = case.facts, case.ledger.limit_bytes or 0
     each, held = _filling_entry_bytes(case, limit), case.ledger.size(Part.RAFT_LOG)
     if not each or facts.has_burst_ended or held < FILLING_SHARE * limit:
@@ -166,7 +171,8 @@ def _filling_log(case: Case) -> Finding | None:
     full = each * facts.full_log_count
     flags = advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
-    if shorter.longest >= facts.full_log_count:  # they would only shorten a replay
+    # The flags would only shorten WAL replay.
+    if shorter.longest >= facts.full_log_count:
         flags = {}
     steps = change_settings(case, flags) if flags else []
     if _outgrows(case, each * shorter.longest + facts.v2_snapshot_bytes, limit):
@@ -194,13 +200,16 @@ def _filling_log(case: Case) -> Finding | None:
 
 
 def _usage_with_log(case: Case, log_bytes: int, heap_factor: float) -> float:
-    """Return the heap that the member reaches with a raft log of another size."""
+    """Return the heap, including garbage, if the raft log took `log_bytes`."""
     others = case.ledger.live_bytes - case.ledger.size(Part.RAFT_LOG)
     return case.facts.with_garbage(others + log_bytes, heap_factor)
 
 
 def _outgrows(case: Case, log_bytes: int, limit: int) -> bool:
-    """Return whether such a log exceeds the limit, with its growth as a main cause."""
+    """Return whether the member would exceed `limit` with a log of `log_bytes`.
+
+    The growth of the raft log must also be a main cause of that.
+    """
     factor, growth = case.facts.cost_factor, log_bytes - case.ledger.size(Part.RAFT_LOG)
     is_cause = log_bytes >= LOG_BYTES_MIN and is_large(case, factor * growth)
     return is_cause and _usage_with_log(case, log_bytes, factor) > limit
@@ -229,7 +238,7 @@ def _price(case: Case, effect: str, shorter: LogLength) -> str:
 
 
 def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
-    """Describe a log whose flags are low enough, but have not taken effect yet."""
+    """Return the finding for a raft log whose lowered flags have yet to take effect."""
     count = case.facts.full_log_count
     finding = usage.finding(
         "raft-log",
@@ -251,10 +260,11 @@ def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
 
 
 def _written_entry_bytes(case: Case) -> int:
-    """Return `entry_bytes` without the effect of entries that await a truncation.
+    """Return `entry_bytes`, corrected for entries that await truncation.
 
-    They are in the heap but not in the log's length, which inflates the mean. A memory
-    limit must cover them; flags that were chosen for them would be too low.
+    Those entries are in the heap but not in the log's assumed length, which inflates
+    the mean. A memory limit must cover them, but flags based on that mean would be too
+    low.
     """
     facts, wal = case.facts, case.evidence.wal
     if not facts.has_new_log_flags:
@@ -292,15 +302,17 @@ def knows_entry_bytes(case: Case) -> bool:
 
 
 def entry_bytes(case: Case) -> int:
-    """Return the size to expect of future entries: the mean, or that of the newest.
+    """Return the expected heap per future raft entry, from the mean or the newest.
 
-    Probes and other small entries can stop, so it is at least the size of a write.
+    Probes and other small entries can stop, so the result is at least the size of a
+    write.
     """
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG) + ledger.suspected(Part.RAFT_LOG)
     mean = mean_entry_bytes(case, held)
     if facts.has_replayed_log and not facts.is_log_read and knows_entry_bytes(case):
-        # The log's length is a guess, but the writes since the startup were measured.
+        # The log's length is only a guess, so also use the measured size of the writes
+        # since startup.
         written = max(facts.mean_entry_bytes, facts.mean_write_bytes)
         mean = max(mean, facts.log_heap_bytes(written, 1))
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
@@ -308,7 +320,7 @@ def entry_bytes(case: Case) -> int:
 
 
 def write_bytes(case: Case) -> int:
-    """Return the same for the data of the writes alone; 0 if it is unknown."""
+    """Return the expected data size of a write, without other entries; 0 if unknown."""
     facts = case.facts
     payload = facts.payload_of_heap(case.ledger.size(Part.RAFT_LOG), facts.log_count)
     return max(facts.undiluted_bytes(payload), facts.recent_write_bytes)
@@ -317,14 +329,16 @@ def write_bytes(case: Case) -> int:
 def mean_entry_bytes(case: Case, held_bytes: int) -> int:
     """Return the mean size of the entries in a raft log that takes `held_bytes`.
 
-    Only the WAL shows how many entries a startup has read. A small log divided by a
-    guess of that number would be mostly error, so writes and stored values bound it.
+    Only the WAL shows how many entries were replayed at startup. Dividing a small log
+    by a guessed count is unreliable, so the result is then capped at the size of a
+    typical written or stored value.
     """
     facts = case.facts
     count = facts.log_count or facts.catch_up_count
     is_cycling = facts.release.memory_snapshot_count and not facts.is_log_read
     if is_cycling and facts.applied_count > facts.full_log_count:
-        count = facts.full_log_count  # its length at Go's last collection is unknown
+        # The log's length at Go's last collection is unknown.
+        count = facts.full_log_count
     mean = held_bytes // count
     if facts.has_replayed_log and not facts.is_log_read and held_bytes < LEARNT_BYTES:
         return min(mean, _usual_entry_bytes(case))
@@ -334,8 +348,9 @@ def mean_entry_bytes(case: Case, held_bytes: int) -> int:
 def burst_bytes(case: Case, count: int) -> int:
     """Return the size of `count` entries if the largest writes arrive in a row.
 
-    A long log averages a burst of large values out; a short one holds nothing else.
-    The history of hot keys shows bursts that have already left the log.
+    In a long raft log, other entries offset a burst of large values, but a short log
+    may hold only the burst. The history of hot keys shows bursts that have already left
+    the log.
     """
     writes = {
         key.key: (key.value_bytes, key.old_revision_count or key.version or 1)
@@ -354,7 +369,7 @@ def burst_bytes(case: Case, count: int) -> int:
 
 
 def _has_bursts(case: Case, shorter: LogLength) -> bool:
-    """Return whether past writes in a row could double the shortened log's size."""
+    """Return whether a burst like one in the WAL could double the `shorter` log."""
     wal = case.evidence.wal
     if wal is None:
         return False
@@ -368,7 +383,7 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
     """Return the flags that shorten the member's raft log as far as is safe."""
     facts, context = case.facts, case.evidence.context
     if facts.version and not facts.knows_release:
-        return {}  # a newer release may have dropped either flag
+        return {}  # an unknown, newer release may have removed either flag
     if facts.has_new_log_flags and not knows_entry_bytes(case):
         return {}
     can_lower = can_configure(context, CATCH_UP) and not _is_rate_premature(case)
@@ -382,7 +397,7 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
 
 
 def _is_rate_premature(case: Case) -> bool:
-    """Return whether a cluster's write rate rests on the moments after a restart."""
+    """Return whether a cluster member restarted too recently to know its write rate."""
     facts = case.facts
     is_early = facts.load_count < LEARNT_ENTRIES
     is_new = facts.is_just_restarted or facts.has_new_log_flags
@@ -455,7 +470,10 @@ def _byte_limit(case: Case) -> str:
 
 
 def _effect_of_low_flags(case: Case) -> str:
-    """Credit an earlier fix, so that further advice does not suggest that it failed."""
+    """Return a sentence that confirms that already lowered flags are effective.
+
+    Without it, further advice would suggest that the earlier fix failed.
+    """
     facts = case.facts
     default = LogLength.of(facts.release, {}).longest
     if not facts.has_low_log_flags or facts.full_log_count > default / 2:
@@ -499,7 +517,7 @@ def _assumed_defaults(case: Case) -> str:
 
 
 def _writer(case: Case) -> str:
-    """Name the key or prefix that fills the log."""
+    """Return a sentence on the key or prefix that fills the raft log, if any."""
     if wal := case.evidence.wal:
         for share in (*wal.by_key[:1], *wal.by_prefix[:1]):
             if share.size_bytes >= HOT_SHARE * wal.size_bytes:

@@ -13,10 +13,11 @@ from miniet.diagnosis.doctor.parts import Part
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 
 _LEASE_ITEM_BYTES = 80
-"""An item of the lease expiry queue, with its map entry."""
+"""Heap for an item of the lease expiry queue, with its map entry."""
 _GOROUTINE_BYTES = 8 << 10
 _SERVER_GOROUTINES, _CLIENT_GOROUTINES = 500, 6
-"""Twice what a healthy server runs by itself, and for each connection or stream."""
+"""Goroutines that are not counted as leaked: a base number, and a number for each
+connection or stream. Both are twice what a healthy server runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +26,7 @@ class _Leak:
     fixed_in: str
     pull_request: int
     size: Callable[[Case], int]
-    """Returns the bytes that the symptom shows; 0 for a release without the bug."""
+    """Estimates the leaked bytes from the symptom; 0 for a release without the bug."""
 
 
 def _follower_leases(case: Case) -> int:

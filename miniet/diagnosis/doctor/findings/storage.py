@@ -32,16 +32,17 @@ from miniet.diagnosis.doctor.thresholds import (
 from miniet.diagnosis.doctor.usage import Usage, is_large, usage_of
 
 _REVISION_BYTES = 22
-"""A revision in the key index, with the spare capacity of its array."""
+"""Heap per revision in the key index, including the spare capacity of its array."""
 _KEY_BYTES = 170
-"""A key in the index, without its name."""
+"""Heap per key in the key index, excluding the key's name."""
 _MINOR_SHARE = 0.1
-"""A smaller share of the history or of the pages is not worth a sentence."""
+"""A share of the history or of the pages below this is too small to report."""
 
 
 def history(case: Case) -> Finding | None:
     """Find old revisions that fill the database, and with it the mapped memory."""
-    # Without the revisions, as in 3.3, history from before a restart is invisible.
+    # Without the revision counts, as in etcd 3.3, history from before a restart cannot
+    # be detected.
     case.require("index_revision_count", "key_count", "compact_revision")
     facts, in_use = case.facts, case.counts.backend_in_use_bytes
     old, held = facts.old_revision_count, facts.history_bytes
@@ -54,7 +55,8 @@ def history(case: Case) -> Finding | None:
     )
     steps = _drop_history(case)
     index = round(facts.cost_factor * _REVISION_BYTES * old)
-    # Without compaction, history only grows, so it need not be half of the file yet.
+    # Without regular compaction, history keeps growing, so report it even before it
+    # takes half of the file.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
     growing = _mapped(case, held) if is_growing else 0
     is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
@@ -276,9 +278,10 @@ def _is_waste(waste: int, whole: int) -> bool:
 
 
 def _has_small_writes(case: Case) -> bool:
-    """Return whether history from before startup is small if it is like later writes.
+    """Return whether the writes since startup suggest that the history is small.
 
-    Its size then rests only on the mean revision, which large live values dominate.
+    Without key sizes, the size of the history from before startup is estimated from the
+    mean revision, which large live values inflate.
     """
     facts = case.facts
     if facts.has_key_sizes or not 0 < facts.counts.put_total < facts.old_revision_count:
@@ -287,9 +290,9 @@ def _has_small_writes(case: Case) -> bool:
 
 
 def _has_uncounted_history(case: Case) -> bool:
-    """Return whether txns from before startup can hide much history.
+    """Return whether txns from before startup may hide much history.
 
-    Each counts as one revision, however many keys it wrote or deleted.
+    Each txn counts as one revision, however many keys it wrote or deleted.
     """
     facts, counts = case.facts, case.counts
     if facts.has_key_sizes or facts.is_exact("index_revision_count"):
@@ -300,7 +303,11 @@ def _has_uncounted_history(case: Case) -> bool:
 
 
 def _hidden_history_bytes(case: Case) -> int:
-    """Return how much a few large revisions could hold, if only counts are known."""
+    """Return an upper bound on the history's size, if only counts are known.
+
+    A few large revisions can hold far more than the mean suggests. The result is 0 if
+    even the bound is too small to report.
+    """
     facts = case.facts
     if facts.has_key_sizes or facts.compacts_regularly:
         return 0
@@ -308,15 +315,17 @@ def _hidden_history_bytes(case: Case) -> int:
     most = min(in_use, facts.old_revision_count * facts.request_bytes_max)
     kept = facts.counts.current_revision - facts.counts.compact_revision
     if facts.evidence.metrics and kept <= facts.key_change_count:
-        # All history arose since startup: the writes, and the values they replaced.
+        # All history was created since startup, so it holds at most the writes and the
+        # values that they replaced.
         most = min(most, 2 * facts.written_bytes)
     return most if _is_waste(most, in_use) and is_large(case, most) else 0
 
 
 def _is_only_restarted(case: Case) -> bool:
-    """Return whether only the restart for new raft log flags suggests hidden history.
+    """Return whether hidden history is suspected only because of a recent restart.
 
-    It has reset the counters that could rule that history out.
+    The restart that applied lower raft log flags also reset the counters that could
+    rule out such history.
     """
     facts, counts = case.facts, case.counts
     is_short = (
@@ -327,7 +336,7 @@ def _is_only_restarted(case: Case) -> bool:
 
 
 def _mapped(case: Case, file_bytes: int) -> int:
-    """Return the RSS of a part of the database file."""
+    """Return the estimated resident size of `file_bytes` of the database file."""
     if case.ledger.resident_bytes is None:
         return file_bytes  # startup maps the whole file
     whole = max(1, case.facts.counts.backend_size_bytes)
@@ -345,7 +354,7 @@ def _resident_part(case: Case, file_bytes: int) -> str:
 
 
 def _live_index_bytes(case: Case) -> int:
-    # Through `case.counts`, the finding states an assumed key length.
+    # Read through `case.counts`, so that the finding notes an estimated key length.
     counts = case.counts if case.knows("index_key_bytes") else case.facts.counts
     return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 
@@ -372,7 +381,7 @@ def _last_compaction(case: Case) -> str:
 
 
 def hottest_keys(case: Case) -> str:
-    """Name the keys that hold much of the history; empty if there are none."""
+    """Return a sentence on the keys with much history; empty if there are none."""
     least = _MINOR_SHARE * case.facts.history_bytes
     names = [
         f"{key.key} ({counted(key.old_revision_count, 'old revision')}, "
@@ -384,14 +393,14 @@ def hottest_keys(case: Case) -> str:
 
 
 def largest_keys(case: Case) -> str:
-    """Name the keys with the largest values; empty if they are unknown."""
+    """Return a sentence on the keys with the largest values; empty if unknown."""
     keys = case.facts.largest_keys[:NAMES_SHOWN]
     names = [f"{key.key} ({size(key.value_bytes)})" for key in keys]
     return f"Largest keys: {', '.join(names)}." if names else ""
 
 
 def largest_prefix(case: Case) -> str:
-    """Name the prefix with the most keys and values; empty if that is unknown."""
+    """Return a sentence on the prefix with the most data; empty if unknown."""
     keys = case.evidence.keys
     if keys is None or not keys.prefixes.rows:
         return ""

@@ -3,7 +3,7 @@
 Structures such as the key index hold memory at rest. An operation holds it only for a
 moment, but Go's statistics describe the last garbage collection, and freed heap stays
 in RSS for minutes. So the ledger, the search for a spike's cause and the findings all
-read this table before they blame a structure.
+check `OPERATIONS` before they blame a structure.
 """
 
 from miniet.diagnosis.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
@@ -28,7 +28,7 @@ OPERATIONS = {
         DEFRAGMENTATION,
     )
 }
-"""The operations that use Go's heap, the likelier first if the signs are equal.
-`BACKUP` uses only the page cache."""
+"""The operations that use Go's heap. If the evidence is equal, an earlier one is the
+likelier cause. `BACKUP` is not listed, because it uses only the page cache."""
 
 __all__ = ["BACKUP", "OPERATIONS", "Activity", "Operation"]

@@ -1,4 +1,4 @@
-"""`Operation`: one row of the table; `Activity`: what the evidence shows of it."""
+"""`Operation`: an entry of `OPERATIONS`; `Activity`: the evidence that it ran."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -9,18 +9,19 @@ from miniet.diagnosis.doctor.parts import Part
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Activity:
-    """Bounds for an operation's memory, and how firmly the evidence shows it."""
+    """Bounds on an operation's memory, and how firm the evidence for it is."""
 
     held_bytes_max: float = 0
-    """The most that it can have held at the last garbage collection."""
+    """The most heap that the operation can have held at the last garbage collection."""
     peak_bytes_max: float = 0
-    """The largest spike of the heap that it can have caused since startup."""
+    """The largest heap spike that the operation can have caused since startup."""
     measured_bytes: int = 0
-    """What it certainly held at one time, according to a log or a profile."""
+    """Heap that the operation certainly held at one time, from a log or a profile."""
     is_shown: bool = False
-    """Whether the evidence has a sign of it, rather than only failing to exclude it."""
+    """Whether the evidence shows the operation, rather than merely not excluding it."""
     is_current: bool = False
-    """Whether that sign dates it to the last garbage collection."""
+    """Whether the evidence shows that the operation ran at the last garbage
+    collection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,16 +30,17 @@ class Operation:
 
     part: Part
     kind: str
-    """The kind of its finding."""
+    """The `Finding.kind` for this operation."""
     name: str
-    """Its name in a sentence, such as `a defragmentation`."""
+    """The operation's name within a sentence, such as `a defragmentation`."""
     title: str
-    """The title of its finding, with `{}` for the size."""
+    """The title of the operation's finding, with `{}` for the size."""
     activity: Callable[[Facts], Activity]
     signs: Callable[[Facts], Iterable[str]]
-    """Returns what metrics, logs and profiles show of it, as sentences."""
+    """Returns sentences on what metrics, logs and profiles show of the operation."""
     cost: str
     remedy: Callable[[Facts], str]
     price: str = ""
     is_routine: bool = False
-    """Whether a healthy member does this too, so that a past peak is no fault."""
+    """Whether healthy members also run this operation, so that a past peak is
+    normal."""

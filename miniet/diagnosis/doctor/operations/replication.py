@@ -10,7 +10,8 @@ from miniet.diagnosis.doctor.thresholds import NOISE_BYTES
 from miniet.diagnosis.evidence.traffic import ALLOCATION_FACTOR
 
 _PAUSE_S = 60
-"""A send pauses truncation for 30 s, and the next truncation needs further writes."""
+"""How long raft entries may stay in memory after a logged event. A snapshot send pauses
+truncation for 30 s, and the next truncation needs further writes."""
 _IN_FLIGHT_BYTES = 512 * MIB
 """Source: raft lets 512 messages of 1 MiB be in flight to each follower."""
 _SKIPPED = "log_compaction_skipped"
@@ -23,9 +24,10 @@ def _send_count(facts: Facts) -> int:
 
 
 def _unsent_bytes(facts: Facts) -> int:
-    """Return how far a follower that now needs a snapshot fell behind while connected.
+    """Return the lag in bytes of a connected follower that is being sent a snapshot.
 
-    A new member has been sent no entries, and one that restarted has disconnected.
+    New and restarted members are not slow, so they are excluded: a new member has been
+    sent no entries, and a restarted one has disconnected.
     """
     if facts.total("etcd_network_disconnected_peers_total"):
         return 0

@@ -17,14 +17,14 @@ from miniet.diagnosis.evidence.model import RequestGroup
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
-"""Round page sizes, from Kubernetes' own down."""
+"""Page sizes to advise, in keys, starting with the 500 that Kubernetes uses."""
 _STAYS = "This finding stays until etcd restarts."
 
 
 def _ranges(facts: Facts) -> Activity:
     largest = facts.concurrent_range_bytes
     running = facts.open_calls("Range")
-    # A sort, a filter or a list of keys loads all values, however little it returns.
+    # A sorted, filtered or keys-only range loads all values, however little it returns.
     loaded = max(
         sum(g.count * facts.discarded_bytes(g) for g in facts.logged_ranges),
         facts.profiled_discarded_bytes,
@@ -145,7 +145,8 @@ def _unread_signs(facts: Facts) -> Iterator[str]:
 
 def _deletes(facts: Facts) -> Activity:
     calls, largest = facts.calls("DeleteRange"), facts.concurrent_delete_bytes
-    # Metrics do not split response bytes by method, so they decide only without reads.
+    # Metrics do not split response bytes by method, so they can be attributed to
+    # deletes only if there were no reads.
     is_only = not facts.read_count and facts.unary_bytes > LARGE_MEAN_BYTES * calls > 0
     if not facts.has_large_deletes and not is_only:
         return Activity()
@@ -181,7 +182,8 @@ def _fan_out(facts: Facts) -> Activity:
     per_write = facts.event_count // max(1, facts.key_change_count)
     each = max(
         facts.mean_put_bytes,
-        facts.largest_object_bytes(Part.FAN_OUT) // 2,  # with the previous value
+        # A response may also hold the previous value.
+        facts.largest_object_bytes(Part.FAN_OUT) // 2,
         *(key.value_bytes for key in facts.largest_keys[:1]),
     )
     most = min(READ_COPIES * facts.sent_bytes, facts.fan_out_bytes(each))
