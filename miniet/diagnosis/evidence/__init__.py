@@ -14,10 +14,11 @@ belong together, `merge` combines them, and `derived` fills in the `Capture`.
     profiles  Go heap profiles
     history   metrics over time: Prometheus and recordings
 
-A real etcd does not count its own structures. `etcd_counts` derives the counts, exactly
-where it can; `Capture.estimated` and `Capture.unseen` name the rest.
+A real etcd does not report the sizes of its data structures. `etcd_counts` derives the
+counts, exactly where it can; `Capture.estimated` names the estimated counts, and
+`Capture.unseen` the unavailable ones.
 
-Collection only reads. Evidence holds key names and client addresses, but no values or
+Collection is read-only. Evidence holds key names and client addresses, but no values or
 credentials. Only databases and WALs need Unix-only modules, which are imported on use.
 """
 

@@ -1,4 +1,4 @@
-"""Recognizes Kubernetes' own etcd, and the distributions that configure it."""
+"""Detects whether an etcd backs Kubernetes, and which distribution set it up."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -16,7 +16,8 @@ _LABELS = {
     ("job", "kube-etcd"): None,
     ("k8s-app", "etcd-manager-"): None,
 }
-"""A label, annotation or namespace, and how its value begins. The first match wins."""
+"""Maps (label, annotation or `namespace`; prefix of its value) to a distribution. None
+means Kubernetes of an unknown distribution. The first match wins."""
 _PATHS = {
     "/rancher/rke2/": Distribution.RKE2,
     "/rancher/k3s/": Distribution.K3S,
@@ -26,11 +27,11 @@ _PROGRAMS = {"k3s": Distribution.K3S, "etcd-wrapper": Distribution.GARDENER}
 
 
 def of_labels(labels: Mapping[str, str], owner: str) -> Context:
-    """Read the labels of a pod or a Prometheus target.
+    """Infer the deployment from the labels of a pod or a Prometheus target.
 
     Args:
         labels: for a pod, also its annotations, and its namespace as `namespace`.
-        owner: what has them, such as `its pod`.
+        owner: the name of the labeled object in the report, such as `its pod`.
     """
     for (name, start), distribution in _LABELS.items():
         if name in labels and labels[name].startswith(start):
@@ -40,7 +41,10 @@ def of_labels(labels: Mapping[str, str], owner: str) -> Context:
 
 
 def of_process(paths: Iterable[str], program: str) -> Context:
-    """Read the paths of a member's files and cgroup, and the program that embeds it."""
+    """Infer the distribution from a member's paths or its embedding program.
+
+    `paths` are those of the member's files and cgroup.
+    """
     found = [each for path in paths for mark, each in _PATHS.items() if mark in path]
     found += [each for name, each in _PROGRAMS.items() if program.startswith(name)]
     if not found:
@@ -49,7 +53,7 @@ def of_process(paths: Iterable[str], program: str) -> Context:
 
 
 def with_cluster_context(member: Evidence, members: Sequence[Evidence]) -> Evidence:
-    """Give a member the deployment that another member of its cluster shows."""
+    """Fill in a member's unknown deployment from other members of its cluster."""
     own = member.context
     for other in (each.context for each in members if _are_peers(member, each)):
         own = replace(
@@ -68,7 +72,7 @@ def _are_peers(one: Evidence, other: Evidence) -> bool:
 
 
 def _peer_ids(member: Evidence) -> set[int]:
-    """Read the peers from the metrics, which have no cluster ID."""
+    """Read the peers' member IDs from the metrics, which have no cluster ID."""
     sent = "etcd_network_peer_sent_bytes_total"
     names = member.metrics[-1].by_label(sent, "To") if member.metrics else ()
     return set(filter(None, map(member_id_of, names)))

@@ -30,13 +30,17 @@ _MODULE_PATHS = {
     "github.com/coreos/etcd/": "3.3",
     "go.etcd.io/etcd/raft/v3": "3.5",
 }
-"""Packages that only one minor release has."""
+"""Go package paths that only one minor release has, so that a heap profile reveals the
+release."""
 _OF_STARTUP = ("raft_", "wal_", "put_", "peer_")
-"""Counts for which files show the state after a restart, not the running process."""
+"""Name prefixes of the counts that are never taken from data files. The files show
+their values after a restart, not those of the running process."""
 
 
 def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
-    """Combine `captures`, best first, with what the other sources show.
+    """Return `evidence` with one capture, built from `captures` and its sources.
+
+    `captures` are ordered best first.
 
     Raises:
         EvidenceError: the evidence is from an unsupported etcd release.
@@ -82,9 +86,10 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
 def _best_counts(
     live: Capture | None, derived: Capture, stored: Capture | None
 ) -> SeenCounts:
-    """Take each count from the first capture that has it exactly, else estimated."""
+    """Take each count from the first capture where it is exact, or else estimated."""
     seen = SeenCounts()
-    # Settings or a profile improve a remote estimate of the raft log.
+    # For a remote server, prefer the derived raft log counts: they can also use saved
+    # settings or a heap profile.
     is_remote = live is not None and "raft_entry_count" in live.estimated
     is_remote &= not (live and live.process and live.process.anonymous_bytes)
     for name in derived.counts.to_json():
@@ -133,8 +138,10 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
         mapped = metrics.get("miniet_memory_mapped_bytes")
         memory = memory and replace(memory, mapped_bytes=mapped)
     if not evidence.capture.product and evidence.capture.process:
-        memory = evidence.capture.process  # from the collector's copy of the host
-    # Go collects at least every two minutes, which dates a saved scrape.
+        # Read from the host files that the collector script saved.
+        memory = evidence.capture.process
+    # Go runs a GC at least every two minutes, so the time of the last GC dates a saved
+    # scrape.
     times = [origin.time_s for origin in evidence.origins]
     times.append(metrics.seconds("go_memstats_last_gc_time_seconds"))
     return Capture(
@@ -153,7 +160,7 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
 
 
 def _raft_log_of_miniet(metrics: Metrics) -> dict[str, int] | None:
-    """Return the exact counts that only miniet exports; None for an etcd."""
+    """Return the exact raft log counts that miniet exports; None for a real etcd."""
     get = metrics.sample.get
     entries = get("miniet_memory_items", component="raft", kind="entries")
     payload = get("miniet_memory_payload_bytes", component="raft")
@@ -213,12 +220,12 @@ def _health(evidence: Evidence) -> Health | None:
 def _exported_alarms(evidence: Evidence) -> Iterator[Alarm]:
     """Yield the alarms in the latest scrape.
 
-    The metric can outlast a disarm, so it is ignored if `miniet record` also saved a
-    Status response without alarms.
+    The metric can stay set after an alarm is disarmed, so it is ignored if `miniet
+    record` also saved a Status response without alarms.
     """
     values = evidence.metrics[-1].series if evidence.metrics else {}
     for series, value in values.items():
-        # Disarming an alarm from before startup sets the metric to -1.
+        # Disarming an alarm that was raised before startup sets the metric to -1.
         if value > 0 and series.startswith(ALARMS) and ALARM not in values:
             labels = split_series(series)[1]
             member = labels.get("server_id", "")

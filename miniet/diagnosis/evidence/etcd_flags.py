@@ -1,4 +1,4 @@
-"""Finds out which flags a running etcd uses.
+"""Determines the effective flags of a running etcd.
 
     --config-file        etcd then ignores the command line and the environment
     command line         `--name value`, `-name=value`
@@ -9,7 +9,7 @@
 Only flags that affect memory are returned: other flags may hold secrets. GODEBUG is
 returned only if it is set.
 
-Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, tried; v3.6 embed/config.go.
+Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, by experiment; v3.6 embed/config.go.
 """
 
 import re
@@ -36,7 +36,7 @@ _DEFAULTS = {
 """Defaults that are the same in all releases."""
 _OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
 _OLD_CATCH_UP_IN_FILE = "experimental-snapshot-catch-up-entries"
-"""In a configuration file this flag is spelled differently."""
+"""The spelling of `_OLD_CATCH_UP` in a configuration file."""
 GO_VARIABLES = {"GOGC": "100", "GOMEMLIMIT": "off", "GODEBUG": ""}
 """Variables that Go's runtime reads, and their defaults."""
 TUNING = frozenset({*_DEFAULTS, "snapshot-count", CATCH_UP, _OLD_CATCH_UP})
@@ -49,18 +49,20 @@ KEPT = TUNING | {
     "enable-distributed-tracing", "experimental-enable-distributed-tracing",
     "experimental-enable-lease-checkpoint",
 }  # fmt: skip
-"""The flags that evidence records. Others may hold secrets."""
+"""The flags that evidence records. Other flags may hold secrets."""
 DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
-"""Those of them that other programs do not have."""
+"""The flags in `KEPT` that other programs do not have, and that therefore identify
+etcd."""
 KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
-"""Other spellings of those in a configuration file."""
+"""Flags in `KEPT` that a configuration file spells differently, in that spelling."""
 _GRAMMARS = {
     "GOGC": r"off|-?\d+",
     "GOMEMLIMIT": r"off|\d+(?:B|[KMGT]iB)?",
     "auto-compaction-mode": "periodic|revision",
 }
 _OFF = 1 << 62
-"""Go's metrics report a GOGC or GOMEMLIMIT that is off as 2^63 - 1 or more."""
+"""Values from here up mean `off`. Go's metrics report a disabled GOGC or GOMEMLIMIT as
+2^63 - 1 or more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,9 +76,10 @@ class Settings:
     forms: Mapping[str, Form] = field(default_factory=dict, compare=False)
     config_file: str = field(default="", compare=False)
     ignored: Mapping[str, Form] = field(default_factory=dict, compare=False)
-    """Those of `KEPT` that were given beside `config_file`."""
+    """Flags in `KEPT` that etcd ignores because `config_file` is set, and how each was
+    passed."""
     embedded_in: str = ""
-    """The name of the program, if it is not etcd itself."""
+    """Name of the program that embeds etcd; empty for etcd itself."""
 
     @classmethod
     def read(
@@ -108,7 +111,7 @@ class Settings:
 
     @classmethod
     def of_file(cls, text: str | None) -> Self:
-        """Read a configuration file; nothing is known if it is missing or invalid."""
+        """Parse a configuration file. If it is missing or invalid, no flag is known."""
         # Imported here, so that a test's trace or capture does not load PyYAML.
         from miniet.common.yaml_loader import load_config
 
@@ -141,7 +144,10 @@ class Settings:
         return cls(values, configuration.is_complete, forms)
 
     def of_program(self, program: str) -> Self:
-        """Mark the settings of a program that embeds etcd, and has its own defaults."""
+        """Mark the settings as incomplete if `program` embeds etcd.
+
+        Such a program has its own defaults.
+        """
         if not program or "etcd" in program.lower():
             return self
         return replace(self, is_whole=False, embedded_in=program)
@@ -149,9 +155,10 @@ class Settings:
     def configuration(
         self, origin: str, variables: Mapping[str, str] | None = None
     ) -> Configuration:
-        """Return the settings that are safe to record, with Go's from `variables`."""
+        """Return the flags that are safe to record, plus Go's runtime variables."""
         settings = {
-            # After the token type come the paths of its keys.
+            # Keep only the token type of --auth-token. The remainder holds the paths of
+            # its keys.
             name: Setting(
                 value.partition(",")[0] if name == "auth-token" else value,
                 self.forms.get(name, Form.REPORTED),
@@ -188,7 +195,7 @@ class Settings:
 
 
 def flags_in_force(settings: Settings, release: Release) -> dict[str, str]:
-    """Return the flags that affect memory: newest names, numbers in decimal."""
+    """Return the effective memory flags, with their newest names and in decimal."""
     defaults = {"snapshot-count": str(release.snapshot_count), **_DEFAULTS}
     names = {name: name for name in defaults}
     if release.catch_up_flag:
@@ -207,7 +214,7 @@ def flags_in_force(settings: Settings, release: Release) -> dict[str, str]:
 
 
 def lacks_compaction_mode(settings: Settings, release: Release) -> bool:
-    """Return whether a config file's retention has no effect for lack of a mode."""
+    """Return whether a config file sets a retention, but no mode to make it work."""
     is_in_file = settings.forms.get("auto-compaction-retention") is Form.CONFIG_FILE
     is_omitted = settings.is_whole and not settings.values.get("auto-compaction-mode")
     return is_in_file and is_omitted and not release.has_default_mode_in_file
@@ -258,7 +265,7 @@ def is_valid(name: str, value: str) -> bool:
 
 def effective(name: str, value: str) -> str:
     """Normalize a flag's value, so that two spellings compare equal."""
-    if name == "auto-compaction-retention":  # 1 and 1h are logged as 1h0m0s
+    if name == "auto-compaction-retention":  # etcd logs both 1 and 1h as 1h0m0s
         value = _plain(value, "0") or ""
         return re.sub(r"(?<=[hm])(0m)?0s$|ns$", "", value).removesuffix("h")
     return _plain(value, _DEFAULTS.get(name, "")) or ""
@@ -270,12 +277,12 @@ def _plain(text: str, default: str) -> str | None:
     Return None if the flag is not set, or if etcd would not start with the value.
     """
     if default == _BATCH_INTERVAL:
-        # A number without a unit means nanoseconds; configuration files have those.
+        # A number without a unit, as in configuration files, means nanoseconds.
         number = go_integer(text.removesuffix("s"))
         if number == 0:
             return default
         text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
-    if default == "0":  # a duration: 0h and 0m0s disable it, too
+    if default == "0":  # the retention: 0h and 0m0s also disable auto-compaction
         return default if re.fullmatch("0[0.hms]*", text) else text or None
     if default.isdecimal():
         number = go_integer(text)

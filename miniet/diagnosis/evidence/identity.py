@@ -1,4 +1,7 @@
-"""Compares the identities of parts, and of groups of parts of one member."""
+"""Decides whether pieces of partial evidence describe the same member.
+
+A part is the evidence from one source. A group is a list of parts of one member.
+"""
 
 import re
 from itertools import takewhile
@@ -32,7 +35,7 @@ def marks_of(group: Group) -> set[str | int | None]:
 
 
 def vagueness(group: Group) -> tuple[bool, ...]:
-    """Rank a group by how little it shows of its identity."""
+    """Return a sort key that puts the best-identified groups first."""
     return min(
         (
             not who.member_id,
@@ -45,7 +48,7 @@ def vagueness(group: Group) -> tuple[bool, ...]:
 
 
 def is_linked(one: Group, other: Group) -> bool:
-    """Return whether two groups share a mark, and differ in none."""
+    """Return whether two groups share an ID, name, pod or address, without conflict."""
     return bool(marks_of(one) & marks_of(other)) and not any_differ(one, other)
 
 
@@ -55,14 +58,15 @@ def any_differ(one: Group, other: Group) -> bool:
 
 
 def differ(one: Evidence, other: Evidence) -> bool:
-    """Tell whether two parts must not be merged."""
+    """Return whether two parts have conflicting identities, and must not be merged."""
     a, b = one.identity, other.identity
     pairs: list[tuple[object, object]] = [
         (a.member_id, b.member_id),
         (a.cluster_id, b.cluster_id),
         (a.namespace, b.namespace),
     ]
-    if not (a.member_id and b.member_id):  # a member can be renamed or moved
+    # Compare names only without IDs: a member can be renamed or moved.
+    if not (a.member_id and b.member_id):
         pairs += [(a.name, b.name), (a.pod, b.pod)]
     if kind_of(one) is kind_of(other):
         if kind_of(one) is Kind.DATA:
@@ -83,14 +87,17 @@ def _is_copy(one: Evidence, other: Evidence) -> bool:
 
 
 def excludes(one: Group, other: Group) -> bool:
-    """Return whether nothing but a link could show that two groups are one member."""
+    """Return whether two groups appear to be different members or processes.
+
+    Only a shared identifier (`is_linked`) can still merge such groups.
+    """
     if _nodes(one) and _nodes(other) and not is_same_node(one, other):
         return True
     return any(differ(a, b) or _is_unlikely(a, b) for a in one for b in other)
 
 
 def _is_unlikely(one: Evidence, other: Evidence) -> bool:
-    """Tell whether two parts come from different processes."""
+    """Return whether the etcd versions or process start times of two parts differ."""
     a, b = one.identity.version, other.identity.version
     if (
         a
@@ -114,7 +121,10 @@ def is_other_cluster(one: Group, other: Group) -> bool:
 
 
 def nearness(group: Group, member: Group) -> tuple[int, ...]:
-    """Rank a member as the owner of a group: by node, then by path."""
+    """Return a sort key for how likely `group` belongs to `member`; higher is likelier.
+
+    A shared node counts most, then a shared file, then shared parent folders.
+    """
     own, theirs = ({*map(source_of, each)} for each in (group, member))
     shared = max(_shared_folder_count(a, b) for a in own for b in theirs)
     is_local = kind_of(group[0]) is Kind.NODE_LOG and any(
@@ -129,7 +139,11 @@ def _shared_folder_count(one: str, other: str) -> int:
 
 
 def is_same_node(group: Group, member: Group) -> bool:
-    """Return whether a group is from a member's node, which often gives it its name."""
+    """Return whether a group is from a member's node.
+
+    The member's name counts as a node name too, because it is often named after its
+    node.
+    """
     names = {_host(part.identity.name) for part in member}
     return bool(_nodes(group) & (_nodes(member) | names))
 
@@ -139,5 +153,5 @@ def _nodes(group: Group) -> set[str]:
 
 
 def _host(name: str) -> str:
-    """Remove the domain, which only some sources have."""
+    """Remove a host name's domain, which only some sources include."""
     return name if name.replace(".", "").isdecimal() else name.partition(".")[0].lower()

@@ -27,7 +27,7 @@ def key_text(key: bytes) -> str:
 
 
 def prefix_of(key: bytes) -> bytes:
-    """Return up to three directories of a key, or else its first word."""
+    """Return up to three leading directories of a key, or else its first word."""
     found = _PREFIX.match(key, 0, _KEY_BYTES_MAX)
     return found[0] if found else b""
 
@@ -35,7 +35,8 @@ def prefix_of(key: bytes) -> bytes:
 class Totals:
     """Counts and bytes by name.
 
-    Past 20,000 names the smaller half is forgotten, so totals are lower bounds.
+    Beyond 20,000 names, the half with the fewest bytes is dropped, so totals are lower
+    bounds.
     """
 
     def __init__(self) -> None:
@@ -66,7 +67,10 @@ class Totals:
 
 
 class _Records:
-    """Counts records by their share of pages, and finds their largest batch."""
+    """Counts backend records by the page bytes that each occupies.
+
+    It also finds the largest total size of `BATCH_OPERATIONS` consecutive records.
+    """
 
     def __init__(self) -> None:
         self._counts: Counter[int] = Counter()
@@ -89,7 +93,7 @@ class _Records:
 
 
 class KeyTally(PrefixTally):
-    """A tally by prefix that also remembers single keys."""
+    """A tally by prefix that also tracks the largest and most rewritten keys."""
 
     def __init__(self, depth: int = DEPTH_MAX) -> None:
         super().__init__(depth)
@@ -97,7 +101,8 @@ class KeyTally(PrefixTally):
         self._live, self._old = _Records(), _Records()
         self._history = Totals()
         self._rewritten = Totals()
-        """Like `_history`, but from versions, which include compacted writes."""
+        """Bytes and count of each key's earlier versions, estimated from its version
+        number. Unlike `_history`, this includes compacted writes."""
 
     def note_value(self, key: bytes, value_bytes: int, version: int = 0) -> None:
         self._live.add(len(key) + value_bytes)
@@ -123,7 +128,8 @@ class KeyTally(PrefixTally):
         """Summarize the tally; `unseen` and `estimated` as in `PrefixTable`."""
         table = table_of(self, unseen=unseen, estimated=estimated)
         has_history = "old_revision_bytes" not in unseen
-        is_file = has_history and not estimated  # the API returns no history
+        # An API scan can only estimate the old revisions.
+        is_file = has_history and not estimated
         hot = self._rewritten if self._rewritten.rows else self._history
         return KeyFacts(
             live_bytes=table.total.key_bytes + table.total.value_bytes,

@@ -1,10 +1,12 @@
-"""Decides which parts describe the same member.
+"""Groups partial evidence (parts) by the member that it describes.
 
-Parts that share an ID, name, pod or address are linked, and parts that differ in one
-are never merged. A part that nothing links, such as a heap profile or a kernel log,
-joins the only member that it can belong to, or the one whose files are nearest, with a
-note. If that leaves several, the part is listed as skipped; for a file that the user
-named, it is an error.
+Parts that share an ID, name, pod or address are linked. Parts that conflict in one of
+these are never merged.
+
+A part without a link, such as a heap profile or a kernel log, is assigned to the only
+member that it can belong to, or else to the member whose files are nearest. A note
+records that assumption. If several members remain, the part is reported as skipped, or
+raises an error if the user passed that file.
 """
 
 from collections import defaultdict
@@ -37,12 +39,13 @@ def group_by_member(
 ) -> list[list[Evidence]]:
     """Return the parts of each member.
 
-    A source that lists a whole cluster, such as a status table, only adds to the
-    members that other sources describe, if there are any.
+    A source that lists a whole cluster, such as a status table, only adds rows to the
+    members that other sources describe. If there are no other sources, each row becomes
+    a member.
 
     Args:
-        named: the sources that the user named, unlike those found in a folder or an
-            archive; None: all.
+        named: the sources that the user passed, as opposed to those found in a folder
+            or an archive. None means all sources.
     Raises:
         EvidenceError: a named source could belong to several members.
     """
@@ -80,7 +83,7 @@ def describe(evidence: Evidence) -> str:
 
 
 class _Members:
-    """The members found so far, and notes on what belongs to none."""
+    """The members found so far, and notes on the parts that match no member."""
 
     def __init__(self, named: Collection[str] | None) -> None:
         self.groups: list[Group] = []
@@ -88,8 +91,9 @@ class _Members:
         self._named = named
 
     def place_all(self, groups: list[Group]) -> None:
-        """Add groups that are not linked to each other, the best identified first."""
-        # The collector's copy of the host shows that the files beside it are its own.
+        """Place groups that share no identifier, the best-identified first."""
+        # On a tie, place first a group with the collector's copy of the host files,
+        # because the files saved next to that copy belong to it.
         waiting = sorted(
             groups, key=lambda each: (vagueness(each), not _has_process(each))
         )
@@ -99,7 +103,11 @@ class _Members:
             self._place(group, [each for each in rivals if excludes(group, each)])
 
     def _place(self, group: Group, rivals: list[Group]) -> None:
-        """Add a group; `rivals` are waiting groups that describe other members."""
+        """Merge `group` into the nearest member, add it as a new one, or skip it.
+
+        `rivals` are the unplaced groups that conflict with `group`. It is not merged
+        into a member that a rival matches at least as well.
+        """
         ranks = [
             (nearness(group, member), member)
             for member in self.groups
@@ -124,7 +132,7 @@ class _Members:
             self._skip(group, "it could not be matched to one member")
 
     def _is_member(self, group: Group, *, is_ambiguous: bool) -> bool:
-        """Return whether a group that joins no member describes one of its own."""
+        """Return whether a group that matches no member counts as a new member."""
         if kind_of(group[0]) is Kind.NODE_LOG:
             return all(kind_of(member[0]) is Kind.NODE_LOG for member in self.groups)
         is_substantial = any(
@@ -132,13 +140,14 @@ class _Members:
         )
         if self._is_named(group) or (is_substantial and marks_of(group)):
             return True
-        # A stray setting of another version, such as an old manifest, is no member.
+        # Stray settings for another version, such as an old manifest, do not make a new
+        # member.
         return not is_ambiguous and (
             is_substantial or bool(marks_of(group)) or not self.groups
         )
 
     def add_rows(self, listings: Sequence[Group]) -> None:
-        """Add to each member its rows in the sources that list a cluster."""
+        """Add each member's rows from the sources that list a whole cluster."""
         for rows in listings:
             unused = rows
             for group in self.groups:
@@ -153,7 +162,7 @@ class _Members:
                 self._skip([row], "no other source describes that member")
 
     def add_to_cluster(self, part: Evidence) -> None:
-        """Add a list of alarms to the members of its cluster: alarms stop them all."""
+        """Add an alarm list to all members of its cluster, since alarms affect all."""
         ids = {alarm.member_id for alarm in part.alarms}
         raisers = [g for g in self.groups if ids & {p.identity.member_id for p in g}]
         own = [
@@ -186,7 +195,8 @@ class _Members:
 def _join(member: Group, group: Group) -> None:
     sources = set(map(source_of, member))
     first, *others = (part for part in group if not _holds(member, part))
-    # The collector saves the files of one member next to its copy of the host.
+    # The collector saves one member's files in the same folder as its copy of the host
+    # files, so that match needs no note.
     both = [*member, first]
     is_collected = _has_process(both) and (
         len({dirname(source_of(part)) for part in both}) == 1
@@ -209,7 +219,10 @@ def _is_listing(parts: Sequence[Evidence]) -> bool:
 
 
 def _with_rows(group: Group, listings: Sequence[Group]) -> Group:
-    """Add the rows of a member. They can link its ID to its address or pod."""
+    """Add a member's rows from cluster listings to its group.
+
+    Such a row can link the member's ID to its address or pod.
+    """
     for rows in listings:
         own = [row for row in rows if is_linked([row], group)]
         if own and not any(differ(own[0], row) for row in own[1:]):
@@ -218,7 +231,7 @@ def _with_rows(group: Group, listings: Sequence[Group]) -> Group:
 
 
 def _linked(groups: list[Group]) -> list[Group]:
-    """Merge the groups that share a mark, unless the merged ones would differ."""
+    """Merge the groups that share an identifier, unless that causes a conflict."""
     merged: list[Group] = []
     for group in sorted(groups, key=vagueness):
         linked = [each for each in merged if is_linked(group, each)]

@@ -1,4 +1,4 @@
-"""Merges the parts of one member into one `Evidence`."""
+"""Merges the partial evidence of one member into one `Evidence`."""
 
 from collections.abc import Sequence
 from dataclasses import fields, replace
@@ -34,20 +34,28 @@ _TRUST = (
     Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,
     Kind.LOG, Kind.SETTINGS, Kind.DATA, Kind.NODE_LOG, Kind.ALARMS,
 )  # fmt: skip
-"""What a server reports wins over what a file says it should do."""
+"""Kinds of sources, most trusted first. What a running server reports takes precedence
+over what a file configures."""
 _COLLECTED = "go_memstats_last_gc_time_seconds"
-"""Go collects at least every two minutes, which dates a saved scrape."""
+"""The metric that dates a saved scrape: Go runs a GC at least every two minutes."""
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
-"""A profile may be taken a little after the scrape, while the heap grows."""
+"""A heap profile is accepted if it is at most this many times the peak memory in the
+scrapes. It may have been taken a little later, while the heap grew."""
 _UNSCANNED_BYTES_MAX = 8 * MIB
-"""A limit has room for this much data that is newer than a scanned file."""
+"""Backend growth since a key scan, up to which the scan still counts as complete. A
+memory limit has room for this much additional data."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
 def merge(parts: Sequence[Evidence]) -> Evidence:
-    """Merge parts; of two that show the same thing, the later one wins."""
-    ranked = sorted(parts, key=_rank, reverse=True)[::-1]  # ties: last first
+    """Merge one member's parts into one `Evidence`.
+
+    On a conflict the more trusted kind of source wins, then the newer source, then the
+    one that comes later in `parts`.
+    """
+    # On a tie, the later part comes first.
+    ranked = sorted(parts, key=_rank, reverse=True)[::-1]
     notes = [note for part in parts for note in part.notes]
     if path := _config_file_in_use(ranked):
         ranked = list(map(_without_flags, ranked))
@@ -95,7 +103,7 @@ def _rank(part: Evidence) -> tuple[int, float]:
 
 
 def _as_of_now(keys: KeyFacts, part: Evidence, parts: Sequence[Evidence]) -> KeyFacts:
-    """Treat a scan as partial if the member has stored much more since then."""
+    """Mark a key scan as incomplete if the backend has grown much since the scan."""
     then = part.capture.counts
     is_outgrown = any(
         now.current_revision > then.current_revision > 0
@@ -159,7 +167,8 @@ def _in_order(samples: list[MetricSample]) -> tuple[MetricSample, ...]:
 
 def _heap(parts: Sequence[Evidence], notes: list[str]) -> HeapProfile | None:
     rss = [s.get(RESIDENT) or 0 for part in parts for s in part.metrics]
-    # Go never unmaps heap, so this is the most that the process has had.
+    # Go never unmaps its heap, so in-use plus idle bytes are the process's peak heap
+    # size.
     peaks = [sum(s.get(n) or 0 for n in _HEAP) for part in parts for s in part.metrics]
     most = _PROFILE_FACTOR * max(*rss, *peaks) if any(peaks) else float("inf")
     profiles = []
@@ -201,7 +210,10 @@ def _config_file_in_use(ranked: Sequence[Evidence]) -> str:
 
 
 def _without_flags(part: Evidence) -> Evidence:
-    """Drop what a config file makes etcd ignore, although another source names it."""
+    """Drop a part's flags and ETCD_* variables, because a config file is in use.
+
+    etcd ignores them in that case, even if only another source shows the config file.
+    """
     given = part.configuration
     ignored = {
         name: setting.form
@@ -216,7 +228,7 @@ def _without_flags(part: Evidence) -> Evidence:
         ignored=ignored,
         is_complete=False,
     )
-    # A server reports its quota itself.
+    # Keep the quota, because the server reports its effective value.
     wrong = {n.removeprefix("experimental-") for n in ignored} - {"quota-backend-bytes"}
     flags = {n: value for n, value in part.capture.flags.items() if n not in wrong}
     capture = replace(part.capture, flags=flags)
@@ -252,7 +264,8 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
                     f"{new.origin} sets {name}={new.value}, but another source "
                     f"differs; this report uses {used}."
                 )
-        # With all flags of the running process known, a file cannot add any.
+        # Once all flags of the running process are known, a less trusted file cannot
+        # add tuning flags.
         is_running = bool(part.process or part.log)
         is_settled |= is_running and part.configuration.is_complete
     merged = _overlay([part.configuration for part in ranked])
@@ -266,7 +279,10 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
 
 
 def _context(evidence: Evidence) -> Context:
-    """Add the signs of Kubernetes and of an embedding program in any source."""
+    """Infer Kubernetes use and an embedding program from the merged evidence.
+
+    The signs are key prefixes, logged requests, metrics, profile frames and paths.
+    """
     sign = embedder = ""
     rows = evidence.keys.prefixes.rows if evidence.keys else ()
     groups = evidence.log.requests if evidence.log else ()

@@ -13,7 +13,8 @@ from miniet.client.errors import ClientError
 
 STARTED = "process_start_time_seconds"
 START_JITTER_S = 1.5
-"""The reported start time derives from the boot time, which is rounded to seconds."""
+"""Seconds by which the reported start time of one process can vary. It derives from the
+boot time, which is rounded to seconds."""
 _LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
 
 
@@ -22,9 +23,10 @@ class MetricSample:
     """The series of one scrape, without histogram buckets."""
 
     series: Mapping[str, float]
-    """Values by `series_name`."""
+    """Values by series, named as by `series_name`."""
     time_s: float | None = None
-    """None for a saved scrape: a file's date is often the date of a copy."""
+    """Unix time of the scrape; None for a saved scrape without a timestamp. The file's
+    date is not used, because it is often the date of a copy."""
     origin: str = ""
 
     def get(self, *names: str, **labels: str) -> float | None:
@@ -72,7 +74,10 @@ def series_name(name: str, labels: Mapping[str, str]) -> str:
 
 @lru_cache(maxsize=1024)
 def split_series(series: str) -> tuple[str, dict[str, str]]:
-    """Undo `series_name`. The labels are shared: do not change them."""
+    """Split a series into name and labels.
+
+    The labels are cached: do not modify them.
+    """
     name, _, rest = series.partition("{")
     return name, {key: json.loads(text) for key, text in _LABEL.findall(rest)}
 
@@ -83,7 +88,8 @@ def parse_series(text: str) -> dict[str, float]:
     Raises:
         ValueError: `text` has another format.
     """
-    # With TYPE comments, the parser would rename counters that lack `_total`.
+    # Strip the comments. With TYPE comments, the parser would rename counters that lack
+    # `_total`.
     text = re.sub(r"(?m)^#.*", "", text)
     return {
         series_name(sample.name, sample.labels): sample.value
@@ -91,13 +97,14 @@ def parse_series(text: str) -> dict[str, float]:
         for sample in family.samples
         if math.isfinite(sample.value)
         and "le" not in sample.labels
-        # Half of a scrape is zeros, one for each method and error code.
+        # Drop zero counters for gRPC errors. There is one per method and code, which
+        # makes up half of a scrape.
         and (sample.value or sample.labels.get("grpc_code", "OK") == "OK")
     }
 
 
 class Metrics:
-    """A sample's totals as integers, from which counts are derived."""
+    """Integer totals of a sample's metrics, from which counts are derived."""
 
     def __init__(self, text: str | MetricSample) -> None:
         """Parse a scrape, or wrap a parsed one.
@@ -118,7 +125,7 @@ class Metrics:
         return None if value is None else int(value)
 
     def seconds(self, name: str) -> float | None:
-        """Return a time in seconds with its fraction; None if it does not exist."""
+        """Return a metric in seconds as a float; None if the metric does not exist."""
         return self.sample.get(name)
 
     def label(self, name: str, label: str) -> str:

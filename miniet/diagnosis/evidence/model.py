@@ -1,4 +1,4 @@
-"""`Evidence`: the facts known about one member, close to how they were read.
+"""`Evidence`: the facts known about one member, with little interpretation.
 
 Times are seconds since 1970. None, or an empty string, means unknown. Names of keys
 and addresses of clients are kept; values and credentials never are.
@@ -70,7 +70,7 @@ class Identity:
 
     @classmethod
     def of(cls, capture: Capture) -> Self:
-        """Return what a capture shows of its member."""
+        """Return the identity of a capture's member, as far as its health shows it."""
         if capture.health is None:
             return cls()
         for member in capture.health.members:
@@ -91,7 +91,7 @@ class HeapStack:
     in_use_bytes: int = 0
     in_use_count: int = 0
     allocated_bytes: int = 0
-    """Total since startup, including what was freed."""
+    """Bytes allocated since startup, including those that were freed."""
     allocated_count: int = 0
     largest_bytes: int = 0
     """Size of the largest sampled object since startup; 0 if unknown."""
@@ -109,11 +109,15 @@ class HeapProfile:
     has_in_use: bool = True
     has_allocated: bool = True
     has_callers: bool = True
-    """False for `pprof top`: only some callers are known; omitted rows have none."""
+    """False for `pprof top`, where only some callers can be inferred. The rows that
+    pprof omitted then form one stack without frames."""
 
     @property
     def shows_live_heap(self) -> bool:
-        """False also before Go's second collection, when garbage counts as in use."""
+        """Whether the in-use sizes are known and show only live objects.
+
+        They do not before Go's second collection, when garbage still counts as in use.
+        """
         allocated = sum(stack.allocated_bytes for stack in self.stacks)
         in_use = sum(stack.in_use_bytes for stack in self.stacks)
         is_early = 0 < allocated == in_use or self.memstats.get("NumGC") in (0, 1)
@@ -129,11 +133,11 @@ class RequestGroup:
     """
 
     message: str
-    """`request stats`, which names the client, or `took too long`."""
+    """The log message: `request stats`, which names the client, or `took too long`."""
     method: str
     """`Range`, `Put`, `Txn`, `DeleteRange` or `other`."""
     client: str = ""
-    """Host without port."""
+    """The client's host, without the port."""
     prefix: str = ""
     has_range_end: bool = False
     has_limit: bool = False
@@ -149,7 +153,7 @@ class RequestGroup:
     first_s: float | None = None
     last_s: float | None = None
     peak_s: float | None = None
-    """When `concurrent_bytes_max` was reached."""
+    """Unix time at which `concurrent_bytes_max` was reached."""
     is_sorted: bool = False
     """The requests sort or filter, so etcd loads the whole range despite a limit."""
     is_keys_only: bool = False
@@ -167,11 +171,12 @@ class LogEvent:
     `token_deleted` or `v2_store_loaded`."""
     time_s: float | None = None
     value: int | None = None
-    """Commit index at startup, revision of a compaction, index of a snapshot or log
-    compaction, member ID of an alarm, anonymous RSS in bytes at an OOM kill, or bytes
-    of a v2 store."""
+    """Depends on `kind`: the commit index at startup, the revision of a compaction, the
+    index of a snapshot or log compaction, the member ID of an alarm, the anonymous RSS
+    in bytes at an OOM kill, or the bytes of a v2 store."""
     stamp: str = ""
-    """The time as it was logged, if it has no year and no other source shows one."""
+    """The logged timestamp, kept only if it has no year and no other source provides
+    one."""
     revision: int | None = None
     """The store's revision at a `start`; etcd logs it from 3.5 on."""
 
@@ -185,7 +190,7 @@ class LogDigest:
     first_s: float | None = None
     last_s: float | None = None
     requests: Sequence[RequestGroup] = ()
-    """Largest `response_bytes` first."""
+    """Groups of slow requests, largest `response_bytes` first."""
     events: Sequence[LogEvent] = ()
     """The latest events of each kind, oldest first."""
     event_counts: Mapping[str, int] = field(default_factory=dict)
@@ -216,25 +221,28 @@ class Configuration:
     """How a member is configured."""
 
     settings: Mapping[str, Setting] = field(default_factory=dict)
-    """By flag name without dashes, and `GOGC`, `GOMEMLIMIT`, `GODEBUG`."""
+    """Settings by flag name without the leading dashes, plus `GOGC`, `GOMEMLIMIT` and
+    `GODEBUG`."""
     is_complete: bool = False
     """Whether a flag that is not listed is known to have its default."""
     form: Form | None = None
-    """The form that a new setting should take."""
+    """How a suggested setting should be written to match the existing ones."""
     config_file: str = ""
     ignored: Mapping[str, Form] = field(default_factory=dict)
-    """Flags and `ETCD_*` variables that have no effect beside `config_file`."""
+    """Flags and `ETCD_*` variables that etcd ignores because `config_file` is set."""
     manifest: str = ""
     """Path of the pod manifest, Compose file or systemd unit that was read."""
     memory_limit_bytes: int | None = None
-    """The manifest's limit."""
+    """The memory limit from the manifest, a time series or
+    `Options.memory_limit_bytes`."""
     restart_count: int | None = None
     was_oom_killed: bool = False
     """The pod status shows that the last termination was an OOM kill."""
     is_saved_state: bool = False
-    """A source is the output of kubectl or docker, so editing it changes nothing."""
+    """True if a source is the output of kubectl or docker. Editing such a file does not
+    reconfigure etcd."""
     has_memory_volume: bool = False
-    """The manifest may keep the data or the WAL on a volume in memory."""
+    """True if the manifest may put the data or the WAL on a memory-backed volume."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -250,7 +258,8 @@ class Cgroup:
     oom_kill_count: int | None = None
     process_count: int | None = None
     is_limit_shared: bool = False
-    """The limit is an ancestor's, such as the one for all pods of the node."""
+    """True if the limit is an ancestor cgroup's, such as the one for all pods of the
+    node."""
     high_bytes: int | None = None
     """Lowest `memory.high`, above which the kernel throttles the processes."""
     anonymous_bytes: int | None = None
@@ -276,7 +285,7 @@ class ClientSockets:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessFacts:
-    """What the host knows about the process. RSS and peak are in `Capture.process`."""
+    """Host facts about the etcd process. RSS and peak RSS are in `Capture.process`."""
 
     pid: int
     program: str = ""
@@ -292,7 +301,7 @@ class ProcessFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Share:
-    """The raft entries of one key, prefix or request type."""
+    """The number and bytes of the raft entries of one key, prefix or request type."""
 
     name: str
     count: int
@@ -301,18 +310,25 @@ class Share:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalWrites:
-    """The entries of `WalFacts` that contain a put, or are larger than a probe."""
+    """Totals of the WAL entries that count as client writes.
+
+    These are the entries of `WalFacts` that contain a put, or are larger than a health
+    probe (`PROBE_BYTES_MAX`).
+    """
 
     count: int
     size_bytes: int
     conditional_count: int
-    """Txns among them that have a comparison, and so may have written nothing."""
+    """Number of writes that are txns with a comparison, and so may have changed
+    nothing."""
     recent_bytes: Sequence[int]
-    """Mean size of the newest 100, 200, ... 500 of these entries."""
+    """Mean size in bytes of the newest 100, 200, ... 500 writes."""
     large_count: int = 0
-    """Those larger than a probe. 0 in evidence that a release before 0.14 saved."""
+    """Number of writes larger than a health probe. 0 in evidence saved by miniet before
+    0.14."""
     large_ages: Sequence[int] = ()
-    """How many entries follow the 1st, 100th, 200th, ... 500th newest large one."""
+    """Number of entries that follow the 1st, 100th, 200th, ... 500th newest of the
+    writes in `large_count`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -325,27 +341,31 @@ class WalFacts:
     entry_bytes_max: int
     chunk_entry_count: int
     chunk_bytes: Sequence[int]
-    """Size of each run of `chunk_entry_count` entries, newest first."""
+    """Total bytes of each run of `chunk_entry_count` entries, newest first."""
     by_type: Sequence[Share] = ()
-    """`put`, `txn`, `delete_range`, `compaction`, `lease_grant`, `lease_revoke`,
-    `authenticate`, `v2` and `other`."""
+    """Totals by request type: `put`, `txn`, `delete_range`, `compaction`,
+    `lease_grant`, `lease_revoke`, `authenticate`, `v2` and `other`."""
     by_key: Sequence[Share] = ()
-    """Largest first. A transaction counts if its first key takes most of it."""
+    """Totals by key, largest first. A transaction is attributed to its first key if
+    that key's operation makes up most of it."""
     by_prefix: Sequence[Share] = ()
     batches: Sequence[Share] = ()
-    """The other transactions, by their first key. Their further keys are not read."""
+    """Totals of the transactions that are not in `by_key`, by their first key. Their
+    other keys are not read."""
     snapshot_file_bytes: int | None = None
     """Size of the newest `.snap` file, which holds the v2 store."""
     purged_entry_count: int = 0
-    """Older entries that are still in memory, but whose WAL segments were deleted."""
+    """Number of older entries that are still in memory, but whose WAL segments were
+    deleted."""
     replay_bytes: int = 0
-    """What a restart reads, if that includes entries that have left the raft log."""
+    """Bytes of entries that a restart would read from the WAL, if they include entries
+    already compacted from the in-memory raft log; otherwise 0."""
     sustained_entry_bytes: Sequence[int] = ()
-    """Mean size of the newest 100, 200, ... 500 entries, apart from a few large ones.
-    Entries around the writes, and in their latest pause, are left out.
-    Empty in evidence that a release before 0.12 saved."""
+    """Mean size in bytes of the newest 100, 200, ... 500 entries, with the few largest
+    capped. It excludes the entries before the first write, after the last write, and in
+    the latest pause between writes. Empty in evidence saved by miniet before 0.12."""
     writes: WalWrites | None = None
-    """None in evidence that a release before 0.13 saved."""
+    """None in evidence saved by miniet before 0.13."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -354,22 +374,24 @@ class KeySize:
 
     key: str
     value_bytes: int
-    """Size of the newest value; for a hot key in a file, the mean of its old values."""
+    """Size of the newest value. For a key in `hottest` that was read from a file, the
+    mean size of its old values."""
     old_revision_count: int = 0
     old_revision_bytes: int = 0
     version: int | None = None
-    """Writes since the key was created, including compacted ones."""
+    """Number of writes since the key was created, including compacted ones."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecordSizes:
-    """The bytes of backend pages that each of a set of revisions takes."""
+    """A histogram of revisions by the bytes of backend pages that each occupies."""
 
     sizes: Sequence[int]
     counts: Sequence[int]
     """How many revisions have each of `sizes`."""
     batch_bytes: int | None
-    """The most for 10,000 consecutive revisions; only a file shows their order."""
+    """Largest total of `sizes` for 10,000 consecutive revisions. None for an API scan,
+    because only the file shows their order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -379,21 +401,22 @@ class KeyFacts:
     live_bytes: int
     history_bytes: int | None
     is_exact: bool
-    """Counted from the file. Through the API, value sizes are sampled, history is
-    estimated from versions, and deleted keys are invisible."""
+    """True if counted from the backend file. Through the API, value sizes are sampled,
+    history is estimated from versions, and deleted keys are invisible."""
     is_complete: bool
-    """False if the scan reached its budget: the totals then cover only a part."""
+    """False if the scan ran out of budget, so that the totals cover only some keys."""
     prefixes: PrefixTable
     largest: Sequence[KeySize] = ()
     hottest: Sequence[KeySize] = ()
-    """Most bytes rewritten first."""
+    """The most rewritten keys, ordered by bytes rewritten, largest first."""
     live_records: RecordSizes | None = None
     old_records: RecordSizes | None = None
-    """Without tombstones. Earlier miniet releases stored neither field."""
+    """Sizes of the old revisions, without tombstones. This and `live_records` are None
+    in evidence saved by earlier miniet releases."""
 
     @property
     def has_all_batches(self) -> bool:
-        """Whether the largest batches were measured in a whole file."""
+        """Whether `batch_bytes` was measured in a complete scan of a backend file."""
         live = self.live_records
         return self.is_complete and live is not None and live.batch_bytes is not None
 
@@ -433,7 +456,8 @@ class Context:
     """The deployment around a member."""
 
     kubernetes: str = ""
-    """Why this etcd is taken to store a Kubernetes cluster; empty without a sign."""
+    """The reason to assume that this etcd backs a Kubernetes cluster; empty if there is
+    none."""
     has_apiserver_compaction: bool | None = None
     """Whether kube-apiserver's `compact_rev_key` exists."""
     embedded_in: str = ""
@@ -452,7 +476,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Detail:
-    """What a recorder read along with a sample: after a startup or a jump in RSS."""
+    """Extra facts that a recorder reads after a member's startup or a jump in RSS."""
 
     time_s: float
     configuration: Configuration = field(default_factory=Configuration)
@@ -463,7 +487,7 @@ class Detail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """What a time series shows besides its samples, which may be thinned."""
+    """The gaps, details and downtime of a time series, whose samples may be thinned."""
 
     gaps: Sequence[Gap] = ()
     details: Sequence[Detail] = ()
@@ -482,7 +506,7 @@ class Evidence:
     origins: Sequence[Origin] = ()
     identity: Identity = Identity()
     metrics: Sequence[MetricSample] = ()
-    """Oldest first."""
+    """Metric samples, oldest first."""
     history: History | None = None
     """Set if `metrics` come from Prometheus or a recording."""
     heap: HeapProfile | None = None
@@ -493,19 +517,20 @@ class Evidence:
     keys: KeyFacts | None = None
     status: MemberStatus | None = None
     alarms: Sequence[Alarm] = ()
-    """From a saved alarm list. `Capture.health` has those of all sources."""
+    """Alarms from a saved alarm list. `Capture.health` has the alarms of all
+    sources."""
     context: Context = Context()
     notes: Sequence[str] = ()
-    """What was skipped or assumed, as sentences for the user."""
+    """Sentences for the user about what was skipped or assumed."""
 
     @classmethod
     def part(cls, kind: Kind, name: str, time_s: float | None = None) -> Self:
-        """Return empty evidence of one source; `merge` derives its capture."""
+        """Return empty partial evidence for one source; `merge` derives its capture."""
         capture = Capture(label="", time_s=0.0, product="", counts=Counts())
         return cls(capture=capture, origins=(Origin(kind, name, time_s),))
 
     def with_keys(self, keys: KeyFacts | None) -> Self:
-        """Return a copy with scanned keys, which correct the estimates of the index."""
+        """Return a copy with a key scan, and the index estimates corrected by it."""
         capture = self.capture
         if keys and keys.is_complete and "index_key_bytes" in capture.estimated:
             size = keys.prefixes.total.key_bytes
@@ -515,7 +540,8 @@ class Evidence:
                 estimated={**capture.estimated, "index_key_bytes": "the live keys"},
             )
         if keys and keys.is_exact and "index_revision_count" in capture.estimated:
-            # After a restart, the estimate has only one revision for each txn.
+            # After a restart, the estimate counts only one revision per txn, so use the
+            # scan's count if it is higher.
             total, counts = keys.prefixes.total, capture.counts
             count = total.key_count + total.old_revision_count
             if count > counts.index_revision_count:
@@ -524,12 +550,12 @@ class Evidence:
         return replace(self, capture=capture, keys=keys)
 
     def with_notes(self, *notes: str) -> Self:
-        """Return a copy with further notes."""
+        """Return a copy with `notes` added."""
         return replace(self, notes=tuple(dict.fromkeys((*self.notes, *notes))))
 
     @property
     def peer_count(self) -> int:
-        """Other members, from the member list or else from the metrics."""
+        """Number of other members, from the member list or else from the metrics."""
         health = self.capture.health
         if health and health.members:
             return len(health.members) - 1
@@ -539,7 +565,7 @@ class Evidence:
         return len(self.metrics[-1].by_label(sent, "To")) if self.metrics else 0
 
     def metric(self, *names: str, **labels: str) -> float | None:
-        """Return a value of the latest sample; see `MetricSample.get`."""
+        """Return a metric from the latest sample; see `MetricSample.get`."""
         return self.metrics[-1].get(*names, **labels) if self.metrics else None
 
     def rate(self, *names: str, **labels: str) -> float | None:
@@ -564,7 +590,7 @@ class Evidence:
 
     @classmethod
     def from_json(cls, document: Any) -> Self:
-        """Read what `to_json` returned.
+        """Load a document that `to_json` returned.
 
         Raises:
             ValueError: the document has another format or version, or is damaged.

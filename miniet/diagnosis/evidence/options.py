@@ -18,9 +18,9 @@ class Options:
 
     credentials: Credentials = NO_CREDENTIALS
     pid: int | None = None
-    """The server's process on this machine; None: search for it."""
+    """ID of the server's process on this machine; None to search for it."""
     wal_dir: str | os.PathLike[str] | None = None
-    """The member's `--wal-dir`. A running server's is found automatically."""
+    """The member's `--wal-dir`. For a running server it is found automatically."""
     remote: bool = False
     """Use only the network, even if the server runs on this machine."""
     pprof: bool = True
@@ -28,9 +28,11 @@ class Options:
     keys: bool = True
     """Find the largest and hottest keys in the backend and the WAL."""
     tally: PrefixTally | None = None
-    """With `keys=False`: receives the keys of a data directory or snapshot."""
+    """With `keys=False`, a tally that receives the keys of a data directory or
+    snapshot."""
     interval_s: float = 1.0
-    """Time between the two scrapes that give rates; 0: scrape once."""
+    """Seconds between the two scrapes from which rates are computed; 0 to scrape
+    once."""
     memory_limit_bytes: int | None = None
     """The members' memory limit, if no cgroup shows it."""
     on_progress: Callable[[int, int], None] = no_progress

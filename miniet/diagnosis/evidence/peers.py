@@ -1,4 +1,4 @@
-"""Completes the reading of a member with the readings of its peers."""
+"""Completes a member's evidence with the evidence of its peers."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -9,8 +9,8 @@ from miniet.diagnosis.evidence.model import Evidence
 def with_peers(member: Evidence, members: Sequence[Evidence]) -> Evidence:
     """Add the name that a peer lists for `member`, and mark the peers that responded.
 
-    A learner may refuse to list the members, and so cannot report its own name. Behind
-    a port forward, a member responds only at the endpoint that the user named.
+    A learner may reject the member list request, and so cannot report its own name.
+    Behind a port forward, a member responds only at the endpoint that the user passed.
     """
     who, health = member.identity, member.capture.health
     if not member.endpoint or health is None:

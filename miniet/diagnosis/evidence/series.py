@@ -17,16 +17,19 @@ DATABASE = {
     "etcd_debugging_mvcc_db_total_size_in_bytes",
 }
 HANDLED = "grpc_server_handled_total"
-"""Has a series for each method and error code, nearly all of them zero."""
+"""This metric has a series for each gRPC method and error code, nearly all of them
+zero."""
 TIME_S_MAX = 1e10
 ALARMS = "etcd_debugging_server_alarms"
-"""From 3.6 on. It is set when an alarm entry is applied, so a restart can lose it."""
-# etcd does not export these. They come from its container or its Status.
+"""The alarm metric, from etcd 3.6 on. It is set when an alarm entry is applied, so a
+restart can lose it."""
+# etcd does not export the following series. miniet derives them from its container or
+# its Status.
 LIMIT = "miniet_memory_limit_bytes"
 OOM_KILLS = "miniet_oom_kills_total"
 AFTER_OOM_KILL = "miniet_after_oom_kill"
 ALARM = "miniet_alarm"
-"""One series for each alarm; a single 0 if the Status listed none."""
+"""Has one series for each active alarm, or a single 0 if the Status listed none."""
 WORKING_SET = "miniet_container_working_set_bytes"
 USAGE = "miniet_container_usage_bytes"
 CONTAINER_RSS = "miniet_container_rss_bytes"
@@ -107,11 +110,11 @@ _COUNTERS = (
 )
 _START_JITTER_S = 1.5
 GAP_STEPS = 2.5
-"""Samples that are more steps apart have a gap between them."""
+"""Samples more than this many sampling intervals apart have a gap between them."""
 
 
 def kept_name(name: str, labels: Mapping[str, str]) -> str | None:
-    """Return the series that a value is added to; None if it is not needed."""
+    """Return the series name to sum a metric's value under; None to drop the value."""
     if name not in KEPT or labels.get("grpc_method", METHODS[0]) not in METHODS:
         return None
     kept = {"version"} if name == "go_info" else _KEPT_LABELS
@@ -119,7 +122,7 @@ def kept_name(name: str, labels: Mapping[str, str]) -> str | None:
 
 
 def time_of(sample: MetricSample) -> float:
-    """Return the time of a sample in a series."""
+    """Return a sample's Unix time in seconds; 0 if it has none."""
     return sample.time_s or 0.0
 
 
@@ -129,7 +132,8 @@ def has_restarted(old: MetricSample, new: MetricSample) -> bool:
     if STARTED in a and STARTED in b:
         if a[STARTED] == b[STARTED]:
             return False
-        # A clock adjustment moves the start time too, but not past the older sample.
+        # A clock adjustment also moves the start time, but not past the time of the
+        # older sample.
         has_moved = b[STARTED] - a[STARTED] > _START_JITTER_S
         if has_moved and b[STARTED] > time_of(old) - _START_JITTER_S:
             return True
@@ -142,7 +146,11 @@ def _counters(old: MetricSample, new: MetricSample) -> list[tuple[float, float]]
 
 
 def _is_same_process(one: MetricSample, other: MetricSample) -> bool:
-    """Compare start times or, without them, the counters of samples close in time."""
+    """Return whether two samples that are close in time are from the same process.
+
+    It compares their start times. Without those, the counters must be within a factor
+    of 2.
+    """
     a, b = one.series, other.series
     if STARTED in a and STARTED in b:
         return abs(a[STARTED] - b[STARTED]) <= _START_JITTER_S
@@ -150,12 +158,12 @@ def _is_same_process(one: MetricSample, other: MetricSample) -> bool:
 
 
 def step_of(samples: Sequence[MetricSample]) -> float:
-    """Return the usual time between samples; 0 for a single one."""
+    """Return the median interval between samples in seconds; 0 for a single sample."""
     return median_low([b - a for a, b in pairwise(map(time_of, samples))] or [0])
 
 
 def gaps_in(samples: Sequence[MetricSample], most_s: float = 0) -> list[Gap]:
-    """Find gaps longer than `most_s`; by default, judge by the usual step."""
+    """Find gaps longer than `most_s` seconds; by default, `GAP_STEPS` intervals."""
     most_s = most_s or GAP_STEPS * step_of(samples)
     return [Gap(a, b) for a, b in pairwise(map(time_of, samples)) if b - a > most_s]
 
@@ -171,7 +179,11 @@ def gaps_between(sources: Sequence[Sequence[MetricSample]]) -> list[Gap]:
 
 
 def thin(times: Sequence[float], sizes: Sequence[float], count: int) -> set[int]:
-    """Choose at most `count` indexes: both ends, and each period's low and high."""
+    """Choose the indexes of at most `count` samples to keep.
+
+    The time span is split into equal periods. The first and last samples are kept, and
+    those with the lowest and highest size in each period.
+    """
     if len(times) <= count:
         return set(range(len(times)))
     chosen, periods = {0, len(times) - 1}, max(1, count // 2 - 1)
@@ -184,7 +196,7 @@ def thin(times: Sequence[float], sizes: Sequence[float], count: int) -> set[int]
 
 
 def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
-    """Join series of one member: of different periods, or of different metrics."""
+    """Merge one member's exports, which may cover different periods or metrics."""
     ranked = sorted(exports, key=lambda samples: RESIDENT not in samples[-1].series)
     if len(ranked) < 2:
         return sorted((each for samples in ranked for each in samples), key=time_of)
@@ -197,9 +209,10 @@ def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
 
 
 def _interleaved(sources: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
-    """Merge sources by time, without samples that another source has overtaken.
+    """Merge sources by time, dropping samples that are staler than another source's.
 
-    A step of `query_range` repeats the latest scrape, so it is older than its time.
+    A step of `query_range` repeats the latest scrape, so its data is older than its
+    timestamp.
     """
     by_time: dict[float, tuple[int, MetricSample]] = {}
     for source, samples in enumerate(sources):
@@ -215,7 +228,10 @@ def _interleaved(sources: Sequence[Sequence[MetricSample]]) -> list[MetricSample
 
 
 def _is_older(sample: MetricSample, other: MetricSample) -> bool:
-    """Return whether `sample` was scraped before `other`, whatever their times are."""
+    """Return whether `sample` was scraped before `other`, ignoring their timestamps.
+
+    It compares their counters or, across a restart, their process start times.
+    """
     if _is_same_process(sample, other):
         return any(own < theirs for own, theirs in _counters(sample, other))
     return sample.series.get(STARTED, math.inf) < other.series.get(STARTED, 0)
@@ -224,7 +240,7 @@ def _is_older(sample: MetricSample, other: MetricSample) -> bool:
 def _filled(
     sample: MetricSample, others: Sequence[MetricSample], step_s: float
 ) -> MetricSample:
-    """Add the metrics that only the nearest of `others` has."""
+    """Fill in the metrics that `sample` lacks from the nearest sample in `others`."""
     now = time_of(sample)
     index = bisect_left(others, now, key=time_of)
     around = others[max(0, index - 1) : index + 1]
@@ -236,7 +252,7 @@ def _filled(
 
 
 def is_of_member(sample: MetricSample) -> bool:
-    """Return False for a program that only links etcd's server, such as its proxy.
+    """Return False for a non-member that links etcd's server code, such as a proxy.
 
     Such a program exports the same metrics, but has no member ID and no database.
     """
@@ -260,7 +276,7 @@ def identity_of(sample: MetricSample, instance: str = "") -> Identity:
 def series_part(
     name: str, samples: Sequence[MetricSample], history: History, instance: str = ""
 ) -> Evidence:
-    """Return the evidence of one member's samples, of which there is at least one."""
+    """Return partial evidence for one member's samples, which must not be empty."""
     part = Evidence.part(Kind.METRICS, name, samples[-1].time_s)
     limit = int(samples[-1].series.get(LIMIT, 0)) or None
     configuration = part.configuration

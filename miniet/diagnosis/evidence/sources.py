@@ -1,4 +1,4 @@
-"""`collect`: from what a user names to one `Evidence` per member."""
+"""`collect`: reads the sources that a user passes into one `Evidence` per member."""
 
 import os
 import re
@@ -23,7 +23,8 @@ from miniet.diagnosis.evidence.peers import with_peers
 Source = str | os.PathLike[str] | Prometheus
 
 SKIPPED_ENDPOINT = "Skipped an endpoint"
-"""How the note on a named endpoint that could not be read begins."""
+"""Prefix of the note about an endpoint that the user passed but that could not be
+read."""
 _URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
 _HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
 _FILE_NAME = re.compile(
@@ -77,9 +78,10 @@ def collect_members(
 
 
 def is_path(source: Source) -> bool:
-    """Tell whether a source names a file, existing or not, rather than a server.
+    """Return whether a source names a file, existing or not, rather than a server.
 
-    A name that looks like a file's needs a port or a scheme to be taken as a host.
+    A name that looks like a file name is taken as a host only if it has a port or a
+    scheme.
     """
     if isinstance(source, Prometheus):
         return False
@@ -145,7 +147,10 @@ def _read_endpoints(
 
 
 def _add_peers(parts: list[Evidence], options: Options) -> list[str]:
-    """Append the members that the live parts list; return notes on the missing."""
+    """Read the other members that the live members list, and append them to `parts`.
+
+    Return a note for each member that could not be read.
+    """
     notes = []
     done = {part.identity.member_id for part in parts if part.endpoint}
     for part in [part for part in parts if part.endpoint]:
@@ -154,7 +159,8 @@ def _add_peers(parts: list[Evidence], options: Options) -> list[str]:
             if member.member_id in done:
                 continue
             done.add(member.member_id)
-            # An advertised URL such as localhost may lead to another server from here.
+            # Use only a verified URL: an advertised one such as localhost may reach
+            # another server from this machine.
             url = member.verified_endpoint
             if not url:
                 notes.append(

@@ -1,4 +1,4 @@
-"""Reads text as people save and paste it: any Unicode encoding, prompts, fences."""
+"""Reads saved or pasted text: any Unicode encoding, with prompts and code fences."""
 
 import codecs
 import json
@@ -59,7 +59,8 @@ def json_documents(text: str) -> Iterator[Any]:
     while start := _JSON_START.search(text, position):
         document, position = json.JSONDecoder().raw_decode(text, start.end())
         yield document
-        while text.startswith('{"', position):  # appended without a line break
+        # The next document follows without a line break.
+        while text.startswith('{"', position):
             document, position = json.JSONDecoder().raw_decode(text, position)
             yield document
 

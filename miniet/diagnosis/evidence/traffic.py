@@ -1,8 +1,9 @@
-"""`Traffic`: what a member's counters show of its requests since startup.
+"""`Traffic`: infers a member's requests since startup from its metrics.
 
-It also has the one estimate of the raft log's size for when the WAL cannot be read.
-Captures and the doctor's ledger both start from it. Heap that nothing explains is never
-assumed to be the log's here; only the ledger weighs that against the other candidates.
+This module also has the only estimate of the raft log's size for when the WAL cannot be
+read. Captures and the doctor's ledger both start from that estimate. It never
+attributes unexplained heap to the raft log; only the ledger weighs that against other
+possible causes.
 """
 
 from functools import cached_property
@@ -18,30 +19,35 @@ LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
 V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
-"""Names of each metric: today's name, then the name in 3.3."""
+"""The current name of each metric, then its name in etcd 3.3."""
 ALLOCATION_FACTOR = 1.07
-"""Mean rounding of an allocation to Go's size classes."""
+"""Mean ratio of allocated to requested bytes, due to Go's size classes."""
 FROM_WAL = "the WAL"
-"""How the basis begins if the sizes were read, and only the first index is not."""
+"""Prefix of an estimate's basis if the entry sizes were read from the WAL, and only the
+log's first index is estimated."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
 _KEY_OPERATIONS = ("Put", "Txn", "DeleteRange", "LeaseRevoke")
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
 _STARTUP_S = 60
-"""A process logs its startup within this time, even if another program embeds etcd."""
+"""Maximum seconds from process start to etcd's startup log line, even if another
+program embeds etcd."""
 _EQUAL_SHARE = 0.99
-"""Counters that are this close are equal: they are not read at the same instant."""
+"""Two counters count as equal if one is at least this fraction of the other, because
+they are not read at the same instant."""
 _OWN_ENTRIES = 10
-"""Entries without a request: one for each election and each membership change."""
+"""Allowance for raft entries that have no request: one for each election and each
+membership change."""
 _PAGE_BYTES = 8192
-"""The most that Go rounds an allocation up by."""
+"""The most bytes by which Go rounds up an allocation."""
 _V2_OWN_WRITES = 200
-"""etcd itself writes a few v2 keys for each member and restart."""
+"""Up to this many v2 writes are attributed to etcd itself, which writes a few v2 keys
+for each member and restart."""
 _OBJECTS_PER_ITEM = 3
-"""A lease, and a key in the keyIndex, each take at least this many heap objects."""
+"""Minimum number of heap objects per lease, and per key in the index."""
 
 
 def heap_items_max(sample: MetricSample) -> float:
-    """Return the most leases, or keys in the keyIndex, that Go's heap can contain."""
+    """Return an upper bound on the leases, or index keys, from Go's object count."""
     return (sample.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
 
 
@@ -78,26 +84,30 @@ class Traffic:
 
     @cached_property
     def key_change_count(self) -> int:
-        """Puts and deletes, each key of a txn and each delete of nothing included."""
+        """Number of puts and deletes since startup.
+
+        It counts each key of a txn, and deletes that matched no key.
+        """
         return self.counts.put_total + self.total(*DELETE_TOTAL)
 
     write_count = moved_attribute("write_count", "key_change_count")
 
     @property
     def write_call_count(self) -> int:
-        """Put and Txn calls to this member, including txns that change nothing."""
+        """Number of Put and Txn calls to this member, even txns that change nothing."""
         return self.calls("Put") + self.calls("Txn")
 
     @cached_property
     def request_count(self) -> int:
-        """Requests applied, one per raft entry; 0 before etcd 3.5, which has no metric.
+        """Number of requests applied, one per raft entry; 0 before etcd 3.5.
 
-        The operation `unknown` counts replayed entries that the backend already had.
+        Older releases lack the metric. The operation `unknown` is excluded, because it
+        counts replayed entries that the backend already had.
         """
         return self.total(_APPLIES) - self.total(_APPLIES, op="unknown")
 
     def applies(self, *operations: str, **labels: str) -> int:
-        """Return the part of `request_count` for operations such as `Put`."""
+        """Return the number of applied requests for operations such as `Put`."""
         return sum(self.total(_APPLIES, op=each, **labels) for each in operations)
 
     @property
@@ -110,16 +120,16 @@ class Traffic:
 
     @property
     def startup_index(self) -> int | None:
-        """The commit index that this process logged at startup, if it is usable."""
+        """The commit index logged at startup; None if unknown or implausible."""
         return self._startup.value if self._startup else None
 
     @property
     def new_revision_count(self) -> int | None:
-        """Revisions created since startup; None if the revision then is unknown."""
+        """Number of revisions since startup; None if the initial one is unknown."""
         first = self._startup.revision if self._startup else None
         has_applied_all = self.applied_count == self.counts.raft_last_index
         if first is None and self.knows_applied_count and has_applied_all:
-            first = 1  # of an empty store
+            first = 1  # the revision of an empty store
         last = self.counts.current_revision
         return last - first if first and first <= last else None
 
@@ -131,10 +141,11 @@ class Traffic:
         running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
         for event in reversed(self._events):
             if event.kind == "stop" and (event.time_s or inf) < running_s:
-                return None  # an earlier process wrote the remaining lines
+                return None  # all older lines are from an earlier process
             is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
             index = event.value if event.kind == "start" and is_near else None
-            if index is not None and index < last:  # not that of a later process
+            # A higher index is from a process after the scrape.
+            if index is not None and index < last:
                 return event if self._may_have_applied(last - index) else None
         return None
 
@@ -146,14 +157,16 @@ class Traffic:
         """Whether the process started on existing data, or has received a snapshot."""
         if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
             return True
-        # Each revision takes a request, and a put or the delete of a key that was put.
+        # Each revision takes one request, and either a put or the delete of a key that
+        # was put. If the counters cannot account for all revisions, some predate this
+        # process.
         requests = self.applies(*_KEY_OPERATIONS) or self.request_count or inf
         created = min(self.key_change_count, 2 * self.counts.put_total, requests)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
 
     @cached_property
     def written_bytes(self) -> int:
-        """Size of all raft entries; old releases only give an upper bound."""
+        """Bytes of all raft entries since startup; an upper bound for old releases."""
         logged = self.total("etcd_disk_wal_write_bytes_total")
         received = max(
             self.total("etcd_network_client_grpc_received_bytes_total"),
@@ -165,40 +178,42 @@ class Traffic:
 
     @property
     def lease_grants(self) -> int:
-        """Leases granted."""
+        """Number of leases granted since startup."""
         return self.total("etcd_debugging_lease_granted_total")
 
     @property
     def earlier_leases_max(self) -> float:
-        """The most leases that the startup can have loaded; no metric counts them."""
+        """Upper bound on the leases loaded at startup, which no metric counts."""
         counts, most = self.counts, heap_items_max(self.sample)
         if counts.raft_last_index < counts.current_revision - 1:
             return most  # a restore from a snapshot resets the raft index
-        # Each grant is a raft entry that creates no revision.
+        # Each earlier grant is a raft entry that created no revision, so the number of
+        # such entries is a bound.
         entries = counts.raft_last_index - counts.current_revision - self.lease_grants
         return max(0, min(entries, most))
 
     @cached_property
     def login_count(self) -> int:
-        """Logins; every member applies those of the whole cluster."""
+        """Number of logins since startup. Every member applies the whole cluster's."""
         return max(self.calls("Authenticate"), self.applies("Authenticate"))
 
     @cached_property
     def v2_write_count(self) -> int:
-        """Writes of clients to the v2 store."""
+        """Number of client writes to the v2 store since startup."""
         count = self.total(V2_WRITES)
         return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
 
     @property
     def knows_applied_count(self) -> bool:
-        """Whether `applied_count` is a count, and not an upper bound."""
+        """Whether `applied_count` is an actual count, rather than an upper bound."""
         return self.startup_index is not None or self.request_count > 0
 
     @cached_property
     def applied_count(self) -> int:
-        """Raft entries added since startup.
+        """Number of raft entries added since startup.
 
-        Without `knows_applied_count`, each key of a txn may count as an entry.
+        Unless `knows_applied_count`, it is estimated from the operation counters, and
+        each key of a txn may count as an entry.
         """
         last = self.counts.raft_last_index
         if self.startup_index is not None:
@@ -209,7 +224,8 @@ class Traffic:
         changes = (
             self.key_change_count + leases + self.login_count + self.v2_write_count
         )
-        # A failed txn changes nothing, but is in the WAL; a read-only txn is not.
+        # Estimate entries from the calls too, because a failed txn changes nothing but
+        # is in the WAL. A read-only txn is not, so cap the calls by the bytes written.
         calls = self.write_call_count
         if put_bytes := self.counts.put_bytes_total:
             calls = min(calls, self.counts.put_total * self.written_bytes // put_bytes)
@@ -217,22 +233,25 @@ class Traffic:
 
     @property
     def mean_entry_bytes(self) -> int:
-        """Mean size of a raft entry."""
+        """Mean size in bytes of the raft entries since startup."""
         return self.written_bytes // max(1, self.applied_count)
 
     def log_payload_bytes(self, entry_count: int) -> int:
-        """Estimate the data of the newest entries, without those read at startup."""
+        """Estimate the payload bytes of the newest entries from the mean entry size.
+
+        Entries that were loaded at startup are not included.
+        """
         applied = max(1, entry_count, self.applied_count)
         return self.written_bytes * entry_count // applied
 
     def log_heap_bytes(self, payload_bytes: int, entry_count: int) -> int:
-        """Return the heap that a raft log with this much data takes."""
+        """Return the Go heap bytes of a raft log with this payload and entry count."""
         rounding = (ALLOCATION_FACTOR - 1) * payload_bytes
         rounding = min(rounding, _PAGE_BYTES * entry_count)
         return round(payload_bytes + rounding) + self._slot_bytes(entry_count)
 
     def payload_of_heap(self, heap_bytes: int, entry_count: int) -> int:
-        """Reverse `log_heap_bytes`."""
+        """Return a raft log's payload bytes from its heap; inverts `log_heap_bytes`."""
         data = max(0, heap_bytes - self._slot_bytes(entry_count))
         return round(max(data / ALLOCATION_FACTOR, data - _PAGE_BYTES * entry_count))
 
@@ -244,7 +263,7 @@ class Traffic:
 def estimate_payload(
     traffic: Traffic, profiled_bytes: int | None
 ) -> tuple[int, str] | None:
-    """Return the size of the raft log's data and the basis; None if it is unknown.
+    """Estimate the raft log's payload bytes; return them and the basis, or None.
 
     Args:
         profiled_bytes: the raft log's heap according to a profile.

@@ -1,4 +1,4 @@
-"""Opens what is saved: files, folders, archives, stdin and data directories.
+"""Reads saved sources: files, folders, archives, stdin and data directories.
 
 files        walks a source and detects the kind of each file by its content
 packed_data  temporary copies of the data directories in an archive

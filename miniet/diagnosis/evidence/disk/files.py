@@ -66,14 +66,15 @@ _NEAR_MISSES = {
     ),
     r"(?i)etcd": "this text mentions etcd, but is not in a supported format",
 }
-"""What people paste about etcd that is no evidence. The first match wins."""
+"""Patterns of text that users often pass but that is not evidence, each with its error
+message. The first match wins."""
 _COLLECT = (
     "Save the member's metrics (curl -o metrics.txt http://127.0.0.1:2381/metrics, or "
     "from its client port) and its whole log, and pass both. `miniet doctor "
     "--collector-script` prints a script that collects these on the node"
 )
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
-"""Of bbolt and LMDB, 16 bytes into each of the first two pages."""
+"""Magic numbers of bbolt and LMDB, found 16 bytes into each of the first two pages."""
 _MAGIC_OFFSETS = [page + 16 for page in (0, 4096, 16384, 65536)]
 _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], io.BufferedIOBase]] = {
     b"\x1f\x8b": lambda file: gzip.GzipFile(fileobj=file, mode="rb"),
@@ -83,7 +84,8 @@ _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], io.BufferedIOBase]] = {
 _OTHER_ARCHIVES = {b"\x28\xb5\x2f\xfd": "zstd", b"7z\xbc\xaf": "7z", b"Rar!\x1a": "RAR"}
 _BUFFER_BYTES = 128 << 10
 _HEADER_COST_BYTES = 1024
-"""Reading a tar header takes as long as reading this much text."""
+"""Bytes of text that one tar header counts as in the expansion limit, because both take
+equally long to read."""
 
 
 def name_of(source: str) -> str:
@@ -92,11 +94,11 @@ def name_of(source: str) -> str:
 
 
 def read_path(source: str, options: Options) -> list[Evidence]:
-    """Return the parts in a file or folder, or in stdin for `-`.
+    """Return the partial evidence in a file or folder, or in stdin for `-`.
 
     Raises:
-        EvidenceError: it is missing, unsupported, invalid or too large.
-        DataError: it is a damaged database.
+        EvidenceError: the source is missing, unsupported, invalid or too large.
+        DataError: the source is a damaged database.
     """
     reader, name = _Reader(options), name_of(source)
     notes = []
@@ -123,7 +125,7 @@ def read_path(source: str, options: Options) -> list[Evidence]:
 
 @contextmanager
 def _errors(name: str) -> Iterator[None]:
-    """Name the file in the errors of opening, unpacking and parsing it."""
+    """Convert open, unpack and parse errors to an `EvidenceError` naming the file."""
     try:
         yield
     except (
@@ -153,17 +155,18 @@ def _errors(name: str) -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True)
 class _File:
-    """A file on disk, or one inside it."""
+    """A file on disk, or a file inside an archive."""
 
     name: str
     meter: Meter
     is_named: bool
-    """The user named it; it was not found in a folder or an archive."""
+    """True if the user passed this file; False if it was found in a folder or an
+    archive."""
     path: Path | None = None
-    """None for a pipe, and for anything that is unpacked."""
+    """Path on disk; None for a pipe, and for anything that is unpacked."""
     depth: int = 0
     packed_bytes: int = 0
-    """Size of the zip entry that holds it."""
+    """Compressed size of the zip entry that contains this file; 0 outside a zip."""
     stated_bytes: int = 0
     """Unpacked size of a zip or tar entry, which is known before it is read."""
 
@@ -182,7 +185,7 @@ class _File:
 
 
 class _Reader:
-    """Collects the parts below one path, each with the name of its file."""
+    """Collects the partial evidence below one path, each part with its file name."""
 
     def __init__(self, options: Options) -> None:
         self.parts: list[tuple[str, Evidence]] = []
@@ -190,7 +193,8 @@ class _Reader:
         self._options = options
         self._file_count = 0
         self._done_bytes = self._total_bytes = 0
-        """Progress in a folder."""
+        """Bytes of the folder's files that were read, and their total, for progress
+        reports."""
 
     def read_path(self, path: Path, *, is_named: bool = True) -> None:
         is_folder = path.is_dir()
@@ -251,7 +255,11 @@ class _Reader:
     def _one_of_many(
         self, name: str, *, is_independent: bool = False
     ) -> Iterator[None]:
-        """Skip a bad file, unless the archive around it cannot be read further."""
+        """Record a bad file as skipped, and continue with the next.
+
+        `ExhaustedError` is re-raised, because the enclosing archive cannot be read
+        further, unless the file `is_independent` of any archive.
+        """
         try:
             with _errors(name):
                 yield
@@ -285,7 +293,7 @@ class _Reader:
 
     @contextmanager
     def _packed_data(self) -> Iterator[PackedData]:
-        """Collect the data directories of an archive, and read them at its end."""
+        """Collect an archive's data directories, and read them on exit."""
         with closing(PackedData()) as data:
             try:
                 yield data
@@ -312,7 +320,8 @@ class _Reader:
                 self._count(at.name)
                 inside = at.entry(entry.filename, entry.compress_size, entry.file_size)
                 with self._one_of_many(inside.name):
-                    # zipfile bounds the output of one read only for deflate.
+                    # zipfile limits how much one read decompresses only for deflate, so
+                    # reject the other compression methods.
                     methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
                     if entry.flag_bits & 1 or entry.compress_type not in methods:
                         raise ValueError(
@@ -340,7 +349,8 @@ class _Reader:
                 inside = at.entry(entry.name, stated_bytes=entry.size)
                 with self._one_of_many(inside.name):
                     if inner := archive.extractfile(entry):
-                        # Only a sparse file is larger than its bytes in the archive.
+                        # Only a sparse file is larger than its bytes in the archive, so
+                        # only its size counts as expansion.
                         at.meter.add_unpacked(entry.size * entry.issparse())
                         self._entry(Stream(inner, lambda _: None), inside, data)
 
@@ -354,7 +364,7 @@ class _Reader:
         return read_data(path, self._options)
 
     def _copy(self, path: Path, name: str) -> Evidence:
-        """Read a temporary copy of a database or data directory under its own name."""
+        """Read a temporary copy of a database or data directory as `name`."""
         try:
             part = self._data(path)
         except DataError as error:
@@ -362,7 +372,7 @@ class _Reader:
             raise
         files = part.capture.files
         assert files is not None
-        # No command may name the copy.
+        # Suggested commands must not refer to the temporary copy.
         files = replace(files, path=name, data_dir="", is_in_use=None)
         if path.is_file():
             damages = tuple(replace(damage, path=name) for damage in files.damages)
@@ -376,7 +386,7 @@ class _Reader:
 
 
 def _is_member_data(path: Path) -> bool:
-    """Tell whether `path` is a data directory, or one of the parts that identify it."""
+    """Return whether `path` is a data directory, or a part that identifies one."""
     member = path.absolute()
     if member.name == "db" and member.parent.name == "snap":
         return True
@@ -393,11 +403,12 @@ def _has_raft_files(member: Path) -> bool:
 
 
 def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
-    """Parse a file that is no archive or database, and add what its path shows."""
+    """Parse a file that is not an archive or database; add its path's pod and node."""
     place, head, name = Place.of(at.name), stream.head, at.name
     encoding = encoding_of(head)
     is_other = place.is_other_container and not at.is_named
-    # If a container runs etcd, its log shows that from the first line on.
+    # Checking the head is enough: if a container runs etcd, its log has etcd's lines
+    # from the start.
     if is_other and not signs.has_own_lines(
         head.decode(encoding or "latin-1", "replace")
     ):
@@ -405,7 +416,8 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
             f"{name}: this is the log of the container {place.container}"
         )
     if encoding:
-        # A tar entry takes at most the whole archive, whose size a pipe does not tell.
+        # For a tar entry, the size of the whole archive is the upper bound on its
+        # compressed size. For a pipe that size is unknown.
         if packed_bytes := at.packed_bytes or at.meter.size_bytes:
             check_text(name, at.stated_bytes, packed_bytes)
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
@@ -439,7 +451,8 @@ def _text(
     try:
         return documents.read_text(text, at.name, is_named=at.is_named)
     except (ValueError, documents.TooLargeError):
-        # Leading zeros pass as text, because a log that was rotated in place has them.
+        # A file that starts with zero bytes is tried as text, because a log that was
+        # rotated in place has them. If parsing fails, it is just unsupported.
         if head.startswith(bytes(512)):
             return []
         raise

@@ -13,7 +13,8 @@ _DATABASE = "snap/db"
 _NEEDED = re.compile(
     rf"{_DATABASE}|snap/[0-9a-f-]{{16,33}}\.snap(\.db)?|wal/[0-9a-f-]{{33}}\.wal"
 )
-"""The only names from an archive that become paths."""
+"""The files to copy from a data directory. No other name from an archive is used as a
+path on disk."""
 
 
 class PackedData:
@@ -44,10 +45,10 @@ class PackedData:
         return True
 
     def copies(self, *, is_truncated: bool) -> Iterator[tuple[str, Path]]:
-        """Yield the name and the copy of each data directory.
+        """Yield the name and the temporary path of each data directory.
 
-        If some of its files may be missing, yield only its database: the member would
-        look damaged.
+        If some of a directory's files may be missing, yield only its database. An
+        incomplete directory would make the member look damaged.
         """
         for directory, copy in self._copies.items():
             database = Path(copy.name, "member", _DATABASE)

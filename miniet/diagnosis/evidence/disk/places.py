@@ -1,4 +1,4 @@
-"""Reads from a file's path which pod, container and node it came from."""
+"""Infers from a file's path which pod, container and node it came from."""
 
 import re
 from dataclasses import dataclass, replace
@@ -29,12 +29,12 @@ _LAYOUTS = [
 ]
 _STATIC_POD_NAMESPACES = ("kube-system", "openshift-etcd")
 _STATIC_POD = re.compile(r"etcd-(?!server-|manager-)(\D.*)")
-"""The kubelet appends the name of its node to that of a static pod."""
+"""Captures the node name, which the kubelet appends to the name of a static pod."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """What a path shows; empty if it does not."""
+    """The pod, container and node in a file's path; unknown fields are empty."""
 
     namespace: str = ""
     pod: str = ""
@@ -57,9 +57,10 @@ class Place:
         return self.container not in ("", "etcd")
 
     def admits(self, part: Evidence) -> bool:
-        """Return whether a part that was found at this place is about a member.
+        """Return whether evidence found at this place describes an etcd member.
 
-        Sidecars, operators and backup jobs print etcd's flags and use its packages.
+        Sidecars, operators and backup jobs can look like members, because they print
+        etcd's flags and use its packages.
         """
         who = part.identity
         if self.container and kind_of(part) is not Kind.LOG:
@@ -68,7 +69,7 @@ class Place:
         return not is_foreign or bool(who.member_id or who.version or who.pod)
 
     def identify(self, part: Evidence) -> Evidence:
-        """Add the pod and the node to a part that does not name them itself."""
+        """Add this place's pod and node to evidence that does not name them."""
         who = part.identity
         if self.pod and not (who.pod or part.status or part.alarms or part.history):
             who = replace(who, pod=self.pod, namespace=self.namespace)

@@ -17,7 +17,7 @@ class Skipped:
         self._counts: Counter[str] = Counter()
         self._shown: dict[str, list[str]] = defaultdict(list)
         self.reason = ""
-        """The first error other than an unsupported kind."""
+        """Message of the first error, ignoring files of an unsupported kind."""
 
     def add(self, name: str, error: MinietError) -> None:
         """Record why a file was skipped."""
@@ -32,7 +32,7 @@ class Skipped:
             self._shown[kind].append(text)
 
     def notes(self, source: str) -> list[str]:
-        """Return sentences for the report."""
+        """Return the report's notes about the skipped files."""
         notes = [f"Skipped {problem}." for problem in self._shown[_UNREADABLE]]
         if more := self._counts[_UNREADABLE] - len(notes):
             notes.append(

@@ -43,9 +43,11 @@ from miniet.wal.sizes import entry_heads, entry_sizes
 
 _LOG_COUNTS = ("log_entry_count", "log_bytes")
 _HEAD_BYTES = 768
-"""Enough of an entry for a comparison and a put with long keys."""
+"""Bytes read from the start of each WAL entry: enough for a comparison and a put with
+long keys."""
 _ENVELOPE_BYTES = 512
-"""What a header, a comparison and a read on failure add to a single write."""
+"""Bytes allowed for the request header, a comparison and a failure-branch read around a
+single write. More overhead indicates a batch of writes."""
 _CHUNKS_MAX = 2000
 _REQUEST_HEADER = 100
 _TYPES = {
@@ -58,7 +60,7 @@ _TYPES = {
     9: b"lease_revoke",
     1012: b"authenticate",
 }
-"""Fields of InternalRaftRequest."""
+"""Request types by their protobuf field number in InternalRaftRequest."""
 _KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
     b"put": [(1,)],
     b"delete_range": [(1,)],
@@ -67,17 +69,18 @@ _KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
 }
 _TXN = 6
 _COMPARE = 1
-"""A field of TxnRequest. Each of the others is a RequestOp."""
+"""Field number of `compare` in TxnRequest. Its other fields hold RequestOps."""
 _PUT_OR_TXN = 2, 4
-"""Fields of RequestOp."""
+"""Field numbers of `request_put` and `request_txn` in RequestOp."""
 _V2_PATH, _V2_VALUE = (3,), (4,)
 
 
 def read_data(path: Path, options: Options) -> Evidence:
     """Read a data directory or a snapshot file; errors as for `datadir.read`.
 
-    A member's unreadable database is listed as a damage, unless `options.keys` is off:
-    such callers need the database's counts, so they get the error.
+    If a member's database is unreadable, the capture lists it as damaged. If
+    `options.keys` is off, the error is raised instead, because such callers need the
+    database's counts.
     """
     tally = KeyTally() if options.keys else None
     place = find_place(path, options.wal_dir)
@@ -149,7 +152,7 @@ def read_keys(backend: Path, options: Options) -> KeyFacts | None:
 
 
 def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | None:
-    """Summarize the entries from `first_index` on; None if they cannot be read."""
+    """Summarize the WAL entries from `first_index` on; None if they are unreadable."""
     types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
     is_write: list[bool] = []
@@ -208,7 +211,8 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
 
 
 def _has_put(kind: bytes, request: bytes) -> bool:
-    if kind == b"v2":  # etcd keeps its own v2 keys under /0/, and a probe has no value
+    # etcd keeps its own v2 keys under /0/, and a health probe has no value.
+    if kind == b"v2":
         path, value = _find(request, _V2_PATH)[0], _find(request, _V2_VALUE)[0]
         return path.startswith(b"/1/") and bool(value)
     if kind != b"txn":
@@ -219,7 +223,7 @@ def _has_put(kind: bytes, request: bytes) -> bool:
 
 
 def _request(head: bytes) -> tuple[bytes, bytes, int]:
-    """Return a request's type, its first key, and the size of that key's operation."""
+    """Return a request's type, its first key, and the bytes of that key's operation."""
     for number, _, _ in _fields(head):
         if number != _REQUEST_HEADER:
             kind = _TYPES.get(number, b"other")
@@ -240,7 +244,10 @@ def _find(message: bytes, path: tuple[int, ...]) -> tuple[bytes, int]:
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes, int]]:
-    """Yield the length-delimited fields of a truncated message, and their full size."""
+    """Yield (number, body, full size in bytes) of each length-delimited field.
+
+    The protobuf message may be truncated, so a body may be shorter than its full size.
+    """
     position = 0
     with suppress(ValueError, IndexError):
         while position < len(message):

@@ -11,9 +11,11 @@ HEAD_BYTES = 68 << 10
 INPUT_BYTES_MAX = 32 << 30
 EXPANSION_MAX = 200
 FREE_EXPANSION_BYTES = 512 << 20
-"""Output up to this size may expand at any ratio: databases contain runs of zeros."""
+"""Decompressed bytes that are allowed at any compression ratio, because databases
+contain runs of zeros."""
 FREE_TEXT_BYTES = 32 << 20
-"""The same for one text, which takes a hundred times longer to read."""
+"""Decompressed bytes of one text file that are allowed at any compression ratio. Text
+takes a hundred times longer to read than a database."""
 _TEXT_BOMBS_MAX = 2
 
 
@@ -27,7 +29,7 @@ class Meter:
 
     name: str
     size_bytes: int
-    """0 for a pipe."""
+    """Size of the file on disk; 0 for a pipe."""
     on_progress: Callable[[int, int], None]
     read_bytes: int = 0
     unpacked_bytes: int = 0
@@ -45,14 +47,16 @@ class Meter:
         self._check()
 
     def text_counter(self, name: str, packed_bytes: int = 0) -> Callable[[int], None]:
-        """Return a function that counts the bytes of the text that is read next.
+        """Return a callback that counts the next text file's bytes against the limits.
 
         Args:
-            packed_bytes: the size of the text's zip entry, which is read out of order.
+            packed_bytes: compressed size of the text's zip entry. It is passed in
+                because zip entries are read out of order.
         """
         text_before, read_before = self.text_bytes, 0
         if name != self.name:
-            # The start of an entry has been read ahead, with the entries before it.
+            # Buffering has already read the start of this entry along with earlier
+            # entries, so count those bytes as part of its compressed size.
             ahead = packed_bytes or FREE_TEXT_BYTES // EXPANSION_MAX
             read_before = self.read_bytes - ahead
 
@@ -81,7 +85,7 @@ class Meter:
 
 
 def check_text(name: str, text_bytes: int, packed_bytes: int) -> None:
-    """Raise `LimitError` if one text expands too much."""
+    """Raise `LimitError` if one text file exceeds the allowed compression ratio."""
     if text_bytes > max(FREE_TEXT_BYTES, EXPANSION_MAX * packed_bytes):
         raise LimitError(_expands(name))
 
@@ -94,14 +98,14 @@ def _expands(name: str) -> str:
 
 
 class Stream(io.RawIOBase):
-    """Reads another stream once. `head` shows its start without consuming it."""
+    """Wraps a stream for one pass. `head` shows its start without consuming it."""
 
     def __init__(
         self, source: IO[bytes] | io.BufferedIOBase, on_read: Callable[[int], None]
     ) -> None:
         self._source = source
         self.listeners = [on_read]
-        """Called with the size of each read."""
+        """Callbacks that receive the number of bytes of each read."""
         self.head = self._pending = source.read(HEAD_BYTES)
 
     def readable(self) -> bool:

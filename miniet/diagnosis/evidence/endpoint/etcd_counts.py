@@ -1,4 +1,4 @@
-"""Finds out the counts of a real etcd from outside, as exactly as possible.
+"""Measures or estimates the counts of a real etcd from outside its process.
 
 exact        keys, backend size and size in use, puts, leases, watchers, streams,
              slow watchers, pending events, calls in flight; connections if the
@@ -33,14 +33,14 @@ from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import connection_count
 
 ASSUMED_KEY_BYTES = 48
-"""Such as /registry/pods/NAMESPACE/NAME."""
+"""Length of a typical key, such as /registry/pods/NAMESPACE/NAME."""
 _LISTED_MAX = 50_000
-"""The leases, or keys of leases, that etcd lists in about 30 ms."""
+"""Number of leases, or of a lease's keys, that etcd can list in about 30 ms."""
 _MVCC = "etcd_debugging_mvcc_"
 _EMPTY_FILES = 17
-"""Files that an etcd without clients has open."""
+"""Number of file descriptors that an etcd without clients has open."""
 _PEER_FILES = 5
-"""Further open files for each other member."""
+"""Additional open file descriptors for each other member."""
 
 
 @dataclass(slots=True)
@@ -84,10 +84,10 @@ def count(
     samples: bool,
     is_bounded: bool = False,
 ) -> SeenCounts:
-    """Find out the counts of an etcd.
+    """Measure or estimate the counts of an etcd.
 
     Args:
-        go: the server's heap; its profile shows the log's size if nothing else does.
+        go: the server's heap. Its profile is the last resort for the raft log's size.
         peer_count: number of other members in the cluster.
         samples: assume a key length, and read some leases to estimate the keys of all.
         is_bounded: request the list of leases only if it is known to be short.
@@ -138,7 +138,8 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
     commits = get("etcd_disk_backend_commit_duration_seconds_count")
     puts, put_bytes = seen.values.get("put_total"), seen.values.get("put_bytes_total")
     if commits and puts is not None and put_bytes is not None:
-        # Go's buffers still point to the writes of the last commit.
+        # Go's buffers still reference the writes of the last commit, which keeps them
+        # in memory.
         seen.add(
             {
                 "backend_last_commit_count": puts // commits,
@@ -149,18 +150,19 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
 
 
 def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
-    """Estimate the size of the index from the writes since the start."""
+    """Estimate the index's size from the key count and the writes since startup."""
     keys = seen.values.get("key_count")
     if keys is None:
         return
     get = server.metrics.get
     operations = seen.values.get("put_total", 0) + (get(*DELETE_TOTAL) or 0)
-    # A restarted process has counted only the operations since its start.
+    # The put and delete counters reset on restart. They cover the whole history only if
+    # they account for every revision.
     current = seen.values.get("current_revision", 0)
     compacted = seen.values.get("compact_revision", 0)
     if operations >= current - 1:
         revisions = operations - (get(f"{_MVCC}db_compaction_keys_total") or 0)
-    elif compacted > 0:  # upper limit: one revision per key, and all since then
+    elif compacted > 0:  # at most one per key, plus all since the compaction
         revisions = keys + current - compacted
     else:
         revisions = current - 1
@@ -180,10 +182,14 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
 
 
 def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
-    """List the leases, which etcd cannot paginate; None if that is not possible."""
+    """List the lease IDs from the API or the backend file; None if neither works.
+
+    etcd cannot paginate the list, so with `is_bounded` it is requested only if it is
+    short.
+    """
     most = min(server.applied_index, heap_items_max(server.metrics.sample))
     if most <= _LISTED_MAX or not is_bounded:
-        with suppress(ClientError):  # this user may not list leases
+        with suppress(ClientError):  # this user may lack permission to list leases
             return server.client.leases()
     if server.process is None or (snap := server.process.snap_directory) is None:
         return None
@@ -195,7 +201,7 @@ def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
 def _add_leases(
     seen: SeenCounts, server: EtcdView, *, samples: bool, is_bounded: bool
 ) -> None:
-    """Count the leases, and read the keys of some leases."""
+    """Add the number of leases, and estimate their attached keys from a sample."""
     if (
         not isinstance(server, EtcdServer)
         or (leases := _lease_ids(server, is_bounded)) is None
@@ -213,7 +219,8 @@ def _add_leases(
             )
         return
     seen.add({"lease_count": len(leases), "lease_heap_element_count": len(leases)})
-    # One lease may have all keys.
+    # All keys may be attached to one lease, so sample leases only if the store has few
+    # keys.
     has_few_keys = seen.values.get("key_count", inf) <= _LISTED_MAX
     if (samples and has_few_keys) or not leases:
         keys = lease_keys(server.client, leases)
@@ -234,7 +241,7 @@ def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> Non
 def _add_log(
     seen: SeenCounts, server: EtcdView, profile: Mapping[str, int] | None
 ) -> None:
-    """Read the files of the raft log, or estimate its size."""
+    """Add the raft log's counts, read from the WAL if possible or else estimated."""
     rule = LogRule(release=server.release, flags=server.flags)
     if "raft_last_index" not in seen.values:
         return
@@ -243,7 +250,8 @@ def _add_log(
     found = process and log_on_disk(process, rule, applied)
     if found:
         start, sizes = found
-        # The snapshots on disk show only some truncations, and not what each kept.
+        # Snapshot files record only some log compactions, and not how many entries each
+        # kept. So the log's first index is not always exact.
         is_kept_known = CATCH_UP in server.flags or not rule.release.catch_up_flag
         is_early = applied <= rule.truncation.catchup_entries
         is_dated = is_early or not rule.release.memory_snapshot_count

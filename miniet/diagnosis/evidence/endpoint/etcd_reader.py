@@ -1,7 +1,7 @@
 """Captures a real etcd from outside: Status, status pages, process and files.
 
-Only Status must answer. If another source is missing, the capture names the counts that
-are unknown.
+Only the Status RPC is required. If another source is missing, the capture names the
+counts that are unknown.
 """
 
 import time
@@ -42,7 +42,7 @@ def capture_etcd(
     samples: bool = True,
     is_bounded: bool = False,
 ) -> Capture:
-    """Capture a server right after its heap was read: a collection frees pages."""
+    """Capture a server. Read its heap `go` just before, because a GC frees pages."""
     memory = _memory(server)
     health = read_health(server.client, server.status, server.metrics.sample)
     peer_count = max(len(health.members) - 1, 0)

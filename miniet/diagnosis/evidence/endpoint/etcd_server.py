@@ -26,10 +26,10 @@ from miniet.releases import Release, release_of
 
 @dataclass(frozen=True, kw_only=True)
 class EtcdView:
-    """What an etcd reported, now or earlier."""
+    """An etcd's status, metrics and settings, either live or from saved files."""
 
     status: Any
-    """A StatusResponse; 0 means unknown."""
+    """A StatusResponse; a field that is 0 is unknown."""
     release: Release
     metrics: Metrics
     """Empty if `/metrics` cannot be read."""
@@ -76,10 +76,10 @@ class EtcdServer(EtcdView):
         """Read the Status, then look for the other sources.
 
         Args:
-            pid: the server's process, if the user names it.
+            pid: the server's process ID, if the user passed one.
             remote: do not look for the process.
         Raises:
-            ClientError: the server does not answer, it is not an etcd from 3.3 on, or
+            ClientError: the server does not respond, it is not etcd 3.3 or later, or
                 `pid` is another process.
         """
         status = client.status()
@@ -112,7 +112,7 @@ class EtcdServer(EtcdView):
 
     @property
     def client_ports(self) -> set[int]:
-        """The ports of the process; behind a proxy they differ from the endpoint's."""
+        """The process's client ports, which differ from a proxy endpoint's port."""
         port = self.client.endpoint.port
         is_direct = self.process is not None and self.process.listens_on(port)
         return {port} if is_direct else self.settings.client_ports
@@ -125,7 +125,7 @@ def scrape(pages: Pages) -> Metrics:
 
 
 def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Settings:
-    """Read the server's flags from its process, or its command line from a page."""
+    """Read the server's flags from its process, or else from /debug/vars."""
     if process is not None:
         return process.settings()
     try:
@@ -135,7 +135,9 @@ def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Se
     settings = Settings.read(words, None, lambda _: None)
     given = go_integer(settings.values.get("quota-backend-bytes", ""))
     if given and metrics.get("etcd_server_quota_backend_bytes") not in (None, given):
-        # Only a config file overrides a flag, and the page does not show variables.
+        # The quota in effect differs from the flag, and only a config file overrides a
+        # flag. Assume that ETCD_CONFIG_FILE is set: /debug/vars does not show the
+        # environment.
         variables = {"ETCD_CONFIG_FILE": "$ETCD_CONFIG_FILE"}
         settings = Settings.read(words, variables, lambda _: None)
     return settings.of_program(PurePosixPath(path).name)

@@ -12,7 +12,7 @@ _PATH = "/debug/pprof/heap"
 
 
 def read_heap(server: EtcdServer, *, collect: bool = False) -> GoMemory | None:
-    """Read Go's statistics of its heap; None if neither page can be read.
+    """Read Go's heap statistics; None if both metrics and profile are unavailable.
 
     Args:
         collect: force a garbage collection first; needs --enable-pprof.

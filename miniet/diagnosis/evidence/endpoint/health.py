@@ -16,10 +16,12 @@ from miniet.pb import rpc_pb2
 MEMBER_TIMEOUT_S = 3.0
 """Timeout for another member's status. All members are queried concurrently."""
 _LOGIN_TIMEOUT_S = 5.0
-"""The same with a password, which costs the member a bcrypt hash and a raft entry."""
+"""Timeout for another member's status if a password is used. A login costs the member a
+bcrypt hash and a raft entry."""
 _HASH_TIMEOUT_S = 120.0
 _MEMBERS_ASKED_MAX = 16
-# The text omits an ID of 0, which etcd uses when it cannot identify the member.
+# An alarm's text omits a member ID of 0, which etcd uses when it cannot identify the
+# member.
 _ALARM = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(\w+)")
 
 
@@ -52,7 +54,7 @@ def read_health(
 
 
 def is_refused_by_learner(error: ClientError) -> bool:
-    """Return whether a learner refused a request, as it does every login."""
+    """Return whether a learner rejected the request. Learners reject every login."""
     return str(error).endswith("not supported for learner")
 
 
@@ -63,9 +65,10 @@ def parse_alarms(errors: Sequence[str]) -> Iterator[Alarm]:
 
 
 def _alarms(client: EtcdClient, status: Any) -> Iterator[Alarm]:
-    """Yield the alarms in the Status. 3.3 has none there, so it gets an alarm request.
+    """Yield the alarms from Status, or from an Alarm request on etcd 3.3.
 
-    An alarm request adds an entry to the raft log, and times out without a leader.
+    The Status of 3.3 has no alarms. An Alarm request adds an entry to the raft log, and
+    times out without a leader.
     """
     if status.raftAppliedIndex:
         yield from parse_alarms(status.errors)
@@ -98,7 +101,8 @@ def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
             is_learner=entry.isLearner,
             is_leader=status.leader == entry.ID,
         )
-        # The examined member's URLs are tried too: the user's may be a load balancer.
+        # Try the examined member's own URLs too, because the URL that the user passed
+        # may be a load balancer.
         for url in entry.clientURLs if len(listed) > 1 else ():
             if found := _query(client, url, member, status.header.cluster_id):
                 return found
@@ -121,7 +125,8 @@ def _query(
         return None
     if found is None:
         return None
-    # Printed commands send the user's credentials, and backups, over this URL.
+    # Suggested commands send the user's credentials and backups over the verified URL,
+    # so it must not drop TLS or change the user.
     is_weaker = (
         client.endpoint.is_tls and not other.endpoint.is_tls
     ) or other.credentials.user != client.credentials.user
@@ -129,9 +134,9 @@ def _query(
 
 
 def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member | None:
-    """Return `member` with its state; None if `client` leads to another server.
+    """Return `member` with its state; None if `client` reaches another server.
 
-    From here, a URL such as http://localhost:2379 may do that.
+    That can happen if the member advertises a URL such as http://localhost:2379.
     """
     try:
         status = client.status()
@@ -150,13 +155,17 @@ def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member |
 
 
 def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:
-    applied = int(status.raftAppliedIndex or status.raftIndex)  # 3.3 lacks the first
+    # 3.3 has no raftAppliedIndex.
+    applied = int(status.raftAppliedIndex or status.raftIndex)
     member = replace(member, applied_index=applied, data_hash=_hash(client, status))
     return replace(member, backend=_backend(client, status))
 
 
 def _backend(client: EtcdClient, status: Any) -> Backend | None:
-    """Read a member's size and quota under NOSPACE, which 3.3's status cannot show."""
+    """Read a member's backend size and quota if it has a NOSPACE alarm.
+
+    On etcd 3.3 they are always read, because its Status does not show alarms.
+    """
     is_full = any(alarm.kind == "NOSPACE" for alarm in parse_alarms(status.errors))
     if status.raftAppliedIndex and not is_full:
         return None
@@ -169,8 +178,8 @@ def _backend(client: EtcdClient, status: Any) -> Backend | None:
 def _hash(client: EtcdClient, status: Any) -> DataHash | None:
     """Hash a member's data if it has applied a CORRUPT alarm.
 
-    The alarm blocks all writes, so these members have applied the same ones. A member
-    that only lags would otherwise look corrupt.
+    The alarm blocks all writes, so all members that applied it have applied the same
+    writes. Without this condition, a member that only lags would look corrupt.
     """
     if not any(alarm.kind == "CORRUPT" for alarm in parse_alarms(status.errors)):
         return None
@@ -195,13 +204,14 @@ def _fetch_metrics(client: EtcdClient) -> MetricSample:
 
 
 def _active_peers(metrics: MetricSample, status: Any) -> Mapping[str, float] | None:
-    """Return 1 or 0 by member ID; None if the metrics do not show peer connections.
+    """Map hex member IDs to 1 if connected, else 0; None if the metric is missing.
 
     A peer that has not connected since startup has no series.
     """
     own = f"{status.header.member_id:x}"
     active = metrics.by_label("etcd_network_active_peers", "Remote")
-    is_exported = active or status.raftAppliedIndex  # early 3.3 releases lack it
+    # Early 3.3 releases lack the metric.
+    is_exported = active or status.raftAppliedIndex
     if not is_exported or metrics.label("etcd_server_id", "server_id") != own:
         return None
     return {**active, own: 1}

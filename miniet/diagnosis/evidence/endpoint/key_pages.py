@@ -4,13 +4,12 @@
                 └─► one key in 32 is read with its value, for the sizes of values,
                     and so is each key that is rewritten far more than its neighbours
 
-Counts that need more than the keys are estimated and named in `estimated`: sizes of
-values from the samples, history from the versions of the keys. Keys deleted since the
-last compaction and the raft log cannot be seen.
+Value sizes are estimated from the samples, and old revisions from the keys' versions.
+`estimated` names these counts. The raft log, and keys deleted since the last
+compaction, are not visible through the API.
 
-The server stays usable: at most half of the time is spent on its answers. If an answer
-made it count many keys, the next request waits a hundred times as long as that answer
-took.
+To keep the server usable, the reader waits after each request for as long as the
+request took. If the server had to count many keys, it waits a hundred times as long.
 """
 
 import random
@@ -31,33 +30,38 @@ from miniet.releases import MAX_REQUEST_BYTES, Release
 
 PAGE_KEYS_MAX = 1000
 SAMPLE_KEYS = 32
-"""One of this many neighbouring keys is read with its value."""
+"""One key in each run of this many adjacent keys is read with its value."""
 HOT_FACTOR = 8
-"""A key with this many times the median version of its neighbours is always read."""
+"""A key whose version is at least this many times the median of its neighbours is
+always read with its value."""
 LOADED_VALUES_MAX = 32
-"""The values that one request may make etcd load. Before 3.7, it loads those of a
-keys-only page and of the next key."""
+"""Maximum number of values that one request may make etcd load. Before 3.7, etcd loads
+the values even for a keys-only page, plus that of the next key."""
 PAGE_KEYS_MIN = LOADED_VALUES_MAX - 1
 SAMPLES_TOGETHER = LOADED_VALUES_MAX // 2
-"""Samples per request. etcd holds each twice: decoded, and in the response."""
+"""Number of sampled values per request. etcd holds each twice: decoded, and in the
+response."""
 QUICK_S = 0.005
-"""Pages grow while answers take at most this time, and shrink if they take longer."""
+"""The page size doubles after a request that takes at most this many seconds, and
+halves after a slower one."""
 COUNTED_KEYS = 10_000
-"""Counting this many keys delays writes by 5 ms, about as long as a write takes."""
+"""Number of keys that etcd counts in 5 ms. Counting blocks writes, and 5 ms is about as
+long as a write takes."""
 REST = 100
-"""After an answer that counted more keys, the next request waits this many times as
-long as the answer took. Then less than 1 % of other requests are delayed, so their p99
-does not change."""
+"""After a request that counted more than `COUNTED_KEYS`, wait this many times as long
+as it took. Then less than 1 % of other requests are delayed, so their p99 latency does
+not change."""
 REST_S_MAX = 60.0
 """Longest wait between two requests, for servers that are slow for other reasons."""
 RETRIES_MAX = 30
 RETRY_S = 1.0
-"""Seconds between two attempts: with `RETRIES_MAX`, long enough for a restart."""
+"""Seconds between two attempts. `RETRIES_MAX` such waits are long enough for a server
+restart."""
 _LOST = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
 
 
 _UNSEEN = ("deleted_key_count", "deleted_key_bytes", "log_entry_count", "log_bytes")
-"""Fields of `PrefixCounts` that cannot be found out from the keys."""
+"""Fields of `PrefixCounts` that cannot be derived from the live keys."""
 _HISTORY = ("old_revision_count", "old_revision_bytes")
 _SAMPLED = f"a sample of 1 in {SAMPLE_KEYS} values"
 _VERSIONS = "the version counts of live keys"
@@ -65,26 +69,32 @@ _VERSIONS = "the version counts of live keys"
 
 @dataclass(slots=True)
 class KeyReading:
-    """Facts about a reading, besides the counts."""
+    """Metadata of one key scan. The counts themselves go to the tally."""
 
     unseen: Sequence[str]
     estimated: Mapping[str, str]
-    """As in `PrefixTable`."""
+    """Names of the estimated counts, each with its basis, as in `PrefixTable`."""
     revision: int = 0
-    """Revision of the keys; of the last keys if a compaction came in between."""
+    """Revision at which the keys were read; the latest one if a compaction interrupted
+    the scan."""
     key_count: int = 0
     request_count: int = 0
     compacted_count: int = 0
-    """Compactions after which the remaining keys were read at a later revision."""
+    """Number of times that a compaction forced the scan to continue at a later
+    revision."""
 
 
 def pair_bytes_max(flags: Mapping[str, str]) -> int:
-    """Return the largest key-value pair to expect. Data may predate a lowered flag."""
+    """Return the size in bytes of the largest key-value pair to expect.
+
+    It is at least the default request limit, because the data may predate a lowered
+    --max-request-bytes.
+    """
     return max(go_integer(flags.get("max-request-bytes", "")) or 0, MAX_REQUEST_BYTES)
 
 
 def page_keys_max(release: Release, is_small: bool) -> int:
-    """Return the size of the largest safe page; arguments as for `KeyReader`."""
+    """Return the most keys to request per page; arguments as for `KeyReader`."""
     is_limited = release.reads_values_for_keys and not is_small
     return PAGE_KEYS_MIN if is_limited else PAGE_KEYS_MAX
 
@@ -108,7 +118,10 @@ class KeyCounter:
         self.estimated = dict.fromkeys(_HISTORY if is_known else (), _VERSIONS)
 
     def add(self, run: Sequence[Any], sample: Any) -> None:
-        """Count the keys of a run, each with the value size and lease of the sample."""
+        """Count adjacent keys, assuming each has the value size of `sample`.
+
+        If the responses do not show leases, the sample's lease is assumed too.
+        """
         size = len(sample.value)
         self._tally.note_value(sample.key, size, sample.version)
         if old := self._old_revisions(sample):
@@ -127,8 +140,8 @@ class KeyCounter:
         """Estimate how many earlier versions of a key still exist.
 
         A compaction keeps the newest version at its revision and deletes the older
-        ones. If it came between the first and the last version, assume that the
-        versions were written at equal intervals.
+        ones. If that revision lies between the key's first and last version, assume
+        that the versions were written at equal intervals.
         """
         earlier = pair.version - 1
         compacted = self._compact_revision
@@ -155,14 +168,14 @@ class KeyReader:
         on_keys: Callable[[int], None] = lambda count: None,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
-        """Prepare the reading.
+        """Prepare the scan.
 
         Args:
             release: release of the server.
             compact_revision: revision of the last compaction, to estimate how many old
                 versions of a key still exist. 0 or less: no compaction; None: unknown.
-            is_small: one request may load the whole backend, so the number of values
-                needs no limit.
+            is_small: the backend is small enough for one request to load, so the number
+                of values per request needs no limit.
             on_keys: called after each page with the number of keys so far.
         """
         self._client = client
@@ -184,7 +197,7 @@ class KeyReader:
         """Read all keys and add them to the tally.
 
         Raises:
-            ClientError: the server refused, or could not be reached for too long.
+            ClientError: the server rejected a request, or was unreachable for too long.
         """
         runs = (run for page in self._pages() for run in self._runs(page))
         while batch := list(islice(runs, self._samples_together)):
@@ -219,7 +232,7 @@ class KeyReader:
         )
 
     def _ask(self, call: Callable[[int], Any]) -> Any:
-        """Call with the revision of the first answer; None if it was compacted."""
+        """Run `call` at the first response's revision; None if that was compacted."""
         reading = self._reading
         for attempt in range(RETRIES_MAX + 1):
             reading.request_count += 1
@@ -263,7 +276,8 @@ class KeyReader:
     def _samples(self, runs: Sequence[Sequence[Any]]) -> Iterator[Any]:
         """Read one key of each run with its value, in one request.
 
-        Few requests are better: for each, etcd 3.4 copies its buffers, 50 KB or more.
+        The reads are batched because etcd 3.4 copies its buffers, 50 KB or more, for
+        each request.
         """
         chosen = [self._random.choice(run) for run in runs]
         answer = self._ask_whole(chosen) or self._ask_whole(chosen)
@@ -271,7 +285,7 @@ class KeyReader:
         found = [kv for each in answers for kv in each.response_range.kvs]
         by_key = {pair.key: pair for pair in found}
         for pair in chosen:
-            # A key may be gone after a compaction: then use another sample.
+            # If the key no longer exists after a compaction, use another sample.
             yield by_key.get(pair.key) or (found or [pair])[0]
 
     def _ask_whole(self, pairs: Sequence[Any]) -> Any:

@@ -1,10 +1,11 @@
 """`KeyWalk`: plans ranges that read every key with little work for the server.
 
-For each answer etcd counts all keys of the requested range, even if it returns only a
+For each response etcd counts all keys of the requested range, even if it returns only a
 few. That takes 0.5 us per key, and no write can happen meanwhile. Most clients request
-pages that reach to the end of all keys, so etcd counts 300,000 keys 300 times.
-`KeyWalk` requests ranges that hold about 1,000 keys or a few pages: it halves the key
-space, bit by bit, until a part is that small. Then each key is counted 5 to 20 times.
+pages whose range extends to the end of the key space, so etcd counts 300,000 keys 300
+times. `KeyWalk` requests ranges that hold about 1,000 keys or a few pages: it halves
+the key space, bit by bit, until a part is that small. Then each key is counted 5 to 20
+times.
 
     [--------------------------------)   300,000 keys; the answer has the first few
        [---)                             as wide as the range of the keys in the answer
@@ -16,17 +17,18 @@ space, bit by bit, until a part is that small. Then each key is counted 5 to 20 
 from collections.abc import Sequence
 
 _SLACK = 4
-"""If a range has at most this many pages of keys left, it is requested as a whole:
-counting these keys costs less than requests for many empty ranges."""
+"""If a range has at most this many pages of keys left, it is requested as a whole.
+Counting these keys costs less than requests for many empty ranges."""
 _RANGE_KEYS = 1000
-"""The same for small pages: counting this many keys costs about one request."""
+"""A range with at most this many keys left is requested as a whole, however small the
+pages are. Counting that many keys costs about as much as one request."""
 
 
 class KeyWalk:
     """Plans the ranges that cover all keys, in key order.
 
-    Until `is_done`: request the range from `key` to `range_end`, then pass the answer
-    to `advance`. Memory: one pair per halving of the key space.
+    Until `is_done`: request the range from `key` to `range_end`, then pass the response
+    to `advance`. The walk stores one tuple per halving of the key space.
     """
 
     def __init__(self) -> None:
@@ -38,13 +40,13 @@ class KeyWalk:
         self._empty_count = 0
         """How many range requests in a row have returned no keys."""
         self._open: list[tuple[bytes, int]] = []
-        """Ranges with keys that were not returned yet: (end, number of keys left), the
-        innermost range last. An empty end means the end of all keys."""
+        """Stack of the ranges that still have unread keys, as (end, number of keys
+        left), innermost last. An empty end means the end of the key space."""
 
     def range_end(self, limit: int) -> bytes:
         """Return the end of the next range, for a page of `limit` keys.
 
-        As in etcd's requests, a zero byte means the end of all keys.
+        As in etcd's requests, a zero byte means the end of the key space.
         """
         if not self._open:
             return b"\x00"
@@ -54,12 +56,12 @@ class KeyWalk:
         return (min(end, outer) if end and outer else end or outer) or b"\x00"
 
     def advance(self, keys: Sequence[bytes], range_end: bytes, count: int) -> None:
-        """Continue after an answer.
+        """Move past the keys of a range response, and plan the next range.
 
         Args:
             keys: the returned keys.
             range_end: the requested end of the range.
-            count: number of keys in the range, from the answer.
+            count: number of keys in the range, from the response.
         """
         end = b"" if range_end == b"\x00" else range_end
         self._empty_count = 0 if keys else self._empty_count + 1
@@ -73,8 +75,8 @@ class KeyWalk:
             if count - len(keys) > _RANGE_KEYS:
                 self._bits = max(self._bits + 1, _common_bits(keys[0], keys[-1]))
         else:
-            # Widen faster in a long gap, but slowly near the enclosing range's width:
-            # overshooting there would count all its keys again.
+            # Widen the range faster after several empty responses, but slowly near the
+            # enclosing range's width. Overshooting that would count all its keys again.
             step_max = (self._bits - _common_bits(self.key, outer)) // 8
             step = max(1, min(self._empty_count, step_max))
             self._leave(end)
@@ -83,7 +85,7 @@ class KeyWalk:
             self._leave(self._open.pop()[0])
 
     def forget_counts(self) -> None:
-        """Continue at another revision, where the number of keys may differ."""
+        """Drop the key counts, which may differ at the scan's new revision."""
         self._open.clear()
 
     def _leave(self, end: bytes) -> None:

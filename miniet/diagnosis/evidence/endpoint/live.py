@@ -1,8 +1,8 @@
 """Collects evidence from a running server, and from its host if that is this machine.
 
-Collection only reads and forces no garbage collection. Memory and rates are measured
-before keys are scanned. Keys come from the backend file where possible, which costs
-the server nothing; otherwise from the API, if the store is small.
+Collection is read-only and forces no garbage collection. Memory and rates are measured
+before keys are scanned. Keys come from the backend file where possible, which costs the
+server nothing; otherwise from the API, if the store is small.
 """
 
 import re
@@ -52,7 +52,8 @@ _NO_SERVICE = (
     "INTERNAL",
     "UNKNOWN",
 )
-"""gRPC codes after which /metrics may still work, unlike after a wrong password."""
+"""gRPC status codes after which /metrics is tried as a fallback. A wrong password is
+not such a failure."""
 _PROMETHEUS = re.compile(
     r"^(?:prometheus_build_info|thanos_build_info|vm_app_version)\b", re.MULTILINE
 )
@@ -73,7 +74,8 @@ def read_endpoint(target: str, options: Options) -> Evidence:
             if error.code not in _NO_SERVICE and not is_refused_by_learner(error):
                 raise
             return _read_pages(client.endpoint, options, error)
-        # Most sources are optional, so an outage looks like a server that lacks them.
+        # Most sources are optional and fail silently, so check that the server did not
+        # go down while it was read.
         try:
             client.status()
         except ClientError:
@@ -96,7 +98,7 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
     samples = _samples(server.metrics.sample, server.pages, url, options)
     heap = None
     if capture is None:
-        if len(samples) > 1:  # describe the moment of the later scrape
+        if len(samples) > 1:  # read the status again, to match the later scrape
             server = replace(
                 server, status=client.status(), metrics=Metrics(samples[1])
             )
@@ -128,7 +130,7 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
 
 
 def _read_pages(endpoint: Endpoint, options: Options, error: ClientError) -> Evidence:
-    """Read a port whose gRPC service failed; raise `error` if it has no metrics."""
+    """Read only the HTTP pages after gRPC failed; raise `error` without metrics."""
     pages = Pages(endpoint, options.credentials)
     url = f"{endpoint.url}/metrics"
     text, parts = pages.read("/metrics", _FALLBACK_TIMEOUT_S) or "", []
@@ -199,7 +201,7 @@ def _context(server: EtcdServer, *, is_miniet: bool) -> Context:
 
 
 def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evidence:
-    """Add what the backend and the WAL of a local process show."""
+    """Add the facts from the backend file and the WAL of a local process."""
     if server.process is None or (snap := server.process.snap_directory) is None:
         return evidence
     from miniet.diagnosis.evidence.disk.stored import read_keys, read_wal
@@ -216,7 +218,7 @@ def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evi
 
 
 def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
-    """Add key sizes from the API, unless the scan could hurt the server."""
+    """Add key sizes from the API, unless the scan could overload the server."""
     try:
         keys = scan_keys(server, evidence.capture) if _has_room(evidence) else None
     except ClientError as error:

@@ -11,16 +11,16 @@ from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
 
 PAGE_TIMEOUT_S = 30.0
-"""Long, because a heap profile that first collects some GB of garbage takes seconds."""
+"""Long, because a heap profile that first forces a GC of several GB takes seconds."""
 PAGE_BYTES_MAX = 64 << 20
 
 
 class Pages:
     """Reads pages from the client URL, or from the server's other URLs.
 
-    With --listen-client-http-urls etcd serves all pages at other URLs, with
-    --listen-metrics-urls also /metrics. A page that cannot be read is not an error.
-    Requests carry no password, use no proxy and follow no redirect.
+    With --listen-client-http-urls, etcd serves all pages at those URLs. With
+    --listen-metrics-urls, it also serves /metrics at those. A page that cannot be read
+    is not an error. Requests carry no password, use no proxy and follow no redirect.
     """
 
     def __init__(self, endpoint: Endpoint, credentials: Credentials) -> None:

@@ -1,7 +1,7 @@
-"""Finds out where a real etcd's raft log begins in memory, and its entries' sizes.
+"""Finds the first index and entry sizes of a real etcd's in-memory raft log.
 
-`miniet.releases.Truncation` has the rule. A started process reads only the entries
-after the last snapshot on disk.
+`miniet.releases.Truncation` defines when etcd compacts the log. At startup, etcd loads
+only the entries after the last snapshot on disk.
 """
 
 import re
@@ -15,24 +15,24 @@ from miniet.errors import MinietError
 from miniet.releases import CATCHUP_ENTRIES, LogPosition, Release, Truncation
 
 _BATCH_ENTRIES = 256
-"""etcd takes a due snapshot only after it has applied the current batch of entries; a
-batch is assumed to be smaller than this."""
+"""Assumed upper bound on the entries that etcd applies in one batch. A snapshot can be
+this late, because etcd takes it only after the current batch."""
 _SNAPSHOT_NAME = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.snap")
 
 
 @dataclass(frozen=True, slots=True)
 class LogStart:
-    """The beginning of the log in memory."""
+    """The first index of the in-memory raft log, and the snapshot that set it."""
 
     first_index: int
     snapshot_index: int
-    """Index of the last snapshot that cut the log, or with which the process started; 0
-    without either."""
+    """Index of the last snapshot that compacted the log, or that the process loaded at
+    startup; 0 if there is neither."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogRule:
-    """The rule by which a server cuts its log."""
+    """Computes when a server compacts its raft log, from its release and flags."""
 
     release: Release
     flags: Mapping[str, str]
@@ -40,18 +40,18 @@ class LogRule:
 
     @property
     def snapshot_count(self) -> int:
-        """Entries between two snapshots on disk."""
+        """Number of entries between two snapshots on disk."""
         return int(self.flags.get("snapshot-count", self.release.snapshot_count))
 
     @property
     def truncation(self) -> Truncation:
-        """The rule under the known flags."""
+        """The release's log compaction rule, with the known flags applied."""
         catch_up = int(self.flags.get(CATCH_UP, CATCHUP_ENTRIES))
         return self.release.truncation(self.snapshot_count, catch_up)
 
     @property
     def basis(self) -> str:
-        """The basis of this rule, as a text for users."""
+        """The setting that determines log compaction, worded for the report."""
         if (every := self.truncation.interval) <= self.snapshot_count:
             return (
                 f"etcd {self.release.line}'s raft log compaction interval ({every} "
@@ -63,14 +63,15 @@ class LogRule:
         return f"the default of --snapshot-count ({count})"
 
     def start(self, began_at: int, last_snapshot: int, applied: int) -> LogStart:
-        """Compute where the log begins.
+        """Compute where the in-memory raft log begins.
 
         Args:
-            began_at: index of the snapshot with which the process started, or 0.
-            last_snapshot: index of the last snapshot on the disk.
+            began_at: index of the snapshot that the process loaded at startup, or 0.
+            last_snapshot: index of the last snapshot on disk.
             applied: the applied index.
         """
-        # Only snapshots in memory followed `last_snapshot`, whatever the flags say.
+        # `last_snapshot` is the last one on disk, whatever --snapshot-count is, so
+        # simulate only in-memory snapshots after it.
         rule = replace(self.truncation, snapshot_count=applied)
         on_disk = LogPosition(last_snapshot, last_snapshot, last_snapshot)
         cut = rule.advance(on_disk, applied).snapshot_index
@@ -79,7 +80,7 @@ class LogRule:
         return LogStart(max(began_at + 1, rule.first_kept(cut)), cut)
 
     def guess(self, applied: int, snapshots_taken: int | None) -> LogStart:
-        """Estimate where the log begins, assuming that all snapshots came when due.
+        """Estimate where the log begins, assuming snapshots were on schedule.
 
         Args:
             applied: the applied index.
@@ -89,7 +90,7 @@ class LogRule:
         count, beyond = divmod(applied, every)
         taken = count if snapshots_taken is None else snapshots_taken
         if beyond < _BATCH_ENTRIES and taken == count - 1:
-            count -= 1  # the last snapshot is due, but not yet taken
+            count -= 1  # the last snapshot's index was reached, but it is not yet taken
         return self.start(max(count - taken, 0) * every, count * every, applied)
 
 
@@ -119,7 +120,7 @@ def log_on_disk(
 
 
 def list_snapshots(directory: Path) -> list[tuple[int, float]]:
-    """Return (index, time of writing) of the snapshots in a directory."""
+    """Return (raft index, mtime in seconds) of each snapshot file in a directory."""
     return [
         (int(found[1], 16), file.stat().st_mtime)
         for file in directory.iterdir()

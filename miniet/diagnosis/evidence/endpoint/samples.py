@@ -1,4 +1,4 @@
-"""Reads a few leases of a real etcd, to estimate the sizes of all."""
+"""Samples a few leases of a real etcd, to estimate the keys attached to all."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -11,10 +11,11 @@ _LEASES_MAX = 16
 
 
 def lease_keys(client: EtcdClient, leases: Sequence[int]) -> dict[str, int] | None:
-    """Estimate how many leases have keys, and how many keys; None if not allowed.
+    """Estimate the number of leases with keys, and the number and bytes of the keys.
 
     Returns:
-        the counts by their names in `Counts`.
+        the counts by their names in `Counts`; None if a request fails, such as for lack
+        of permission.
     """
     asked = leases[:: max(1, -(-len(leases) // _LEASES_MAX))]
     keys: list[Sequence[Any]] = []

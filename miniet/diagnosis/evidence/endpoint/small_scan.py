@@ -14,20 +14,22 @@ from miniet.diagnosis.evidence.traffic import heap_items_max
 from miniet.memory.capture import Capture
 
 COST_BYTES = 32 * MIB
-"""The most that a scan adds to etcd's RSS."""
+"""Upper bound on the bytes that a scan adds to etcd's RSS."""
 _READ_BYTES = COST_BYTES // 4
-"""etcd maps, decodes and encodes each value, and loads one more than it returns."""
+"""Budget for the bytes that a scan reads. It is a quarter of the RSS cost, because etcd
+maps, decodes and encodes each value, and loads one more value than it returns."""
 _KEYS_MAX = 10_000
 _REQUESTS_MAX = 50
 _VISITS_MAX = 200_000
-"""Each request visits all remaining entries of the keyIndex, also the deleted keys."""
+"""Maximum number of index entries that a scan may make etcd visit. Each request visits
+all remaining entries, including those of deleted keys."""
 
 
 def scan_keys(server: EtcdServer, capture: Capture) -> KeyFacts | None:
-    """Read keys until the budget is spent; None if it cannot suffice for all of them.
+    """Read keys until the budget is spent; None if it clearly cannot cover them all.
 
     Raises:
-        ClientError: the server refuses a request, or does not respond.
+        ClientError: the server rejects a request, or does not respond.
     """
     counts = capture.counts
     if "key_count" in capture.unseen:

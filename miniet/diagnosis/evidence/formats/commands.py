@@ -28,7 +28,8 @@ FLAG_LINE = re.compile(r"^[ \t]*(?:- +)?([\"']?--[a-z].*)", re.MULTILINE)
 TOOL = re.compile(r"\betcd(?:ctl|utl)\b")
 _ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]{{1,100}}+|{'|'.join(GO_VARIABLES)})=(.*)")
 _UNIT_FILE = re.compile(r"(?m)^(?=# /\S{0,500}\.service\b)")
-"""`systemctl cat` prints the path of each unit file and drop-in before its text."""
+"""Splits the output of `systemctl cat`, which prints the path of each unit file and
+drop-in before its text."""
 _SECTION = re.compile(r"(?m)^[ \t]*\[(\w[\w-]*)\][ \t]*$")
 _UNIT_SECTION = re.compile(r"(?mi)^[ \t]*\[(?:Unit|Service|Install)\][ \t]*$")
 _SERVICE_KEY = re.compile(r"(?m)^[ \t]*(Memory(?:Max|Limit)|Environment(?:File)?) *=")
@@ -53,16 +54,18 @@ SETTINGS_BYTES_MAX = 2 << 20
 _COMMAND_BYTES_MAX = 64 << 10
 _LINES_MAX = 100_000
 _ITEMS_MAX = 250
-"""For the commands of a file, and for its variables."""
+"""Maximum number of commands in one file, and of variables."""
 
 
 def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evidence]:
-    """Return one part for each etcd that a text starts or configures.
+    """Return partial evidence for each etcd that a text starts or configures.
 
     Args:
-        is_named: the user named the file, so a drop-in that names no unit is etcd's.
+        is_named: the user passed this file, so a drop-in that names no unit is assumed
+            to be etcd's.
+
     Raises:
-        LimitError: it has too much text, too many commands or too many variables.
+        LimitError: the text is too long, or has too many commands or variables.
     """
     if len(text) > SETTINGS_BYTES_MAX or text.count("\n") > _LINES_MAX:
         if any(each in text for each in ("[Service]", "ETCD_")) or COMMAND.search(text):
@@ -112,9 +115,9 @@ def split_words(command: str) -> list[str]:
     stream = StringIO(command[:_COMMAND_BYTES_MAX])
     lexer = shlex.shlex(stream, posix=True, punctuation_chars=";&|")
     lexer.whitespace_split = True
-    lexer.commenters = ""  # shlex would also begin a comment inside a word
+    lexer.commenters = ""  # shlex would also treat a # inside a word as a comment
     words: list[str] = []
-    with suppress(ValueError):  # a quote that was opened before the command
+    with suppress(ValueError):  # unbalanced, if a quote was opened before the command
         while not _COMMENT.match(command, stream.tell()):
             word = lexer.get_token()
             if word is None or word in (";", "&", "&&", "|", "||"):
@@ -137,24 +140,26 @@ def _assigned(line: str) -> str:
 
 
 def _not_exported(text: str, lines: Sequence[str], name: str) -> list[str]:
-    """Return the variables that a shell script sets, but keeps from its commands."""
+    """Return the variables that a shell script sets, but does not export or use."""
     is_script = text.startswith("#!") or name.endswith(".sh")
     if not is_script or _EXPORTS_ALL.search(text) or not COMMAND.search(text):
         return []
     assigned = variables_in(x for x in lines if _assigned(x) and not COMMAND.search(x))
     _limit_items(len(assigned), name, "variables")
     exported = set(re.findall(r"\w+", " ".join(re.findall(r"\bexport .*", text))))
-    used = set(_VARIABLE.findall(text))  # a helper of the script, such as ETCD_VERSION
+    # The script's own variables, such as ETCD_VERSION.
+    used = set(_VARIABLE.findall(text))
     return sorted(assigned.keys() - exported - used)
 
 
 def _unit_files(text: str, name: str) -> dict[str, str]:
-    """Return the text of each unit, followed by its drop-ins."""
+    """Map each unit's name to its text, followed by the text of its drop-ins."""
     units: dict[str, list[str]] = {}
     for file in _UNIT_FILE.split(text):
         found = re.match(r"# \S*/([^\s/]+?\.service)", file)
         unit = found[1] if found else name
-        # A section ends with its file. Only an excerpt may begin inside [Service].
+        # Start each file in a dummy section, so that the previous file's section does
+        # not continue. Only an excerpt may begin inside [Service].
         section = "[None]\n" if found or "[Service]" in file else ""
         units.setdefault(unit, []).append(f"{section}{file}\n")
     return {unit: "".join(files) for unit, files in units.items()}
@@ -170,7 +175,7 @@ def _service_section(text: str) -> tuple[str, list[str]]:
 
 
 def _unit(text: str, name: str, *, is_own: bool) -> list[Evidence]:
-    """Read a unit: the last value wins, and an empty one resets a list."""
+    """Parse a systemd unit. A key's last value wins, and an empty one resets it."""
     keys: dict[str, list[str]] = {}
     service, ignored = _service_section(text)
     for line in _lines(service):
@@ -214,7 +219,7 @@ def _unit(text: str, name: str, *, is_own: bool) -> list[Evidence]:
 
 
 def _expanded(commands: list[str], environment: Iterable[str], name: str) -> list[str]:
-    """Fill in the variables that a unit defines."""
+    """Expand the unit's `Environment` variables in its commands."""
     words = (word.partition("=") for line in environment for word in split_words(line))
     known = {key: value for key, _, value in words}
     used = (
@@ -231,7 +236,7 @@ def _expanded(commands: list[str], environment: Iterable[str], name: str) -> lis
 def _script(
     lines: Sequence[str], name: str, variables: Mapping[str, str]
 ) -> Iterator[Evidence]:
-    """Read shell commands. An assignment before a command applies only to it."""
+    """Parse shell commands. `VAR=value command` sets VAR for that command only."""
     shared, commands, flags = dict(variables), [], []
     starts = (
         line for line in lines if COMMAND.search(line) or _DOCKER_RUN.search(line)
@@ -252,7 +257,8 @@ def _script(
         else:
             shared |= variables_in([line])
     needed = KEPT if commands or shared else DISTINCTIVE
-    if len(commands) <= 1:  # flags that were pasted without continuation marks
+    # Attach flag lines that were pasted without a continuation mark.
+    if len(commands) <= 1:
         words, own = commands[0] if commands else ([], shared)
         commands = [(words + flags, own)]
     for words, own in commands:
@@ -263,7 +269,7 @@ def _script(
 
 
 def variables_in(lines: Iterable[str]) -> dict[str, str]:
-    """Return the variables of etcd and Go that the first command of each line sets."""
+    """Return the etcd and Go variables that the first command of each line sets."""
     words = (w for line in lines if _ASSIGNMENT.search(line) for w in split_words(line))
     return {found[1]: found[2] for found in map(_ASSIGNMENT.fullmatch, words) if found}
 

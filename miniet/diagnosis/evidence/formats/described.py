@@ -1,4 +1,4 @@
-"""Parses what `kubectl describe pod` and `kubectl get pods` print, also in excerpts."""
+"""Parses the output of `kubectl describe pod` and `kubectl get pods`, or excerpts."""
 
 import re
 import textwrap
@@ -51,7 +51,7 @@ def _killed(name: str, identity: Identity, restarts: str) -> Evidence:
 
 
 def _pod(text: str) -> dict[str, Any]:
-    """Rebuild the manifest of a described pod."""
+    """Rebuild a pod's manifest from the output of `kubectl describe pod`."""
     containers = list(_containers(_INIT_CONTAINERS.sub("", text)))
     labels = _first(r"^Labels:(.*\n(?: .*\n)*)", text)
     return {
@@ -91,7 +91,8 @@ def _containers(text: str) -> Iterator[dict[str, Any]]:
                 {"name": volume, "mountPath": path}
                 for path, volume in re.findall(r"(?m)^ +(/\S*) from (\S+)", block)
             ],
-            "envFrom": [],  # references are not resolved in this output
+            # Marks the settings as incomplete: kubectl does not resolve references.
+            "envFrom": [],
             "resources": {"limits": {"memory": limit}},
             "restartCount": _first(r"^Restart Count: +(\d+)", block) or 0,
             "lastState": {

@@ -30,9 +30,10 @@ from miniet.diagnosis.evidence.text import clean, encoding_of, json_documents
 from miniet.memory import capture
 
 DOCUMENT_BYTES_MAX = 32 << 20
-"""Limit for everything that is not streamed, as logs and databases are."""
+"""Size limit for files that are parsed whole. Logs and databases are streamed, and are
+exempt."""
 LINE_BYTES_MAX = 64 << 10
-"""A longer log line is skipped."""
+"""Log lines are truncated to this many characters."""
 _BLOCK_BYTES = 1 << 20
 _MANIFEST = re.compile(r'(?:---\s+|\{\s*")?(?:apiVersion|kind)"? ?:')
 _OF_REPORTS = {"product", "profile"}
@@ -49,18 +50,19 @@ class TooLargeError(LimitError):
 
 
 def read_text(file: TextIO, name: str, *, is_named: bool = True) -> list[Evidence]:
-    """Return the parts in a text; none if its kind is unknown.
+    """Return the partial evidence in a text; empty if its kind is unknown.
 
     Args:
-        is_named: the user named the file. Other files are parsed only if they have
-            one of the `signs`.
+        is_named: the user passed this file. A file that was found in a folder or
+            archive is parsed only if it passes a quick check in `signs`.
+
     Raises:
         ValueError: the kind is known, but the text is invalid.
         EvidenceError: the text is too large, or describes another program.
     """
     text = file.readline(LINE_BYTES_MAX)
     if recording.is_recording(text):
-        # Twice the size leaves room for converted line ends.
+        # Allow twice the maximum size, in case the line endings were converted.
         text = file.read(2 * recording.BYTES_MAX)
         if file.read(1):
             raise ValueError(
@@ -90,7 +92,10 @@ def _blocks(block: str, file: TextIO) -> Iterator[str]:
 
 
 def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Evidence]:
-    """Stream a large text as a log from etcd's first line on, or parse it whole."""
+    """Read a large text: stream it if it is an etcd log, or else parse it whole.
+
+    Streaming starts at the first block that has a line of etcd's.
+    """
     first = next(blocks)
     is_manifest = _is_manifest(first)
     is_document = is_manifest or signs.starts_like_document(first)
@@ -108,7 +113,8 @@ def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Ev
         if is_named or (is_document and signs.may_be_document(first)):
             raise TooLargeError(name)
         return []
-    # Any other large text is the log of another program, whatever it quotes.
+    # A large text that does not start like a document is another program's log, even if
+    # it quotes etcd's settings.
     is_whole = is_document or first.lstrip().startswith(("{", "[", "Name:"))
     if not (is_named or (is_whole and any(map(signs.may_be_document, kept)))):
         return []
@@ -116,12 +122,15 @@ def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Ev
 
 
 def _is_manifest(text: str) -> bool:
-    """Detect Kubernetes objects: the status of a pod may quote the end of its log."""
+    """Detect a Kubernetes object, which can look like a log.
+
+    The status of a pod may quote the end of its log.
+    """
     return bool(_MANIFEST.match(text.lstrip()))
 
 
 def load_json(path: Path) -> Any:
-    """Read the first JSON document of a file, in any encoding and after any prompt.
+    """Read a file's first JSON document, in any encoding, skipping shell prompts.
 
     Raises:
         OSError, ValueError: the file cannot be read, or is not JSON.
@@ -136,7 +145,7 @@ def load_json(path: Path) -> Any:
 
 
 def heap_part(profile: HeapProfile | None, file: str = "") -> list[Evidence]:
-    """Return the part for a parsed profile, if there is one.
+    """Wrap a parsed heap profile as partial evidence; empty if it is None.
 
     Raises:
         ForeignError: the profile is that of another program.
@@ -176,7 +185,7 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     if parts:
         note = f"{name}: skipped the rest of the file after {invalid}."
         return [part.with_notes(note) if invalid else part for part in parts]
-    # A pasted terminal session may hold several of these.
+    # A pasted terminal session may contain several formats, so try each parser.
     parts += parse_scrapes(text, name)
     file = "".join(re.findall(r"(?m)^File: (\S+)", text)[-1:])
     parts += heap_part(parse_text(text, name) or parse_top(text, name), file)
@@ -197,7 +206,8 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
         or (is_manifest and not is_named)
     ):
         return parts
-    # The command after a prompt counts only if nothing else does.
+    # Use the commands typed at shell prompts, which only `raw` still has, as a last
+    # resort.
     parts = commands.parse_commands(text, name, is_named=is_named)
     if parts or raw == text:
         return parts
@@ -226,7 +236,7 @@ def _log_records(text: str) -> Iterator[str]:
 def _parse_json(document: Any, name: str) -> list[Evidence]:
     head = document if isinstance(document, dict) else {}
     if head.get("format") == FORMAT:
-        # A saved URL may lead to another cluster from here.
+        # Drop the saved endpoint: from this machine, its URL may reach another cluster.
         return [replace(Evidence.from_json(head), endpoint="")]
     if head.get("format") == capture.FORMAT:
         saved = capture.Capture.from_json(head)

@@ -1,7 +1,8 @@
 """Finds etcd's settings in YAML and JSON.
 
-These are Kubernetes manifests, Helm values, Compose files, `docker inspect` and etcd's
-own configuration file. Files that they name are never opened.
+The supported files are Kubernetes manifests, Helm values, Compose files, `docker
+inspect` and etcd's own configuration file. Other files that they refer to are never
+opened.
 """
 
 import re
@@ -45,7 +46,7 @@ _HELM_UNREAD = (
 
 
 def load_yaml(text: str) -> list[Any]:
-    """Return the YAML documents in a text, scalars as strings; none if it is not YAML.
+    """Parse a text's YAML documents, with scalars as strings; empty if not YAML.
 
     Raises:
         ValueError: the text is a manifest or configuration file, but cannot be read.
@@ -80,7 +81,8 @@ def parse_manifest(
     """Return one part per etcd that a YAML or JSON document configures.
 
     Args:
-        is_named: the user named the file, so values that name no chart are etcd's.
+        is_named: the user passed this file, so Helm values that name no chart are
+            assumed to be etcd's.
     """
     if isinstance(document, dict) and document.keys() & DISTINCTIVE:
         settings = replace(Settings.of_document(document), config_file=name)
@@ -96,21 +98,24 @@ def parse_manifest(
             parts += (
                 _service(each, name)
                 for key, each in services.items()
-                # An override file names the service, but not its image.
+                # A Compose override file names the service, but not its image.
                 if _runs_etcd(each) or (key == "etcd" and _at(each, "mem_limit"))
             )
     return parts
 
 
 def _members(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the containers of a pod that are members. Sidecars use etcd's image."""
+    """Return a pod's containers that are etcd members, and not sidecars.
+
+    Sidecars can use etcd's image too, so containers named etcd, or running it, win.
+    """
     found = list(filter(_runs_etcd, spec.get("containers") or ()))
     sure = [each for each in found if _is_named_etcd(each)]
     return sure or found[:1]
 
 
 def _helm(document: Any, name: str, *, is_named: bool) -> list[Evidence]:
-    """Read the values of Bitnami's chart, or of a chart that depends on it."""
+    """Read the Helm values of Bitnami's etcd chart, or of a parent chart."""
     if not isinstance(document, dict) or "kind" in document:
         return []
     image, values = _scalar(_at(document, "image", "repository")), document
@@ -125,7 +130,8 @@ def _helm(document: Any, name: str, *, is_named: bool) -> list[Evidence]:
     variables = {v: _scalar(values.get(key)) for key, v in _HELM_VARIABLES.items()}
     variables |= _environment(values.get("extraEnvVars"))
     unread = [key for key in _HELM_UNREAD if values.get(key)]
-    # The sizes of the presets differ between versions of the chart.
+    # A resource preset is reported as unread, because its sizes differ between versions
+    # of the chart.
     preset = "none" if values.get("resources") else values.get("resourcesPreset")
     unread += ["resourcesPreset"] * (preset not in ("none", "", None))
     settings = read_flags(_command(values), variables)
@@ -172,7 +178,10 @@ def _runs_etcd(container: Any) -> bool:
 
 
 def _environment(entries: Any) -> dict[str, str]:
-    """Read Kubernetes' list of variables. A `valueFrom` is filled in at startup."""
+    """Convert a container's `env` list to a dict.
+
+    A `valueFrom` is resolved only at startup, so it becomes the placeholder `$`.
+    """
     return {
         _scalar(each["name"]): _scalar(each.get("value", "$" * ("valueFrom" in each)))
         for each in (entries if isinstance(entries, list) else ())

@@ -1,4 +1,4 @@
-"""Parses saved `/metrics` scrapes: whole, filtered with grep, or several in a row."""
+"""Parses saved `/metrics` scrapes: complete, filtered with grep, or concatenated."""
 
 import re
 from collections.abc import Collection
@@ -14,7 +14,7 @@ _SERIES = re.compile(
     r"(?:\s+(\d{13}))?"
 )
 _SCRAPED = re.compile(r"# scraped at (\d{10}(?:\.\d+)?) *$", re.MULTILINE)
-"""The first line of a scrape that the collector saved."""
+"""Matches the timestamp line that the collector script puts first in a saved scrape."""
 _INSTANCE = re.compile(r'[{,] ?instance="([^"]*)"')
 _OF_ETCD = (
     "etcd_server_",
@@ -26,7 +26,7 @@ _OF_ETCD = (
 _OF_SERVER = ("etcd_server_", "etcd_mvcc_", "etcd_debugging_mvcc_", "etcd_network_")
 _OF_RUNTIME = ("go_", "process_", "grpc_")
 _WHOLE = re.compile(r"(?!.*seconds).*_(?:bytes|total|revision|index)(?:_total)?")
-"""Metrics that count whole things."""
+"""Names of the metrics whose values are always integers."""
 _FLOORS = (
     (re.compile(r"process_(?:resident|virtual)_memory_bytes"), 1 << 20),
     (
@@ -36,7 +36,8 @@ _FLOORS = (
     (re.compile(r".*(?:db_total_size\w*|quota_backend|gomemlimit)_bytes"), 4096),
     (re.compile(r"\w+_(?:start|gc)_time_seconds"), 10**9),
 )
-"""Lowest values that a server reports, apart from 0 for none."""
+"""The lowest plausible value of each metric, other than 0 for none. A lower value
+indicates a truncated line."""
 
 
 def parse_scrapes(text: str, name: str) -> list[Evidence]:
@@ -90,14 +91,18 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
 
 
 def _is_of_etcd(names: Collection[str]) -> bool:
-    """Exclude programs such as dockerd, which use only etcd's WAL and snapshots."""
+    """Return whether a scrape with these metric names can be etcd's.
+
+    This excludes programs such as dockerd, which use only etcd's WAL and snapshot
+    packages.
+    """
     return any(name.startswith(_OF_SERVER) for name in names) or all(
         name.startswith(_OF_ETCD + _OF_RUNTIME) for name in names
     )
 
 
 def _is_truncated(row: re.Match[str]) -> bool:
-    """Tell whether a value can only be the start of a longer one.
+    """Return whether a metric's value must be the truncated start of a longer one.
 
     Go prints 72,207,360 as `7.220736e+07`, and most prefixes of that are numbers, too.
     """
@@ -114,7 +119,10 @@ def _is_truncated(row: re.Match[str]) -> bool:
 
 
 def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
-    """Tell whether the first metric comes again, or a series with another value."""
+    """Return whether `row` starts a new scrape after `rows`.
+
+    It does if the first metric recurs, or if a series recurs with another value.
+    """
     if not rows:
         return False
     series = next(iter(rows)), next(reversed(rows)), row[1]

@@ -1,4 +1,4 @@
-"""Turns the settings of one etcd into evidence, with a note on each that is unread."""
+"""Turns one etcd's settings into evidence, with a note for each unreadable one."""
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,18 +24,22 @@ _PLACEHOLDER = re.compile(r"[$%{]")
 _REPORTED = TUNING | {"max-request-bytes", "config-file", *GO_VARIABLES}
 _UNLIMITED = ("", "0", "-1", "infinity", str(2**64 - 1))
 _LIMIT_BYTES = range(4 * MIB, 1 << 50)
-"""Any other limit is a mistake, such as `512m`, which is half a byte in Kubernetes."""
+"""The range of plausible memory limits. A limit outside it is a mistake, such as
+`512m`, which is half a byte in Kubernetes."""
 
 
 class Sizes(Enum):
-    """A grammar of memory limits: the number, its prefix, and a mark for base 1000."""
+    """The syntax of a memory limit in each tool, as a regular expression.
+
+    The groups are the number, a binary unit prefix, and `si` for a decimal prefix.
+    """
 
     DOCKER = r"(?i)(\d+(?:\.\d+)?) ?([kmgt]?)i?b?"
     SYSTEMD = r"(\d+(?:\.\d+)?) ?(?:([KMGT])|B)?"
     KUBERNETES = r"\+?(\d*\.?\d+(?:[eE]\+?\d\d?)?)(?:([KMGT])i|(?P<si>[mkMGT]))?"
 
     def parse(self, text: str) -> int | None:
-        """Return the bytes; None if the grammar's owner would not accept the text."""
+        """Return the size in bytes; None if the tool would reject the text."""
         found = re.fullmatch(self.value, text[:40], re.ASCII)
         if found is None:
             return None
@@ -63,7 +67,7 @@ def settings_part(
     image: str = "",
     unread: Iterable[str] = (),
 ) -> Evidence:
-    """Return the evidence of a file. An unread setting is unknown, not the default.
+    """Return a file's settings as evidence. Unread ones are unknown, not defaults.
 
     Args:
         variables: the environment, for Go's variables.
@@ -106,7 +110,10 @@ def settings_part(
 
 
 def with_mounts(part: Evidence, paths: Iterable[str]) -> Evidence:
-    """Record whether a mount in memory holds the data. An unknown directory may."""
+    """Set `has_memory_volume` if one of the memory-backed mounts holds the data.
+
+    If the data directory is unknown, any mount in `paths` is assumed to hold it.
+    """
     settings = part.configuration.settings
     mounts = {PurePosixPath(path.partition(":")[0]) for path in paths}
     data, wal = (

@@ -1,6 +1,7 @@
-"""Cheap tests that rule out most files of a bundle without parsing them.
+"""Cheap checks that rule out most files of a support bundle without parsing them.
 
-A test may accept a text that no parser reads. A new format needs a sign here.
+False positives are allowed. A new format needs a marker here, or its files are skipped
+in folders and archives.
 """
 
 import re
@@ -13,7 +14,7 @@ _HEAD_SIGNS = (
     "ALARM", '"DBSize"',
     '"alarms"', "# TYPE ", "go_memstats_", "process_resident_",
 )  # fmt: skip
-"""Formats that need not mention etcd show their kind at the start."""
+"""Markers near the start of the formats that may not mention etcd at all."""
 _OUTAGES = ("NOSPACE", "CORRUPT", "SystemOOM")
 _SIGNS = (
     "alarm:", "Alarm(s)", "space exceeded",
@@ -39,7 +40,7 @@ _OF_CONTAINERS = ("image", "Image", "HostConfig", "containers")
 
 
 def may_be_log(text: str) -> bool:
-    """Return whether a text may hold lines of etcd, or of its OOM kill."""
+    """Return whether a text may contain etcd's log lines, or an OOM kill of etcd."""
     return (
         has_own_lines(text[:_HEAD_CHARACTERS])
         or any(outage in text for outage in _OUTAGES)

@@ -21,7 +21,7 @@ from miniet.diagnosis.evidence.text import mappings
 
 _SIZE = re.compile(r"([\d.]+) ?([kKMGT]?)(i?)B")
 _NO_QUOTA = "18 EB"
-"""etcdctl prints a negative quota, which disables it, as an unsigned number."""
+"""How etcdctl prints a disabled quota: the negative number is shown as unsigned."""
 _SIMPLE = re.compile(r"\S+, [0-9a-f]{1,16}, 3\.\d+\.\S+, ")
 _FIELD = re.compile(r'^ *"(\w+)" : "?([^"\n]*)', re.MULTILINE)
 _HEAD = ("ENDPOINT", "ID", "VERSION")

@@ -1,4 +1,4 @@
-"""Finds members whose files are on a volume in memory, and so count as their usage."""
+"""Detects members whose data is on a memory-backed volume, which counts as memory."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -13,7 +13,7 @@ from miniet.diagnosis.evidence.text import mappings
 def parse_with_volumes(
     document: Any, name: str, *, is_named: bool = False
 ) -> list[Evidence]:
-    """Return the parts of `parse_manifest`, each with its container's volumes."""
+    """Run `parse_manifest`, and mark the members with memory-backed data volumes."""
     parts = parse_manifest(document, name, is_named=is_named)
     owners = [*mappings(document)] if parts else []
     volumes = [
@@ -24,7 +24,8 @@ def parse_with_volumes(
     ]
     for owner in owners:
         if paths := list(_memory_mounts(owner, volumes)):
-            # The second form is for an owner that is a Compose service.
+            # `owner` may be a single Compose service, so also parse it wrapped in
+            # `services`.
             own = parse_manifest([owner, {"services": {"": owner}}], name)
             parts = [with_mounts(p, paths) if p in own else p for p in parts]
     return parts
@@ -35,10 +36,11 @@ def _field(volume: Mapping[str, Any], kind: str, name: str) -> object:
 
 
 def _memory_mounts(owner: Mapping[str, Any], volumes: list[str]) -> Iterator[str]:
-    """Yield those of a pod, a Compose service or a container in `docker inspect`.
+    """Yield the paths of the memory-backed mounts of `owner`.
 
     Args:
-        volumes: the names of a Compose file's volumes in memory.
+        owner: a pod, a Compose service, or a container in `docker inspect`.
+        volumes: the names of a Compose file's memory-backed volumes.
     """
     spec, host = owner.get("spec"), owner.get("HostConfig")
     if isinstance(spec, dict):

@@ -1,4 +1,4 @@
-"""A client for the query API of Prometheus and of the servers that imitate it."""
+"""A client for the query API of Prometheus and of compatible servers."""
 
 import json
 import re
@@ -16,15 +16,18 @@ from miniet.diagnosis.evidence.errors import EvidenceError, LimitError
 from miniet.diagnosis.evidence.history.query_range import Row, rows_of
 
 RETRY_DELAYS_S: Sequence[float] = (1, 2, 4)
-"""The waits after HTTP 429 or 503, unless the response asks for another."""
+"""Seconds to wait before each retry after HTTP 429 or 503, unless the response has
+Retry-After."""
 _RETRY_AFTER_S_MAX = 30
 _TIMEOUT_S = 120
 _RESPONSE_BYTES_MAX = 64 << 20
 _URL_QUERY_CHARACTERS = 3000
-"""Percent-encoded, a query of this length still fits a proxy's usual 8 KiB."""
+"""Longest query to send. When percent-encoded, it still fits the usual 8 KiB URL limit
+of a proxy."""
 _NAME_LABEL = "miniet_metric"
 _PAGE = re.compile(r"/(?:api/v1(?:/(?:query|query_range|series))?|graph|query|vmui)$")
-"""What users paste after the base URL. The base itself may contain `/api/v1`."""
+"""Page paths that users paste after the base URL, and that are stripped. The base URL
+itself may contain `/api/v1`."""
 _HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 _HINTS = {
     400: "check --selector",
@@ -38,11 +41,11 @@ _HINTS = {
 
 
 class RejectedError(EvidenceError):
-    """The server does not accept a query. Another form of it may work."""
+    """The server rejected a query. Another form of the query may work."""
 
 
 class _NoRedirects(request.HTTPRedirectHandler):
-    """A redirect would pass the credentials to another server."""
+    """Disables redirects, which would pass the credentials to another server."""
 
     def redirect_request(self, *args: Any, **kwargs: Any) -> None:
         return None
@@ -121,9 +124,10 @@ class Api:
             query = f'{{__name__=~"{"|".join(names)}",{matchers}}}'
             try:
                 return self.rows("query_range", query=query, **times)
-            except RejectedError:  # managed services allow no pattern for the name
+            except RejectedError:  # managed services reject a regex for the metric name
                 self._needs_exact_names = True
-        # `or` ignores names, and would keep only one of the series with equal labels.
+        # Copy each metric's name into a label. PromQL's `or` ignores names, and would
+        # keep only one of the series with equal labels.
         terms = [
             f'label_replace({name}{{{matchers}}},"{_NAME_LABEL}","{name}","","")'
             for name in names
@@ -168,7 +172,8 @@ class Api:
 
 def _checked(headers: Mapping[str, str]) -> dict[str, str]:
     for name, value in headers.items():
-        # The message shows neither: both may be a secret that was typed wrongly.
+        # The message omits the header's name and value, because either may be a
+        # mistyped secret.
         if not (_HEADER_NAME.fullmatch(name) and _is_one_line(value)):
             raise EvidenceError(
                 "a Prometheus header must be one line of ASCII text, such as "

@@ -36,7 +36,7 @@ _PEAKS, _RESTARTS = 3, 5
 _SCRAPES_BEFORE, _SCRAPES_AFTER = 40, 10
 _STEP_S_MIN = 0.1
 _SIGNS = ("etcd_server_has_leader", "etcd_mvcc_db_total_size_in_bytes")
-"""A target with one of these is an etcd."""
+"""Metrics that identify a scrape target as an etcd; either one is enough."""
 _QUOTED = r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|`[^`]*`"""
 _MATCHER = re.compile(
     rf"\s*([\w./-]+|{_QUOTED})\s*(=~|!~|!=|=)\s*"
@@ -61,13 +61,13 @@ class Prometheus:
     """A bearer token."""
     tls: Credentials = NO_CREDENTIALS
     headers: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
-    """Further HTTP headers, such as `X-Scope-OrgID`."""
+    """Additional HTTP headers, such as `X-Scope-OrgID`."""
 
 
 def read_prometheus(
     source: Prometheus, on_progress: Callable[[int, int], None]
 ) -> list[Evidence]:
-    """Return one part for each member.
+    """Query Prometheus, and return partial evidence for each etcd member.
 
     Raises:
         EvidenceError: a query fails, or finds no etcd or too many.
@@ -129,7 +129,7 @@ def _find_targets(
 
 
 def _parse_selector(text: str) -> str:
-    """Return label matchers in PromQL. Quotes are optional: a shell removes them."""
+    """Convert --selector to PromQL. Quotes are optional, since shells remove them."""
     rest, matchers = text.strip().removeprefix("{").removesuffix("}").strip(), []
     while rest:
         found = _MATCHER.match(rest)
@@ -147,9 +147,9 @@ def _parse_selector(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Grid:
-    """The times of a range query: multiples of the step, up to `end_s`.
+    """The evaluation times of a range query: multiples of the step, up to `end_s`.
 
-    Several servers round other times down, which would drop the newest samples.
+    Several servers round unaligned times down, which would drop the newest samples.
     """
 
     end_s: float
@@ -177,14 +177,15 @@ class _TargetReader:
         step_s = max(_STEP_S_MIN, (end_s - start_s) / STEPS)
         grid = _Grid(end_s, round(1000 * step_s), round((end_s - start_s) / step_s))
         highs = self._values(f"max_over_time({self._resident}[{grid.step_ms}ms])", grid)
-        # The last step ends before the period does.
+        # The last step ends before the period does, so read the newest samples raw.
         newest = self._raw([RESIDENT, "up"], end_s, step_s)
         sizes = [n for row in newest if row.name != "up" for n in row.values.values()]
         if sizes:
             highs[end_s] = max(sizes)
         if not highs:
             return None
-        # Spend the steps on the part with data, and on the failed scrapes after it.
+        # If data covers less than half of the period, read again with finer steps: only
+        # the part with data, and the failed scrapes after it.
         first_s, last_s = min(highs) - step_s, min(end_s, max(highs) + step_s + 120)
         if last_s - first_s < (end_s - start_s) / 2 and step_s > _STEP_S_MIN:
             return self.read(max(start_s, first_s), last_s)
@@ -208,9 +209,10 @@ class _TargetReader:
         step_s: float,
         until_s: float,
     ) -> Iterator[_Grid]:
-        """Yield the scrapes around peaks, restarts and the last sample."""
+        """Yield fine grids around the RSS peaks, the restarts and the last sample."""
         restarts = [a for a, b in pairwise(steps) if series.has_restarted(a, b)]
-        # The rise since the step before also finds a spike that a later leak exceeds.
+        # Rank peaks by their rise since the previous step. This also finds a spike that
+        # a later leak exceeds.
         rises = {b: highs[b] - highs[a] for a, b in pairwise(sorted(highs))}
         peaks = sorted(rises, key=rises.__getitem__)[1 - _PEAKS :]
         peaks.append(max(highs, key=highs.__getitem__))
@@ -219,7 +221,7 @@ class _TargetReader:
         for end_s in {*peaks, *ends, max(highs)}:
             raw = samples_of(self._raw([RESIDENT, STARTED], end_s, 2 * step_s))
             if len(raw) < 2:
-                continue  # the steps include every scrape
+                continue  # the coarse steps already include every scrape
             found = [a for a, b in pairwise(raw) if series.has_restarted(a, b)]
             found = found[:1] + found[-1:]
             if end_s in peaks:
@@ -228,7 +230,7 @@ class _TargetReader:
                 found.append(raw[-1])
             centers |= dict.fromkeys(map(time_of, found), series.step_of(raw))
         for center_s, interval_s in centers.items():
-            # Two steps per scrape, so that jitter hides none.
+            # Use two steps per scrape interval, so that jitter cannot hide a scrape.
             yield _Grid(
                 center_s + (_SCRAPES_AFTER + 1) * interval_s,
                 math.ceil(500 * interval_s),
@@ -245,7 +247,10 @@ class _TargetReader:
         ]
 
     def _samples(self, grid: _Grid) -> list[MetricSample]:
-        """Read all metrics, dated by their scrape: a step repeats the latest one."""
+        """Read all metrics on a grid, and return one sample per scrape.
+
+        Each step repeats the latest scrape, so samples get the scrape's timestamp.
+        """
         methods = f'grpc_method=~"{"|".join(series.METHODS)}",{self._matchers}'
         calls = sorted({*series.CALL_METRICS} - {series.HANDLED})
         rows = self._select(series.METRICS, self._matchers, grid)
@@ -272,7 +277,8 @@ class _TargetReader:
         return self._own(self._api.rows(path, **parameters))
 
     def _own(self, rows: list[Row]) -> list[Row]:
-        # The matchers also select a target that has the same labels and more.
+        # Keep only this target's rows. The matchers also select any target with a
+        # superset of its labels.
         return [
             row
             for row in rows
@@ -286,7 +292,7 @@ def _matchers(labels: Labels) -> str:
 
 
 def _label(name: str) -> str:
-    """Quote a label name of Prometheus 3, such as `k8s.pod.name`."""
+    """Quote a label name if needed, as Prometheus 3 allows for `k8s.pod.name`."""
     return name if name.isascii() and name.isidentifier() else _quoted(name)
 
 

@@ -21,7 +21,7 @@ CONTAINER_METRICS = {
     "kube_pod_container_resource_limits": series.LIMIT,
     "kube_pod_container_status_last_terminated_reason": series.AFTER_OOM_KILL,
 }
-"""Metrics of cAdvisor and kube-state-metrics, and the series that they become."""
+"""Maps metrics of cAdvisor and kube-state-metrics to miniet's series names."""
 POD_LABELS = ("cluster", "namespace", "pod")
 _CONTAINER_LABELS = {"resource": "memory", "reason": "OOMKilled"}
 _OWN_LABELS = {
@@ -38,11 +38,11 @@ class Row:
 
     labels: Labels
     values: Mapping[float, float]
-    """By time."""
+    """Values by Unix time in seconds."""
 
     @property
     def name(self) -> str:
-        """The metric; empty for the result of a function."""
+        """The metric's name; empty for the result of a PromQL function."""
         return self.labels.get("__name__", "")
 
 
@@ -111,7 +111,8 @@ def samples_of(rows: Iterable[Row]) -> list[MetricSample]:
                 step[name] = step.get(name, 0.0) + value
         elif _is_of_container(row):
             container.append(row)
-    # After a restart, the series of the old container lingers for minutes.
+    # After a restart, the old container's series lingers for minutes. Apply the oldest
+    # series first, so that the new container's values win.
     for row in sorted(container, key=lambda row: min(row.values)):
         for time_s in row.values.keys() & steps.keys():
             if row.values[time_s]:
@@ -121,7 +122,10 @@ def samples_of(rows: Iterable[Row]) -> list[MetricSample]:
 
 
 def _is_of_container(row: Row) -> bool:
-    """Exclude sidecars and, as it has no container label, the cgroup of the pod."""
+    """Return whether a row is a memory metric of the `etcd` container itself.
+
+    This excludes sidecars, and the pod's own cgroup, which has no container label.
+    """
     get = row.labels.get
     return (
         row.name in CONTAINER_METRICS
@@ -131,7 +135,7 @@ def _is_of_container(row: Row) -> bool:
 
 
 def history_of(samples: Sequence[MetricSample], rows: Iterable[Row]) -> History:
-    """Find the gaps in evenly spaced samples, and failed scrapes after the last."""
+    """Find the gaps in evenly spaced samples, and any failed scrapes after them."""
     ups = (pair for row in rows if row.name == "up" for pair in row.values.items())
     failed = [at for at, is_up in ups if not is_up and at > time_of(samples[-1])]
     return History(gaps=series.gaps_in(samples), down_s=max(failed, default=None))
@@ -174,7 +178,10 @@ def parse_responses(documents: Iterable[Any], name: str) -> list[Evidence]:
 
 
 def member_parts(targets: Sequence[Target], name: str) -> list[Evidence]:
-    """Return one part per member, which may have moved or be scraped twice."""
+    """Return partial evidence for each member, joining the targets of one member.
+
+    A member has several targets if it moved, or if it is scraped twice.
+    """
     members: list[Target] = []
     for new in sorted(targets, key=lambda target: time_of(target.samples[0])):
         for index, old in enumerate(members):
@@ -206,7 +213,11 @@ def _is_same(one: Labels, other: Labels, keys: Iterable[str]) -> bool:
 
 
 def _is_same_member(old: Target, new: Target) -> bool:
-    """Compare more than IDs: servers with the default peer URL all have the same."""
+    """Return whether two scrape targets are the same etcd member.
+
+    Equal member IDs are not enough: all servers with the default peer URL have the same
+    ID.
+    """
     a, b = old.samples[-1], new.samples[-1]
     member = series.identity_of(a).member_id
     if not member or member != series.identity_of(b).member_id:

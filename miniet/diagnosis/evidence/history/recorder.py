@@ -43,9 +43,11 @@ from miniet.diagnosis.evidence.series import RESIDENT, time_of
 from miniet.memory.records import to_json
 
 JUMP_RATIO, JUMP_BYTES = 1.25, 32 * MIB
-"""Growth of RSS, by both measures, that triggers a heap profile."""
+"""A heap profile is taken when RSS exceeds its baseline by both this ratio and this
+many bytes."""
 _REARM_S = 600.0
-"""After a profile, the same level of RSS triggers no other for this long."""
+"""Seconds after a profile during which the RSS baseline is not lowered, so that the
+same RSS level does not trigger another profile."""
 _POLL_S = 0.1
 _TIMEOUT_S = 5.0
 _PROFILE_BYTES_MAX = 128 << 10
@@ -64,7 +66,7 @@ class MemberProbe:
         self._pid: int | None = None
 
     def connect(self) -> None:
-        """Find the settings and the process; repeat this after a restart.
+        """Find the member's settings and process. Call again after it restarts.
 
         Raises:
             ClientError: neither the etcd API nor /metrics responds.
@@ -84,7 +86,6 @@ class MemberProbe:
         self._pid = process.pid if process else None
 
     def close(self) -> None:
-        """Disconnect."""
         if self._server:
             self._server.client.close()
         self._server = self._pid = None
@@ -110,11 +111,12 @@ class MemberProbe:
         return MetricSample(series=values, time_s=time_s) if is_etcd else None
 
     def cgroup(self) -> dict[str, float]:
-        """Return the memory limit and the OOM kills of a local process, as series."""
+        """Return a local process's cgroup memory limit and OOM kill count as series."""
         values: dict[str, int | None] = {}
         if self._pid and (cgroup := read_cgroup(self._pid)):
             values[series.LIMIT] = cgroup.limit_bytes
-            if cgroup.process_count == 1:  # else another process may be the victim
+            # With several processes, the killed one may not be etcd.
+            if cgroup.process_count == 1:
                 values[series.OOM_KILLS] = cgroup.oom_kill_count
         return {name: value for name, value in values.items() if value is not None}
 
@@ -132,7 +134,7 @@ class MemberProbe:
         return None
 
     def resident_bytes(self) -> int:
-        """Return the RSS of a local process without a request; else 0."""
+        """Return a local process's RSS in bytes from /proc; 0 if unavailable."""
         if self._pid:
             with suppress(OSError):
                 pages = Path(f"/proc/{self._pid}/statm").read_text().split()[1]
@@ -140,7 +142,7 @@ class MemberProbe:
         return 0
 
     def detail(self, time_s: float) -> Detail:
-        """Return the settings and, for a local process, its clients."""
+        """Return the settings and, for a local process, its client connections."""
         server, process = self._server, None
         if server is None:
             return Detail(time_s=time_s)
@@ -156,7 +158,10 @@ class MemberProbe:
         )
 
     def profile(self, room: int) -> HeapProfile | None:
-        """Return the largest stacks that fit `room` bytes; None without pprof."""
+        """Fetch the heap profile; None without --enable-pprof.
+
+        Only the largest stacks are kept, up to `room` bytes of JSON.
+        """
         text = self._pages.read("/debug/pprof/heap?debug=1", _TIMEOUT_S)
         with suppress(ValueError):
             if profile := parse_text(text or "", "the recorded heap profile"):
@@ -171,7 +176,7 @@ class MemberProbe:
 
 
 class Recorder:
-    """Writes what a connected probe reads; `report` receives notable changes."""
+    """Writes a connected probe's samples to a file, and events to `report`."""
 
     def __init__(
         self,
@@ -193,7 +198,7 @@ class Recorder:
         self._alarms: dict[str, float] = {}
 
     def flush(self) -> None:
-        """Wait for the requests in the background, and write the heap profile."""
+        """Wait for the background requests, and write any pending heap profile."""
         self._save_profile(None)
         self._update_alarms(None)
 
@@ -217,7 +222,7 @@ class Recorder:
                     break
 
     def step(self) -> None:
-        """Take one sample, or note that the member is down.
+        """Take one sample, or record that the member is down.
 
         Raises:
             EvidenceError: the file is the recording of another member.
@@ -265,10 +270,11 @@ class Recorder:
             self._alarms = self._alarms if alarms is None else alarms
 
     def _follow(self, last: MetricSample, sample: MetricSample) -> bool:
-        """Handle what happened between samples; return whether the process is new."""
+        """Handle gaps and restarts since `last`; return whether the process is new."""
         old, new = (series.identity_of(each).member_id for each in (last, sample))
         if old and new and old != new:
-            if self.sample_count and not self._is_down:  # it was replaced just now
+            # Another member has just replaced it, so record it as down.
+            if self.sample_count and not self._is_down:
                 self._file.append(time.time())
             raise EvidenceError(
                 f"{self._probe.endpoint.address} is member {new:x}, but the recording "

@@ -34,8 +34,9 @@ from miniet.diagnosis.evidence.model import (
 from miniet.diagnosis.evidence.text import COLOUR
 
 DETAILED_LINES_MAX = 500_000
-"""After this many lines, most reads under 10 kB are only counted. They are the bulk of
-an overloaded member's log, and do not explain memory usage."""
+"""After this many lines, most slow reads under 10 kB are counted as lines, but not
+parsed. They are the bulk of an overloaded member's log, and do not explain memory
+usage."""
 _SMALL_READS_SAMPLED = 25
 _STREAMS_MAX = 32
 
@@ -89,12 +90,14 @@ _EVENTS = {
     "message exceeded backend quota; raising alarm": ("no_space", ""),
     "deleted a simple token": ("token_deleted", ""),
 }
-"""By zap message: the event's kind, and the field with its value."""
+"""Maps a zap message to its event kind, and to the log field that holds the event's
+value."""
 REJECTIONS = {
     "etcdserver: no space": "NOSPACE",
     "etcdserver: corrupt cluster": "CORRUPT",
 }
-"""After a restart, only these errors and failed health checks show an alarm."""
+"""Maps the errors of rejected requests to alarms. After a restart, only these errors
+and failed health checks reveal an alarm."""
 _TEXT_REJECTION = re.compile(
     rf"""(?:err is |with result "error:)({"|".join(REJECTIONS)})(?:" took|\s*$)"""
 )
@@ -137,12 +140,13 @@ FIELDS = (
     "prefix", "request size", "response (type|size|count)", "commit-index",
     "current-rev",
 )  # fmt: skip
-"""The zap messages and fields that are read. The collector keeps no others."""
+"""`MESSAGES` and `FIELDS` match the zap messages and fields that are parsed. The
+collector script keeps no others."""
 _decode = json.JSONDecoder().raw_decode
 
 
 def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
-    """Return one part per member in a log; none if no line is etcd's.
+    """Return partial evidence for each member in a log; empty if none is found.
 
     Raises:
         EvidenceError: lines of several members are mixed without labels.
@@ -176,7 +180,7 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
 
 
 def _may_matter(line: str) -> bool:
-    """Rule out most lines of other programs, which are the bulk of a journal."""
+    """Cheaply rule out most lines of other programs, the bulk of a journal."""
     return (
         '{"' in line
         or "etcd" in line
@@ -192,7 +196,7 @@ def _may_matter(line: str) -> bool:
 
 
 class _Stream:
-    """The lines of one member."""
+    """Parses and summarizes the log lines of one member."""
 
     def __init__(self, name: str, label: str, kills: Kills) -> None:
         self.line_count = 0
@@ -202,11 +206,11 @@ class _Stream:
         self._kills = kills
         self._has_proxy_lines = False
         self._host = self._program = ""
-        """Of the current line, if it has a syslog prefix."""
+        """Host and program of the current line, if it has a syslog prefix."""
         self._own_program = ""
-        """The program that logged etcd's lines."""
+        """The syslog program name under which etcd's lines were logged."""
         self._fatal_stamp: str | float | None = None
-        """When an unidentified Go program ran out of memory."""
+        """Timestamp of a Go out-of-memory error that is not yet attributed to etcd."""
         self._identity = Identity(instance=label)
         self._member_ids: list[str] = []
         self._first: str | float = ""
@@ -220,7 +224,8 @@ class _Stream:
         self._go_version = ""
         self._words: list[str] = []
         self._variables: dict[str, str] = {}
-        """With `_words`: logged before the startup line that they belong to."""
+        """Environment variables logged since the last startup line. They and the
+        command line in `_words` belong to the next startup line."""
         self._given = Settings({}, False)
         self._reported: dict[str, str] = {}
 
@@ -264,7 +269,7 @@ class _Stream:
                 self._fatal()
         elif self._fatal_stamp is not None and _SERVER_FRAME.search(text):
             self._fatal()
-        elif " INFO: raft.node: " in text:  # 3.4's raft has a format of its own
+        elif " INFO: raft.node: " in text:  # the log format of 3.4's raft package
             self._text(self._now, text.partition(" INFO: ")[2])
         elif self._program == "etcd":
             self._text(stamp, text)
@@ -293,7 +298,7 @@ class _Stream:
         self._event("oom", stamp=stamp)
 
     def _is_skipped(self, line: str) -> bool:
-        if '"msg":"trace[' in line:  # repeats a slow request's line
+        if '"msg":"trace[' in line:  # a trace duplicates the line of a slow request
             return True
         if self.line_count < DETAILED_LINES_MAX or not (
             _SMALL_READ.search(line) or _SMALL_READ_STATS.search(line)
@@ -402,7 +407,7 @@ class _Stream:
         self._words, self._variables, self._reported = [], {}, {}
 
     def _start_member(self, message: str, commit_index: str | int | None) -> None:
-        """Add the commit index to the event of this startup; a new member has 0."""
+        """Add the commit index to the latest start event; it is 0 for a new member."""
         index = commit_index if message.startswith("restarting") else 0
         starts = self._events["start"]
         if index is not None and starts and starts[-1][1].value is None:
@@ -410,7 +415,10 @@ class _Stream:
             starts.append((line, replace(event, value=int(index))))
 
     def _start_store(self, revision: int | None) -> None:
-        """Add the first revision; each snapshot from the leader logs a later one."""
+        """Add the store's revision to the latest start event, unless it has one.
+
+        etcd logs the same message again for each snapshot from the leader.
+        """
         starts = self._events["start"]
         if revision is not None and starts and starts[-1][1].revision is None:
             line, event = starts[-1]
@@ -421,7 +429,8 @@ class _Stream:
             if value is None:
                 continue
             text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
-            if flag == "quota-size-bytes":  # its name in the log of early 3.5
+            # Early 3.5 releases log the quota under this name.
+            if flag == "quota-size-bytes":
                 flag = "quota-backend-bytes"
             self._reported[flag] = "0" if text == "0s" else text
         name, before = self._reported.get("name", ""), self._identity.name
@@ -453,7 +462,7 @@ class _Stream:
         self._events[kind].append((self.line_count, event))
 
     def part(self) -> Evidence:
-        """Return what the lines showed; settings are those of the last startup."""
+        """Return the log's evidence, with the settings of the last startup."""
         numbered = [pair for of_kind in self._events.values() for pair in of_kind]
         numbered.sort(key=lambda pair: pair[0])
         digest = LogDigest(

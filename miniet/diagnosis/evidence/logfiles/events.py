@@ -10,7 +10,7 @@ from miniet.diagnosis.evidence.logfiles.times import seconds, without_year
 from miniet.diagnosis.evidence.model import LogDigest, LogEvent
 
 EVENTS_MAX = 500
-"""Events kept of each kind."""
+"""Maximum number of events kept per kind."""
 ALARM_EVENTS = {"NOSPACE": "no_space", "CORRUPT": "corrupt"}
 
 
@@ -22,7 +22,7 @@ def event_at(kind: str, stamp: str | float, value: int | None = None) -> LogEven
 
 
 def in_order(events: Iterable[LogEvent]) -> tuple[LogEvent, ...]:
-    """Sort events by time. One without a time stays behind the one before it."""
+    """Sort events by time. An event without a time stays after its predecessor."""
     pairs, time_s = [], 0.0
     for event in events:
         time_s = event.time_s or time_s
@@ -34,10 +34,10 @@ def in_order(events: Iterable[LogEvent]) -> tuple[LogEvent, ...]:
 def joined(
     digests: Sequence[LogDigest], near_s: float | None, notes: list[str]
 ) -> LogDigest | None:
-    """Join logs of one member; lines that several of them hold count once.
+    """Merge the digests of one member's logs, counting overlapping lines once.
 
     Args:
-        near_s: the time of the member's other evidence, for events without a year.
+        near_s: the time of the member's other evidence, to date events without a year.
     """
     digests = [
         replace(each, events=in_order(_dated(e, near_s) for e in each.events))
@@ -55,7 +55,7 @@ def joined(
         counts.update(event.kind for event in added)
         if not any(_contains(other, digest) for other in distinct):
             distinct.append(digest)
-            # A digest counts more events than it keeps.
+            # Also count the events that the digest counted but did not keep.
             counts += Counter(digest.event_counts) - Counter(
                 e.kind for e in digest.events
             )
@@ -79,7 +79,7 @@ def joined(
 
 
 def _contains(whole: LogDigest, part: LogDigest) -> bool:
-    """Return whether `part` is a copy of `whole`, or of an excerpt."""
+    """Return whether `part` is a copy or an excerpt of `whole`."""
     if replace(part, origin=whole.origin) == whole:
         return True
     if not (whole.first_s and whole.last_s and part.first_s and part.last_s):

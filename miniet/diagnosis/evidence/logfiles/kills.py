@@ -15,7 +15,7 @@ from miniet.diagnosis.evidence.model import (
 
 _HOSTS_MAX = 100
 _KERNEL = re.compile(
-    # Not etcdctl, etcd-operator or k3s-agent, which are no members.
+    # This excludes etcdctl, etcd-operator and k3s-agent, which are not members.
     r"Killed process \d+,? (?:UID \d+, )?"
     r"\((?:etcd(?:-wrapper|[-_]?v?\d[\w.-]*)?|k3s(?:-server)?)\)"
     r"(?:.*anon-rss:(\d+)kB)?"
@@ -25,7 +25,8 @@ _KERNEL = re.compile(
 _SYSTEMD = re.compile(
     r"(?<![\w@.-])(?:etcd\d?(?:-member|@[\w.-]+)?|k3s)\.service: "
     r"(?:Failed with result 'oom-kill'|systemd-oomd killed)"
-    # Other processes of k3s.service, such as containerd, can be killed on their own.
+    # This message does not count for k3s.service: the killed process may be another
+    # one, such as containerd.
     r"|(?<![\w@.-])etcd\d?(?:-member|@[\w.-]+)?\.service: "
     r"A process of this unit has been killed by the OOM killer"
     r"|Active: .*\(Result: oom-kill\)(?P<status>)"
@@ -45,7 +46,7 @@ class Kills:
         """The unit that `systemctl status` is describing."""
 
     def add(self, message: str, stamp: str | float, host: str) -> None:
-        """Read a line, of which `stamp` and `host` may have been split off."""
+        """Parse a log line. `stamp` and `host` are from its syslog prefix, or empty."""
         if found := _KERNEL.search(message):
             size = int(found[1]) << 10 if found[1] else None
             self._add(event_at("oom", stamp or message[: found.start()], size), host)
@@ -59,7 +60,8 @@ class Kills:
 
     def _add(self, event: LogEvent, host: str) -> None:
         events = self._events[host if len(self._events) < _HOSTS_MAX else ""]
-        # The kernel reports a kill once, with its size, and systemd twice.
+        # Merge duplicates: the kernel logs a kill once, with the RSS, and systemd logs
+        # it twice. Prefer the event with the RSS.
         if events and _is_same_kill(events[-1], event):
             if event.value is not None:
                 events[-1] = event

@@ -14,7 +14,7 @@ from miniet.diagnosis.evidence.model import RequestGroup
 GROUPS_MAX = 200
 _TRACKED_MAX = 20_000
 _OVERLAPS_MAX = 2000
-"""Groups whose recent large responses are remembered."""
+"""Maximum number of groups whose recent large responses are tracked for overlap."""
 _LARGE_BYTES = 256 << 10
 """Only responses of at least this size are checked for overlap in time."""
 _CONCURRENT_MAX = 128
@@ -24,7 +24,8 @@ REQUEST_FIELDS = (
     "keys_only", "value_size", "compare", "success", "(request_)?(put|txn|range)",
     "(request_)?delete_range", "range_response_count", "size",
 )  # fmt: skip
-"""The fields of requests and responses that are read. The collector keeps no others."""
+"""The request and response fields that are parsed. The collector script keeps no
+others."""
 _QUOTED = r'"([^"\\]*(?:\\.[^"\\]*)*)"'
 _RANGE = re.compile(rf"key: ?{_QUOTED}(?: +range_end: ?{_QUOTED})?( +limit:)?")
 _LIMIT = re.compile(r'" +limit: ?(\d{1,19})')
@@ -47,12 +48,16 @@ _Key = tuple[str, str, str, str, bool, bool, bool, bool]
 
 
 class Requests:
-    """The groups of one log. Past 20,000 groups, the smaller half is forgotten."""
+    """Groups one log's slow requests.
+
+    Beyond 20,000 groups, it drops the smaller half.
+    """
 
     def __init__(self) -> None:
         self._groups: dict[_Key, RequestGroup] = {}
         self._ends: dict[_Key, deque[list[float]]] = {}
-        """For recent large responses: [end time, bytes in progress at that time]."""
+        """For each group's recent large responses: [end time in seconds, response bytes
+        in flight at that time]."""
 
     def add_text(self, message: str, time_s: float | None) -> None:
         """Add a line in the text format of 3.4."""
@@ -75,7 +80,8 @@ class Requests:
         client = _host(get("remote", ""))
         sent, size = int(get("request size", 0)), int(get("response size", 0))
         request, count = get("request content", ""), int(get("response count", 0))
-        if limit := _LIMIT.search(request):  # the count is that of the whole range
+        # etcd logs the count of the whole range, ignoring the limit.
+        if limit := _LIMIT.search(request):
             count = min(count, int(limit[1]))
         self._add(
             ("request stats", _refined(method, request), client, *_scope(request)),
@@ -132,8 +138,8 @@ class Requests:
             group.concurrent_bytes_max, group.peak_s = size, time_s
         if size < _LARGE_BYTES or time_s is None:
             return
-        # A line is written when its request ends, so this request was in progress at
-        # every earlier end that lies within its duration.
+        # etcd logs a request when it ends. So this request was in flight at each
+        # earlier end time that lies within its duration.
         ends = self._ends.get(key)
         if ends is None:
             if len(self._ends) >= _OVERLAPS_MAX:
@@ -207,19 +213,25 @@ def _host(address: str) -> str:
 
 
 def _refined(method: str, request: str) -> str:
-    """Count a transaction that can only return deleted values as a delete."""
+    """Return the method, counting a Txn that deletes but never reads as a delete.
+
+    Such a transaction can return only deleted values.
+    """
     if method == "Txn" and "request_delete_range" in request:
         return method if "request_range" in request else "DeleteRange"
     return method
 
 
 def _scope(request: str) -> tuple[str, bool, bool, bool, bool]:
-    """Return a request's prefix, and the flags of its `RequestGroup` in their order."""
+    """Return a request's key prefix, and four flags for its `RequestGroup`.
+
+    The flags are `has_range_end`, `has_limit`, `is_sorted` and `is_keys_only`.
+    """
     found = _RANGE.search(request, 0, 2048)
     if found is None:
         return "", False, False, False, False
     key, end, limit = found.groups("")
-    if not end:  # only the directories matter, and they repeat
+    if not end:  # keep only the key's directories, which repeat and so hit the cache
         key = key[: key.rfind("/", 1) + 1] or key
     is_sorted = bool(end and _SORTED.match(request, found.end()))
     is_keys_only = bool(end) and "keys_only:" in request[found.end() :]
@@ -231,7 +243,8 @@ def _prefix(quoted_key: str, quoted_end: str) -> str:
     key, end = _unquoted(quoted_key), _unquoted(quoted_end)
     if not end:
         return key_text(prefix_of(key))
-    # A later page of a list starts inside the prefix; the end still names the prefix.
+    # For a later page of a list, the key is inside the prefix, so derive the prefix
+    # from the range end.
     listed = end[:-1] + bytes([max(end[-1] - 1, 0)])
     if end != b"\0" and key.startswith(listed):
         return key_text(listed)
@@ -251,10 +264,13 @@ def _unquoted(text: str) -> bytes:
 
 
 def _seconds(duration: str | float) -> float:
-    """Read a Go duration. Any other unit is µs, which re-encoding often garbles."""
+    """Convert a Go duration to seconds.
+
+    An unknown unit is taken as µs, because re-encoding often garbles that one.
+    """
     if not isinstance(duration, str):
         return float(duration)
-    if duration.endswith("ms"):  # Go combines this unit with no other
+    if duration.endswith("ms"):  # Go never combines ms with another unit
         return float(duration[:-2]) / 1000
     total = 0.0
     for number, unit in _DURATION.findall(duration, 0, 40):

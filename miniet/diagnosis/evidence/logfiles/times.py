@@ -13,15 +13,17 @@ _ISO = re.compile(
 _SYSLOG = re.compile(
     rf"({'|'.join(_MONTHS)}) +(\d\d?) (\d\d):(\d\d):(\d\d)(?:\.\d+)?(?: (\d{{4}})\b)?"
 )
-"""`Mar  1 04:00:00`; with the year after it, the format of `dmesg -T`."""
+"""Matches `Mar  1 04:00:00`, optionally followed by the year as in `dmesg -T`."""
 _UNIX = re.compile(r"\s*(\d{10}(?:\.\d+)?|\d\.\d+e\+09)(?!\S)")
 
 
 def seconds(stamp: str | float, near_s: float | None = None) -> float | None:
-    """Read a time since 1970, or the last time in a text; None if it has none.
+    """Return the Unix time in seconds of a number, or of the last time in a text.
+
+    Return None if the text has no timestamp.
 
     Args:
-        near_s: a time that determines the year, if the text has none.
+        near_s: a Unix time that determines the year, if the text has none.
     """
     if not isinstance(stamp, str):
         return float(stamp)
@@ -40,7 +42,7 @@ def seconds(stamp: str | float, near_s: float | None = None) -> float | None:
 
 
 def without_year(stamp: str | float) -> str:
-    """Return the time in a text if it lacks only its year; else an empty string."""
+    """Return a text's timestamp if it lacks the year; otherwise an empty string."""
     found = isinstance(stamp, str) and _SYSLOG.search(stamp)
     return found[0] if found and not found[6] else ""
 

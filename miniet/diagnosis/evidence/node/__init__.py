@@ -1,8 +1,8 @@
-"""Reads what the operating system knows about a member.
+"""Reads the operating system's facts about a member.
 
 access        reads the files of this machine
-collector     the script for nodes without Python; reads its copy of those files
-etcd_process  finds the process; its arguments and data directory
-host          its memory cgroup, its files on tmpfs and its clients
+collector     a script for nodes without Python, and the reader of its output
+etcd_process  finds the process, its arguments and its data directory
+host          the process's memory cgroup, files on tmpfs and clients
 sockets       the kernel's tables of TCP sockets
 """

@@ -1,6 +1,7 @@
-"""`Node`: the only way in which this package reads a host's files.
+"""`Node`: the interface through which this package reads all of a host's files.
 
-A live host and the collector's copy of one implement it, so both give the same facts.
+It is implemented for the live host and for the collector script's copy of a host's
+files, so both give the same facts.
 """
 
 import os
@@ -24,7 +25,7 @@ class Node(Protocol):
         """Return the targets of the symbolic links in a directory."""
 
     def allocated_bytes(self, directory: PurePosixPath) -> int:
-        """Return the space that the files directly in a directory occupy."""
+        """Return the disk space in bytes of a directory's files, without subfolders."""
 
 
 class _LocalNode:
@@ -51,7 +52,7 @@ class _LocalNode:
 
 
 LOCAL: Node = _LocalNode()
-"""This machine."""
+"""The files of this machine."""
 
 
 def text_of(node: Node, path: PurePosixPath) -> str:

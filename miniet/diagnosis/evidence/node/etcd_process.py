@@ -1,8 +1,9 @@
-"""Finds the process of a real etcd, and reads what the system tells about it.
+"""Finds the process of a real etcd, and reads its details from /proc.
 
-The process is found by the address on which it listens and by the start time that
-`/metrics` reports. With a proxy, or a published port of a container, another process
-listens on the address, so only the time helps, and only if no other etcd shares it.
+The process is identified by its listening address and by the start time that `/metrics`
+reports. With a proxy, or a published port of a container, another process listens on
+the address. Then only the start time identifies it, provided that no other etcd has the
+same one.
 """
 
 import os
@@ -21,16 +22,17 @@ from miniet.diagnosis.evidence.node.access import LOCAL, PROC, Node
 from miniet.diagnosis.evidence.node.sockets import LISTEN, tcp_sockets
 
 POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
-"""The kubelet sets it in every container."""
+"""An environment variable that the kubelet sets in every container."""
 _PROC = Path(PROC)
 _BACKEND = "/member/snap/db"
 _ANY_ADDRESS = {"0.0.0.0", "::"}
 _SAME_S = 0.05
-"""Two start times that differ by less belong to the same process: the times are given
-in hundredths of a second."""
+"""Start times that differ by fewer seconds than this belong to the same process. Their
+resolution is a hundredth of a second."""
 _OTHER_S = 1.5
-"""Two start times that differ by this or more belong to different processes. Both times
-include the time of the boot, which is rounded to seconds."""
+"""Start times that differ by at least this many seconds belong to different processes.
+The margin allows for the boot time, which both include and which is rounded to seconds.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class EtcdProcess:
 
     @classmethod
     def read(cls, pid: int, node: Node = LOCAL) -> Self:
-        """Read a process.
+        """Read a process's command line, environment and backend path from /proc.
 
         Raises:
             ClientError: the process does not exist, or has no backend file open.
@@ -85,22 +87,22 @@ class EtcdProcess:
         return PROC / str(self.pid)
 
     def outside(self, path: str) -> PurePosixPath:
-        """Return where a path of the process is found from outside its container."""
+        """Translate a path of the process for access from outside its container."""
         is_absolute = path.startswith("/")
         return self.folder / ("root" if is_absolute else "cwd") / path.lstrip("/")
 
     def listens_on(self, port: int) -> bool | None:
-        """Tell whether this process listens on `port`; None if that is unknown."""
+        """Return whether this process listens on `port`; None if that is unknown."""
         try:
             return bool(self._hosts_at(port))
         except OSError:
             return None
 
     def serves(self, endpoint: Endpoint) -> bool | None:
-        """Return whether connections from here to `endpoint` reach this process.
+        """Return whether local connections to `endpoint` reach this process directly.
 
         Returns:
-            None if that is unknown. False also if they reach it through a proxy.
+            None if that is unknown; False if they reach it through a proxy.
         """
         try:
             hosts = self._hosts_at(endpoint.port)
@@ -135,7 +137,7 @@ class EtcdProcess:
         return settings
 
     def read_text(self, path: str) -> str | None:
-        """Return the text of a file in the process's container; None if not allowed.
+        """Return the text of a file in the process's container; None if unreadable.
 
         Args:
             path: a path on the process's command line; may be relative to the directory
@@ -168,7 +170,7 @@ class EtcdProcess:
 
     @property
     def wal_path(self) -> str | None:
-        """An open WAL segment as the process sees it; None if it is unknown."""
+        """Path of an open WAL segment as the process sees it; None if unknown."""
         try:
             opened = self.node.links(self.folder / "fd")
         except OSError:
@@ -177,7 +179,7 @@ class EtcdProcess:
 
     @property
     def wal_directory(self) -> Path | None:
-        """Directory of the log, also with `--wal-dir`; None if it cannot be read."""
+        """The WAL directory, even with `--wal-dir`; None if it cannot be read."""
         path = self.wal_path
         return Path(self.outside(path)).parent if path else None
 
@@ -190,11 +192,11 @@ def find_process(
     Args:
         started_s: start time that the server reports, in seconds since 1970; None if it
             reports none.
-        pid: the process that the user names.
+        pid: the process ID that the user passed, if any.
     Returns:
         None if the process is on another machine, or hidden from this user.
     Raises:
-        ClientError: `pid` is not an etcd, or certainly another etcd.
+        ClientError: `pid` is not an etcd, or is certainly a different etcd.
     """
     if pid is not None:
         return _checked(EtcdProcess.read(pid), endpoint, started_s)
@@ -205,12 +207,13 @@ def find_process(
 def _checked(
     process: EtcdProcess, endpoint: Endpoint, started_s: float | None
 ) -> EtcdProcess:
-    """Return `process`; refuse it if it is certainly not the server at `endpoint`."""
+    """Return `process`, or raise if it is certainly not the server at `endpoint`."""
     message = f"process {process.pid} is not the server at {endpoint.address}"
     if _start_gap_s(process.pid, started_s) >= _OTHER_S:
         raise ClientError(message)
     if process.serves(endpoint) is False:
-        # With a proxy, no etcd listens there. If another etcd does, that is the server.
+        # The process may be behind a proxy, so reject it only if another etcd listens
+        # at the endpoint.
         other = _search(endpoint, started_s)
         if other is not None and other.serves(endpoint):
             raise ClientError(
@@ -220,7 +223,10 @@ def _checked(
 
 
 def _search(endpoint: Endpoint, started_s: float | None) -> EtcdProcess | None:
-    """Find the etcd that serves `endpoint`, or else the only one that can."""
+    """Find the etcd that listens at `endpoint`, or else the one that started closest.
+
+    The start time must match `started_s`, and a tie returns None.
+    """
     found = list(_etcds(started_s))
     if serving := next((each for each in found if each.serves(endpoint)), None):
         return serving
@@ -233,11 +239,11 @@ def _search(endpoint: Endpoint, started_s: float | None) -> EtcdProcess | None:
 def start_of(pid: int, booted_s: float | None = None) -> float | None:
     """Return the start time of a process in seconds since 1970; None if unknown.
 
-    `/metrics` computes this time in the same way: the time of the boot, plus the time
-    from the boot to the start of the process.
+    `/metrics` computes this time in the same way: the boot time, plus the time from
+    boot to the start of the process.
 
     Args:
-        booted_s: the time of the boot, if it was read before.
+        booted_s: the boot time, if it was already read.
     """
     try:
         stat = (_PROC / str(pid) / "stat").read_text()
@@ -250,7 +256,10 @@ def start_of(pid: int, booted_s: float | None = None) -> float | None:
 
 
 def exact_start_of(pid: int) -> float | None:
-    """Like `start_of`, which can be a second early, but comparable with file times."""
+    """Return a process's start time precisely enough to compare with file times.
+
+    `start_of` can be a second early, because it uses the rounded boot time.
+    """
     return start_of(pid, time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
@@ -285,7 +294,10 @@ def _start_gap_s(
 
 
 def _local_addresses(host: str) -> set[str]:
-    """Resolve `host` to addresses of this machine: only those can be bound."""
+    """Resolve `host`, and return the addresses that belong to this machine.
+
+    An address is local if a socket can be bound to it.
+    """
     try:
         places = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except OSError:

@@ -1,4 +1,4 @@
-"""Reads what Linux knows about a process: its memory cgroup, files and sockets."""
+"""Reads a Linux process's memory cgroup, files and sockets."""
 
 import re
 from collections.abc import Collection, Iterator
@@ -17,7 +17,10 @@ _UNLIMITED_BYTES = 1 << 62
 def read_facts(
     process: EtcdProcess, ports: Collection[int], started_s: float | None
 ) -> ProcessFacts:
-    """Read everything about a process that serves clients on `ports`."""
+    """Read the cgroup, clients, tmpfs usage and locked memory of an etcd process.
+
+    `ports` are the ports on which it serves clients.
+    """
     pid, node = process.pid, process.node
     status = text_of(node, process.folder / "status")
     locked = re.search(r"(?m)^VmLck:\s+(\d+) kB", status)
@@ -100,7 +103,7 @@ def _cgroup_v2(node: Node, path: str, lineage: list[PurePosixPath]) -> Cgroup:
         return [_numbers(node, each / f"memory.{name}").get("") for each in lineage]
 
     stat, limits = _numbers(node, lineage[0] / "memory.stat"), numbers("max")
-    # Linux reports their sum as `kernel` from 5.18 on.
+    # Fallback for the `kernel` field, which Linux reports only from 5.18 on.
     kernel = sum(stat.get(name, 0) for name in ("slab", "pagetables", "kernel_stack"))
     return Cgroup(
         version=2,
@@ -164,6 +167,6 @@ def read_sockets(
 
 
 def _numbers(node: Node, file: PurePosixPath) -> dict[str, int]:
-    """Read lines of `name number`. A number alone has the empty name."""
+    """Parse lines of `name number` into a dict. A bare number gets the key `""`."""
     rows = (line.rpartition(" ") for line in text_of(node, file).splitlines())
     return {name: int(value) for name, _, value in rows if value.isdecimal()}

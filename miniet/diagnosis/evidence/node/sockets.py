@@ -35,7 +35,10 @@ def tcp_sockets(
 
 
 def _host(text: str) -> str:
-    """Decode `0100007F:094B`: 32-bit words in the host's byte order, then the port."""
+    """Return the IP address in a /proc/net/tcp field such as `0100007F:094B`.
+
+    The field has 32-bit words in the host's byte order, then the port.
+    """
     words = struct.iter_unpack(">I", bytes.fromhex(text.partition(":")[0]))
     address = ip_address(b"".join(struct.pack("=I", *word) for word in words))
     mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None

@@ -31,17 +31,19 @@ class Owner(Enum):
     LEASES = auto()
     WATCHERS = auto()
     WATCH_HISTORY = auto()
-    """Events that were read from the database for a watcher that is behind."""
+    """Events that were read from the database for an unsynced watcher."""
     WATCH_RESPONSES = auto()
-    """Events on their way to a client, whether it is slow or not."""
+    """Events that are being sent to a client, whether the client is slow or not."""
     APPLIED_VALUES = auto()
-    """Values decoded from raft entries. Only undelivered events keep them."""
+    """Values decoded from raft entries. Only undelivered watch events keep them
+    alive."""
     CONNECTIONS = auto()
     TRANSPORT = auto()
     """Queues for peers, and gRPC's pooled buffers."""
     RANGES = auto()
     RANGE_RESPONSES = auto()
-    """Their encoded form, which outlives the call until the client has read it."""
+    """Encoded range responses, which outlive the call until the client has read
+    them."""
     DELETES = auto()
     RESPONSES = auto()
     """Encoded responses whose stack does not show their type."""
@@ -117,20 +119,24 @@ _BY_ANY_FRAME = _compiled(
     ),
     (Owner.GOROUTINES, r"runtime\.malg"),
 )
-"""The first pattern that matches anywhere in the stack decides."""
+"""Rules that are matched against the whole stack, before `_BY_NEAREST_FRAME`. The first
+match decides the owner."""
 
 _BY_NEAREST_FRAME = _compiled(
-    # The log's data: encoded by the proposer, decoded by followers and at startup.
+    # The raft log's data is allocated when the proposer encodes it, and when it is
+    # decoded on followers and at startup.
     (Owner.RAFT_LOG, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Marshal"),
     (Owner.RAFT_LOG, r"raftpb\.\(\*(Entry|Message)\)\.Unmarshal"),
-    # The rest of the package holds queues of messages and of linearizable reads.
+    # Match only the log's types: the rest of the raft package holds queues of messages
+    # and of linearizable reads.
     (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*(MemoryStorage|unstable|raftLog)\)"),
     (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*raft\)\.appendEntry$"),
-    # Messages of 3.7 have no such methods, so match the callers of proto.Unmarshal.
+    # In 3.7, messages have no Marshal or Unmarshal methods, so match the functions that
+    # encode or decode them.
     (Owner.RAFT_LOG, r"/wal\.MustUnmarshalEntry$"),
     (Owner.RAFT_LOG, r"/rafthttp\.\(\*\w+Decoder\)\.decode$"),
     (Owner.RAFT_LOG, r"\(\*EtcdServer\)\.processInternalRaftRequest"),
-    # Requests decoded to be applied: new keys stay in memory, in the index.
+    # Requests are decoded to be applied, and the index keeps their new keys in memory.
     (Owner.INDEX, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Unmarshal|/apply\.Apply$"),
     (Owner.INDEX, r"/mvcc\.restore|/google/btree\."),
     (Owner.INDEX, r"/mvcc\.\(\*(treeIndex|keyIndex|generation)\)"),
@@ -147,7 +153,8 @@ _BY_NEAREST_FRAME = _compiled(
     (Owner.CONNECTIONS, r"grpc/internal/transport\.|/http2?(/hpack)?\.|/cmux\."),
     (Owner.CONNECTIONS, r"/grpc\.\(\*(Server|serverStream)\)|/rafthttp\."),
 )
-"""Tried on each frame in turn, from the one that allocated."""
+"""Rules that are matched against each frame in turn, starting with the allocating
+function. The first match decides the owner."""
 
 _DECODED = re.compile(
     r"\(\*(InternalRaft|Put)Request\)\.Unmarshal|pbutil\.M\w+Unmarshal"
@@ -156,7 +163,8 @@ _DECODED = re.compile(
 )
 _OF_ETCD = re.compile(r"etcd-io/|etcd\.io/|coreos/|^runtime\.malg|grpc|/cmux\.", re.M)
 _KEY_BYTES_MAX = 512
-"""Larger objects decoded from a raft entry are taken to be values, not keys."""
+"""Objects decoded from a raft entry are assumed to be values, not keys, if their mean
+size exceeds this."""
 
 
 def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
@@ -187,13 +195,13 @@ def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
 
 
 def component_of(frames: list[str]) -> GoComponent:
-    """Return the component of a block; `frames` begin with the one that allocated."""
+    """Return the component of a call stack whose allocating function is first."""
     return owner_of(HeapStack(frames=frames)).component
 
 
 @dataclass(frozen=True, slots=True)
 class GoProfile:
-    """The contents of a heap profile."""
+    """A heap profile, summed by component."""
 
     bytes_by_component: Mapping[str, int]
     """Bytes in use after the last garbage collection, by `GoComponent`."""

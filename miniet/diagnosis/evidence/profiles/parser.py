@@ -1,7 +1,8 @@
 """Parses Go heap profiles: binary, `?debug=1` text, and the output of `pprof top`.
 
-Go samples one allocation per 512 KiB, so 20 MiB are known to about 15 %, and a few
-100 KiB may be missing. The binary form and `top` are scaled up already; text is not.
+Go samples one allocation per 512 KiB. So a size of 20 MiB is accurate to about 15 %,
+and a few 100 KiB may be missed entirely. The binary form and `top` are already scaled
+up from the samples; the text form is scaled up here.
 """
 
 import math
@@ -15,7 +16,7 @@ from miniet.common.protowire import fields, read_varint
 from miniet.diagnosis.evidence.model import HeapProfile, HeapStack
 
 _Row = tuple[Sequence[str], Sequence[int]]
-"""Frames, and the values named in `_COLUMNS`."""
+"""A stack's frames, and its values in the order of `_COLUMNS`."""
 _COLUMNS = ("inuse_objects", "inuse_space", "alloc_objects", "alloc_space")
 _FRAMES_MAX = 128
 _CALLEES_MAX = 10
@@ -40,7 +41,7 @@ def parse_text(text: str, origin: str = "") -> HeapProfile | None:
         return None
     if _HEADER.search(text, header.end()):
         raise ValueError("the file contains several heap profiles; save one per file")
-    rate = int(header[1]) // 2  # the header has twice the rate
+    rate = int(header[1]) // 2  # the header shows twice the sampling rate
     rows: list[_Row] = []
     frames: list[str] = []
     for line in text[header.end() :].splitlines():
@@ -61,7 +62,10 @@ def parse_text(text: str, origin: str = "") -> HeapProfile | None:
 
 
 def _scaled(count: int, size: int, rate: int) -> tuple[int, int]:
-    """Scale up: an object of n bytes is sampled with probability 1 - exp(-n/rate)."""
+    """Estimate the true object count and bytes from the sampled ones.
+
+    An object of n bytes is sampled with probability 1 - exp(-n/rate).
+    """
     if not count or not size or rate <= 1:
         return count, size
     probability = -math.expm1(-size / count / rate)
@@ -114,10 +118,12 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
 def _callers(
     flat: Mapping[str, int], cumulative: Mapping[str, int]
 ) -> dict[str, list[str]]:
-    """Return the callers of each row that the cumulative sizes show, nearest first.
+    """Infer each `pprof top` row's callers, nearest first, from cumulative sizes.
 
-    What a function's callees allocated belongs mostly to the largest row if the other
-    rows are too small to supply it, or else to the row of just that size.
+    A function's cumulative size minus its flat size is what its callees allocated. The
+    function is taken to call the largest row if that amount must include at least half
+    of that row, because the other rows are too small to supply it. Otherwise it is
+    taken to call a row whose flat size is within 5 % of that amount.
     """
     callers: dict[str, list[str]] = defaultdict(list)
     total = sum(flat.values())
@@ -137,7 +143,7 @@ def _callers(
 
 
 def _top_bytes(text: str) -> int:
-    """Read a size of pprof, whose `MB` is 2**20 bytes."""
+    """Convert a size that pprof prints to bytes. Its `MB` is 2**20 bytes."""
     if text == "0":
         return 0
     found = _TOP_SIZE.fullmatch(text)

@@ -1,4 +1,4 @@
-"""Tells the heap profiles of etcd from those of other Go programs."""
+"""Distinguishes the heap profiles of etcd from those of other Go programs."""
 
 import re
 
@@ -17,9 +17,10 @@ EMBEDDERS = {
     "github.com/milvus-io/milvus/": "milvus",
     "github.com/openshift/microshift/": "microshift",
 }
-"""Programs that embed etcd, by their module."""
+"""Names of the programs that embed etcd, by their Go module path."""
 _STACKS_MIN = 20
-"""A profile of etcd with this many stacks has one in etcd's own code."""
+"""An etcd profile with at least this many stacks is expected to have one in etcd's own
+code."""
 
 
 def is_of_other_program(profile: HeapProfile, file: str = "") -> bool:
