@@ -200,7 +200,7 @@ def _health(evidence: Evidence) -> Health | None:
     has_leader = evidence.metric("etcd_server_has_leader")
     errors = " ".join(evidence.status.errors) if evidence.status else ""
     for sample in evidence.metrics[-1:]:
-        errors += " ".join(sample.by_label(ALARM, "alarm"))
+        errors = " ".join([errors, *sample.by_label(ALARM, "alarm")])
     stated = (*parse_alarms([errors]), *evidence.alarms, *_exported_alarms(evidence))
     logged = () if evidence.status else tuple(_logged_alarms(evidence))
     alarms = tuple(dict.fromkeys(stated)) or logged

@@ -1,12 +1,17 @@
 """An outage or a limit that a file states is read, in each of its usual forms."""
 
 import json
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
 
 from miniet.diagnosis.evidence import collect, collect_members
+from miniet.diagnosis.evidence.derived import with_capture
 from miniet.diagnosis.evidence.formats import documents
+from miniet.diagnosis.evidence.metrics import series_name
+from miniet.diagnosis.evidence.model import MemberStatus
+from miniet.diagnosis.evidence.series import ALARM
 from tests.unit.diagnosis.evidence import texts
 from tests.unit.diagnosis.evidence.bundles import KILL, journal, pack
 from tests.unit.diagnosis.evidence.texts import LOG, SCRAPE, line
@@ -188,3 +193,16 @@ def test_alarm_list_of_another_cluster_is_not_applied(tmp_path):
     (member,) = collect_members(pack({"log": texts.LOG, "alarms": alarms}, tmp_path))
     assert member.capture.health is None
     assert "shows a NOSPACE alarm, but it describes another cluster" in member.notes[0]
+
+
+def test_alarm_in_both_a_status_and_a_recording_is_reported_once(tmp_path):
+    (tmp_path / "metrics").write_text(SCRAPE)
+    evidence, text = collect(str(tmp_path / "metrics")), "memberID:7 alarm:NOSPACE"
+    recorded = {series_name(ALARM, {"alarm": text}): 1}
+    evidence = replace(
+        evidence,
+        status=MemberStatus(errors=[text]),
+        metrics=[replace(s, series={**s.series, **recorded}) for s in evidence.metrics],
+    )
+    alarms = with_capture(evidence, ()).capture.health.alarms
+    assert [(alarm.kind, alarm.member_id) for alarm in alarms] == [("NOSPACE", 7)]
