@@ -8,15 +8,15 @@
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
 `compare` diffs two captures; `miniet.diagnosis.doctor.ledger` splits RSS into parts.
-`estimate` covers memory that is older than the tracing, and `stacks` builds standard
-`tracemalloc.Snapshot` objects. `miniet.trace` follows memory over time.
+`estimate` covers memory that was allocated before tracing began, and `stacks` builds
+standard `tracemalloc.Snapshot` objects. `miniet.trace` follows memory over time.
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
 the backend; *baseline* is RSS before the first request; *unexplained* is RSS that
 no other row accounts for.
 
-These modules import no component; they read one by its name and its statistics.
-Three subpackages build on them:
+These modules import no component; they use only its name and its statistics. Three
+subpackages build on them:
 
     predict     estimates a real etcd's memory from counts or from a workload
     datadir     reads a data directory or a snapshot file, without a server

@@ -8,11 +8,14 @@ _CGROUP_FILES = {
     "": ("memory.max", "memory.current", ""),
     "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
 }
-"""By controller (none in cgroup v2): limit, usage, and the prefix in `memory.stat`."""
+"""For each cgroup controller ("" in cgroup v2): the file with the memory limit, the
+file with the usage, and the prefix of the field names in `memory.stat`."""
 
 
 def available_memory_bytes(root: Path = Path("/")) -> int | None:
-    """Return the least headroom of the host and this process's cgroups, if known.
+    """Return the bytes that this process can still allocate; None if unknown.
+
+    This is the smallest headroom among the host and the cgroups of the process.
 
     Args:
         root: the directory that contains `proc` and `sys`.
@@ -33,7 +36,8 @@ def _cgroup_headroom(root: Path) -> Iterator[int]:
         own = PurePosixPath(path.lstrip("/"))
         for group in (own, *own.parents):
             folder = root / "sys/fs/cgroup" / controller / group
-            # Ancestors may not be mounted in a container, and `max` means no limit.
+            # Skip a cgroup whose limit cannot be read. In a container, ancestor cgroups
+            # may not be mounted, and the value `max` means no limit.
             with suppress(OSError, KeyError, ValueError):
                 limit, usage = (int((folder / name).read_text()) for name in names)
                 stat = _table(folder / "memory.stat")

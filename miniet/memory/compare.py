@@ -20,7 +20,7 @@ _NOISE_BYTES = 16 * KIB
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A value that has changed."""
+    """A count or a process metric that differs between two captures."""
 
     name: str
     """Field of `Counts` or `ProcessMemory`; its unit is in the name."""
@@ -29,7 +29,7 @@ class Change:
 
     @property
     def growth(self) -> int:
-        """The difference; negative if the value has become smaller."""
+        """`after` minus `before`; negative if the value decreased."""
         return self.after - self.before
 
 
@@ -41,13 +41,14 @@ class ComponentGrowth:
     before_bytes: int
     after_bytes: int
     lines: tuple[Line, ...]
-    """Bytes and blocks by which each line has grown, negative if it has shrunk; the
+    """Growth of each source line in bytes and blocks, negative if it shrank. The
     largest change in bytes comes first."""
     untraced_freed_bytes: int = 0
-    """Freed memory that was older than the trace, estimated from the counts."""
+    """Bytes that were allocated before tracing began and freed between the captures.
+    tracemalloc cannot see these frees, so they are estimated from the counts."""
     untraced_bytes: int = 0
-    """Memory at the first capture that was older than the trace, estimated from the
-    counts. `before_bytes` and `after_bytes` do not include it."""
+    """Bytes held at the first capture that were allocated before tracing began,
+    estimated from the counts. `before_bytes` and `after_bytes` do not include them."""
 
     @property
     def growth_bytes(self) -> int:
@@ -69,9 +70,10 @@ class Growth:
     counts: tuple[Change, ...]
     process: tuple[Change, ...]
     components: tuple[ComponentGrowth, ...]
-    """The largest change in bytes comes first."""
+    """Growth of each component, ordered by the size of the change, largest first."""
     other_growth_bytes: int
-    """Traced growth that is attributed to no component, without the captures' own."""
+    """Traced growth that belongs to no component, excluding the memory that the
+    captures themselves use."""
     notes: tuple[str, ...] = ()
     """Reasons why some values of the two captures cannot be compared."""
 
@@ -86,13 +88,14 @@ def compare(a: Capture, b: Capture) -> Growth:
         )
     before = a.traced
     if b.traced is None:
-        if b.go is None:  # nobody traces a real etcd
+        if b.go is None:  # a real etcd cannot be traced
             notes.append(
                 "tracing was off in the second capture, so growth by component is "
                 "unavailable; start tracing with `miniet memory ENDPOINT --trace on`"
             )
     elif before is None or before.since_s != b.traced.since_s:
-        # Tracing was restarted: the first capture's bytes belong to other blocks.
+        # Tracing began or restarted after the first capture, so the traced bytes of the
+        # two captures cover different blocks.
         before = None
         notes.append(
             "tracing began after the first capture, so only later growth is shown"
@@ -129,7 +132,7 @@ def compare(a: Capture, b: Capture) -> Growth:
 
 
 def _changes(a: object, b: object) -> tuple[Change, ...]:
-    """Compare two records of one type, without fields that are None in either."""
+    """Return the changed fields of two dataclasses, skipping any that is None."""
     changes = (
         Change(spec.name, getattr(a, spec.name), getattr(b, spec.name))
         for spec in fields(a)  # type: ignore[arg-type]
@@ -157,9 +160,10 @@ def _traced_growth(
 
 
 def untraced_bytes(capture: Capture) -> dict[Component, int]:
-    """Estimate what each component of a traced capture holds from before the trace.
+    """Estimate each component's bytes that were allocated before tracing began.
 
-    That is at most what the trace lacks, and at most what existed when it began.
+    The result is the estimate from the counts minus the traced bytes, capped at what
+    the component held when tracing began. `capture` must have traced memory.
     """
     traced = capture.traced
     assert traced is not None
@@ -175,14 +179,16 @@ def untraced_bytes(capture: Capture) -> dict[Component, int]:
 def untraced_frees(
     a: Capture, counts: Counts, traced: Mapping[Component, int]
 ) -> dict[Component, int]:
-    """Estimate the frees since `a` that tracemalloc could not see.
+    """Estimate the bytes freed since capture `a` that tracemalloc could not see.
 
-    They are the gap between the measured growth and that of the counts. A leak makes
-    the same gap, so a component cannot have freed more than it had, and no estimate
-    cancels growth beyond what the requests in between can have allocated.
+    For each component, this is the traced growth minus the growth that the counts
+    predict. A leak causes the same difference, so two limits apply. A component cannot
+    have freed more untraced memory than it held. Growth beyond what the requests since
+    `a` can have allocated is never canceled out.
 
     Args:
-        counts, traced: the counts and the traced bytes now.
+        counts: the current counts.
+        traced: the current traced bytes of each component.
     """
     assert a.traced is not None
     before, after = estimated_bytes(a.counts), estimated_bytes(counts)
@@ -200,7 +206,8 @@ def untraced_frees(
             is_significant = freed > abs(measured) // 50
         elif has_replaced_items(component, a.counts, counts):
             is_significant = freed > measured // 6
-        else:  # items may have been replaced, but a small gap is the estimate's error
+        # Items may have been replaced, but a small difference is only estimation error.
+        else:
             is_significant = freed > measured // 2 + _NOISE_BYTES
         if freed > KIB and is_significant:
             frees[component] = freed
@@ -212,7 +219,7 @@ def _lines(traced: Traced | None, component: Component) -> Iterable[Line]:
 
 
 def line_growth(a: Iterable[Line], b: Iterable[Line]) -> tuple[Line, ...]:
-    """Return the change of each line from `a` to `b`, the largest first."""
+    """Return the growth of each source line from `a` to `b`, largest first."""
     grown = {(line.file, line.line): line for line in b}
     for old in a:
         new = grown.get((old.file, old.line), Line(old.file, old.line, 0, 0))

@@ -1,10 +1,10 @@
-"""The components of a member, miniet's and Go's, in the order of reports."""
+"""The components of miniet and of etcd's Go heap, in the order of the reports."""
 
 from enum import StrEnum
 
 
 class Component(StrEnum):
-    """A component; the value is its package, and its key in JSON."""
+    """A component of miniet. The value is its package name and its JSON key."""
 
     RAFT = "raft"
     MVCC = "mvcc"
@@ -17,7 +17,7 @@ class Component(StrEnum):
 
     @property
     def label(self) -> str:
-        """The component's name in the words of etcd's operators."""
+        """The display name, in the terms that etcd operators use."""
         return _LABELS[self]
 
 
@@ -34,9 +34,9 @@ _LABELS = {
 
 
 class GoComponent(StrEnum):
-    """A component of etcd's Go heap; the value is its key in JSON.
+    """A component of etcd's Go heap. The value is its JSON key.
 
-    A component that miniet has too has the same key there.
+    A component that also exists in miniet has the same key in `Component`.
     """
 
     RAFT = Component.RAFT.value
@@ -51,7 +51,7 @@ class GoComponent(StrEnum):
 
     @property
     def label(self) -> str:
-        """The component's name in the words of etcd's operators."""
+        """The display name, in the terms that etcd operators use."""
         return _GO_LABELS.get(self) or Component(self.value).label
 
 

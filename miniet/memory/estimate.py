@@ -1,7 +1,7 @@
 """Estimate miniet's Python memory from its counts, for what tracemalloc did not see.
 
-tracemalloc ignores the release of a block that is older than the trace. Without an
-estimate, a compaction would seem to make the index grow.
+tracemalloc ignores the release of a block that was allocated before tracing began.
+Without an estimate, a compaction would seem to make the index grow.
 
 The sizes are those of 64-bit CPython. `tests/integration/memory/test_estimates.py`
 compares them with tracemalloc.
@@ -14,7 +14,7 @@ from miniet.memory.counts import Counts
 
 _REVISION_BYTES = 17
 _ITEM_BYTES_MAX = 400
-"""No entry, key, lease or event takes more than this, besides its payload."""
+"""Upper bound on the size of an entry, key, lease or event, excluding its payload."""
 
 # Bytes per item, by field of `Counts`. Slots in hash tables are mostly left out,
 # because the tables do not shrink when items are removed.
@@ -56,7 +56,8 @@ _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
     },
 }
 
-# Payload is exact. The share of a hash table varies, and leases have several tables.
+# Relative error of the item sizes; 0.2 for other components. Payload sizes are exact.
+# An item's share of a hash table varies, and leases are in several tables.
 _ERROR_SHARES = {Component.RAFT: 0.05, Component.LEASE: 1.0}
 _ITEM_ERRORS = [
     (component, name, round(size * _ERROR_SHARES.get(component, 0.2)))
@@ -67,7 +68,8 @@ _ITEM_ERRORS = [
 
 _EMPTY = dict.fromkeys(Component, 0)
 
-# Counts that rise when a component drops items, even if it gains more than it drops.
+# For each component, a field of `Counts` that rises when the component drops items,
+# even if it gains more than it drops.
 _REMOVAL_MARKS = {
     Component.RAFT: "raft_first_index",
     Component.MVCC: "compact_revision",
@@ -84,7 +86,7 @@ def estimated_bytes(counts: Counts) -> dict[Component, int]:
 
 
 def error_bytes_max(before: Counts, after: Counts) -> dict[Component, int]:
-    """Return how far the change of `estimated_bytes` can be from the true change."""
+    """Return each component's maximum error in the change of `estimated_bytes`."""
     errors = _EMPTY.copy()
     for component, name, size in _ITEM_ERRORS:
         errors[component] += size * abs(getattr(after, name) - getattr(before, name))
@@ -92,9 +94,10 @@ def error_bytes_max(before: Counts, after: Counts) -> dict[Component, int]:
 
 
 def allocated_bytes_max(component: Component, before: Counts, after: Counts) -> int:
-    """Return the most that the requests between two counts can have added and kept.
+    """Return an upper bound on the bytes that requests added to `component`.
 
-    It includes items that replace dropped ones. More growth than this is a leak.
+    The bound covers memory that was allocated between the two counts and is still held,
+    including items that replace dropped ones. Growth above it is a leak.
     """
     added: int = sum(
         size * max(getattr(after, name) - getattr(before, name), 0)

@@ -1,4 +1,4 @@
-"""`Files`: a member's files on disk, and how much of them a start must read."""
+"""`Files`: a member's files on disk, and how much of them startup must read."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -11,32 +11,33 @@ class Damage:
     path: str
     """Path of the file, relative to the data directory."""
     offset: int
-    """Position of the damage in the file, in bytes. All before it can be read."""
+    """Byte offset of the damage in the file. Everything before it is readable."""
     message: str
-    """What is wrong at that position."""
+    """Description of the problem at `offset`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Files:
-    """A data directory, or one file of it."""
+    """Sizes and condition of a data directory, or of a single database file."""
 
     path: str
     """Path of the directory or file, as the user gave it."""
     store: str
     """Format of the backend's file: `bbolt` or `LMDB`."""
     disk_bytes: int
-    """Size of the backend's file; since bbolt 1.3.7 it is larger than its pages."""
+    """Size of the backend's file. Since bbolt 1.3.7, it exceeds the total size of the
+    pages."""
     wal_bytes: int | None = None
     """Size of all WAL segments; None for a snapshot file, which has no log."""
     wal_segment_count: int | None = None
     replay_entry_count: int | None = None
-    """Entries since the last raft snapshot: a start reads them back."""
+    """Number of entries since the last raft snapshot, which startup replays."""
     replay_bytes: int | None = None
-    """Bytes of data of the entries that a start reads back."""
+    """Payload bytes of the entries that startup replays."""
     snapshot_index: int | None = None
     """Index of the last raft snapshot; 0 for none."""
     damages: Sequence[Damage] = ()
-    """Empty if all files could be read."""
+    """The damaged parts of the files; empty if everything was readable."""
     has_checksum: bool | None = None
     """Whether a bbolt snapshot file ends in a SHA-256; None for other files. A file
     without one, such as a copy of `member/snap/db`, needs `--skip-hash-check`."""

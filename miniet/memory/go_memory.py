@@ -9,32 +9,35 @@ class GoMemory:
     """Go's memory metrics, in bytes, and its heap profile by component."""
 
     heap_alloc_bytes: int
-    """All objects, including garbage not yet swept unless a collection was forced."""
+    """Size of all heap objects. It includes garbage that is not yet swept, unless a
+    garbage collection was forced."""
     heap_in_use_bytes: int
-    """Spans that hold at least one object."""
+    """Size of the heap spans that hold at least one object."""
     heap_idle_bytes: int
     heap_released_bytes: int
-    """The part of the idle heap that Go has returned to the system."""
+    """The part of the idle heap that Go has returned to the OS."""
     stack_in_use_bytes: int
     next_gc_bytes: int
-    """Heap size at which the next collection ends."""
+    """The heap goal: the heap size at which the next garbage collection ends."""
     is_collected: bool = False
-    """A collection was forced right before, so `heap_alloc_bytes` is the live heap."""
+    """Whether a garbage collection was forced just before the reading. If so,
+    `heap_alloc_bytes` is the live heap."""
     version: str = ""
-    """Go version that the server was built with, as `1.19.8`; empty if not known."""
+    """Go version that the server was built with, such as `1.19.8`; empty if unknown."""
     bytes_by_component: Mapping[str, int] | None = None
-    """The heap profile, by `GoComponent`; None without pprof."""
+    """Bytes per `GoComponent` in the heap profile; None without pprof."""
 
     def live_bytes(self, gogc: int = 100) -> int:
-        """Estimate the live heap at the last collection from the goal of the next.
+        """Estimate the live heap at the last garbage collection, from the heap goal.
 
-        The last collection was two minutes ago at most. Measured moments after a load:
-        4 % off in the median, 13 % at worst; up to 30 % too much right after a start.
-        Do not use it for a heap that has come near its GOMEMLIMIT.
+        The last collection was at most two minutes ago. Measured just after a load, the
+        median error is 4% and the worst is 13%. Right after startup, the estimate is up
+        to 30% too high. Do not use it for a heap that has come close to its GOMEMLIMIT.
 
         Args:
-            gogc: garbage allowed, in percent of the live heap.
-        Source: Go's runtime/mgcpacer.go; stacks count from 1.18 on.
+            gogc: the server's GOGC, the garbage allowed in percent of the live heap.
+
+        Source: Go's runtime/mgcpacer.go. The goal includes stacks since Go 1.18.
         """
         if self.is_collected:
             return self.heap_alloc_bytes

@@ -1,4 +1,4 @@
-"""Numbers as Go's flags and variables write them."""
+"""Parses integers in the syntax of Go's flags and environment variables."""
 
 import re
 
@@ -6,11 +6,12 @@ _OLD_OCTAL = re.compile(r"[+-]?0_?[0-7][0-7_]*")
 
 
 def go_integer(text: str) -> int | None:
-    """Read a whole number: `100000`, `100_000`, `0x2710`; `010` is 8.
+    """Parse an integer such as `100000`, `100_000`, `0x2710` or `010` (octal 8).
 
     Returns:
-        None for a text that Go refuses, such as the empty text.
-    Source: Go strconv.ParseInt with base 0, which the package flag calls.
+        None for text that Go rejects, such as an empty string.
+
+    Source: Go's strconv.ParseInt with base 0, which the `flag` package calls.
     """
     if not text.isascii() or text != text.strip():
         return None

@@ -9,12 +9,12 @@ OBSERVER_NAME = "miniet-observe"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alarm:
-    """A raised alarm; the cluster keeps it until somebody disarms it."""
+    """An active alarm. The cluster keeps it until it is disarmed."""
 
     kind: str
     """`NOSPACE` or `CORRUPT`."""
     member_id: int
-    """The member that raised it."""
+    """ID of the member that raised the alarm."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,13 +36,13 @@ class Backend:
 
     @property
     def share(self) -> float:
-        """The share of the quota that the backend takes."""
+        """The fraction of the quota that the backend uses; 0 without a quota."""
         return self.size_bytes / self.quota_bytes if self.quota_bytes > 0 else 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
-    """A member of the cluster, seen from the server that was asked."""
+    """A member of the cluster, as seen from the examined server."""
 
     member_id: int
     name: str
@@ -57,27 +57,29 @@ class Member:
     verified_endpoint: str = ""
     """A client URL at which the member responded with its own ID; empty if none."""
     is_connected: bool | None = None
-    """Whether the examined member has a peer connection to it; None if not checked."""
+    """Whether the examined member has a peer connection to this member; None if not
+    checked."""
     data_hash: DataHash | None = None
-    """Read only under a CORRUPT alarm."""
+    """The member's HashKV result. It is read only while a CORRUPT alarm is active."""
     backend: Backend | None = None
-    """Read only if a NOSPACE alarm may be active."""
+    """The member's backend size and quota. They are read only if a NOSPACE alarm may be
+    active."""
     is_read_elsewhere: bool = False
-    """Whether it responded at another endpoint than those that it advertises."""
+    """Whether the member responded at an endpoint that it does not advertise."""
 
     @property
     def is_silent(self) -> bool:
-        """Whether it responded at no endpoint."""
+        """Whether the member did not respond at any endpoint."""
         return self.applied_index is None and not self.is_read_elsewhere
 
     @property
     def is_observer(self) -> bool:
-        """Whether it is the learner of a `miniet observe`."""
+        """Whether the member is a learner that `miniet observe` added."""
         return self.is_learner and self.name.startswith(OBSERVER_NAME)
 
     @property
     def is_down(self) -> bool:
-        """Whether neither this host nor the examined member can reach it."""
+        """Whether this member is unreachable from both here and the examined member."""
         return self.is_silent and self.is_connected is False
 
     @property
@@ -88,14 +90,15 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Health:
-    """Alarms and members.
+    """The alarms and members of a cluster.
 
-    A data directory shows which alarms and members there are, not which members run.
+    A data directory lists alarms and members, but does not show which members are
+    running.
     """
 
     alarms: Sequence[Alarm]
     member_id: int | None
-    """The member that was read; None if its files do not say."""
+    """ID of the examined member; None if its files do not record it."""
     has_leader: bool | None
     """None if not known, as for a data directory."""
     members: Sequence[Member] = ()

@@ -1,4 +1,7 @@
-"""The gRPC calls that can stay open, and their remedies; for the doctor and trace."""
+"""The gRPC calls that can stay open, and the remedies for too many open calls.
+
+The doctor and `miniet.trace` both use them.
+"""
 
 OPEN_CALLS = {
     "/etcdserverpb.Lease/LeaseKeepAlive": "LeaseKeepAlive",

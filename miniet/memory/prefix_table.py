@@ -1,14 +1,15 @@
-"""`PrefixTable`: the counts of a `PrefixTally` as rows to read, largest first.
+"""`PrefixTable`: the counts of a `PrefixTally` as report rows, largest first.
 
     /registry/events/     all keys in a directory and below it
     /registry/*           only the keys directly in a directory; the directories below
                           it have their own rows
-    user:*                keys without directories that begin alike
+    user:*                keys without directories that have the same first word
     *                     all keys, or all other keys without directories
 
-The keys decide how far a prefix is divided. For Kubernetes' keys, each row is a
-resource. For other keys, a prefix with more than half of the bytes is divided while a
-few of its parts hold most of it. Many small parts are not shown: their names are ids.
+How far a prefix is divided depends on the keys. For Kubernetes' keys, each row is a
+resource. For other keys, a prefix with more than half of the bytes is divided as long
+as a few of its sub-prefixes hold most of its bytes. A prefix with many small
+sub-prefixes is not divided, because their names are IDs.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,7 +18,7 @@ from dataclasses import dataclass, field
 from miniet.memory.prefixes import PrefixCounts, PrefixNode, PrefixTally
 
 ROWS_MAX = 1000
-"""Rows of a table; the smallest prefixes beyond them are added up in `other`."""
+"""Maximum rows in a table. The remaining, smallest prefixes are summed in `other`."""
 KUBERNETES = (b"/registry/", b"/kubernetes.io/", b"/openshift.io/")
 """Values of kube-apiserver's --etcd-prefix: the default, and those of OpenShift."""
 _NESTED = b"services/"
@@ -31,18 +32,20 @@ class PrefixRow:
     """The counts of one prefix's keys."""
 
     prefix: str
-    """Written as in the module's docstring; bytes that are no text become `\\x00`."""
+    """The prefix in the notation of the module docstring. Unprintable bytes are
+    escaped, as in `\\x00`."""
     counts: PrefixCounts
     main_part: str = ""
-    """The directory directly below the prefix that holds more than half of its bytes:
-    `/registry/events/prod/`, in Kubernetes a namespace. Empty if there is none."""
+    """The directory directly below the prefix that holds more than half of its bytes;
+    empty if there is none. In Kubernetes this is a namespace, such as
+    `/registry/events/prod/`."""
     main_part_bytes: int = 0
     """Bytes of keys, values, history and log in `main_part`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PrefixTable:
-    """Rows by prefix. All rows and `other` add up to `total`."""
+    """Counts by key prefix. The rows and `other` add up to `total`."""
 
     rows: Sequence[PrefixRow]
     """Largest first, by the bytes of keys, values, history and log."""
@@ -52,9 +55,9 @@ class PrefixTable:
     other_count: int = 0
     """Number of prefixes in `other`."""
     unseen: Sequence[str] = ()
-    """Fields of `PrefixCounts` that are not known. Ignore their value, 0."""
+    """Fields of `PrefixCounts` that are unavailable. Their value of 0 means nothing."""
     estimated: Mapping[str, str] = field(default_factory=dict)
-    """Fields that were estimated and not read, and from what."""
+    """Fields that were estimated, each with the source of its estimate."""
 
 
 def table_of(
@@ -87,13 +90,13 @@ def table_of(
 
 
 class _Part:
-    """A possible row: a node with all below it, or only the keys directly in it."""
+    """A candidate row: a node's whole subtree, or only the keys directly in it."""
 
     def __init__(self, node: PrefixNode, *, is_whole: bool = True) -> None:
         self.node = node
         self._is_whole = is_whole
         self.counts = node.total() if is_whole else node.counts
-        # If no length is known, sort by the number of keys.
+        # If no sizes are known, sort by the number of keys.
         self.weight = self.counts.payload_bytes or self.counts.key_count
 
     @property
@@ -103,7 +106,7 @@ class _Part:
         return _text(node.prefix) + ("" if is_directory and self._is_whole else "*")
 
     def parts(self) -> "list[_Part]":
-        """Divide the part by its next directories; return [] if it has none."""
+        """Split the part into its subdirectories; return [] if it has none."""
         if not self._is_whole or not self.node.below:
             return []
         parts = [_Part(node) for node in self.node.below.values()]
@@ -150,13 +153,13 @@ def _divided(root: _Part) -> list[_Part]:
 
 
 def _is_telling(part: _Part, below: Sequence[_Part]) -> bool:
-    """Tell whether the few largest parts below hold most of a part."""
+    """Return whether the few largest parts in `below` hold most of `part`."""
     weights = sorted((each.weight for each in below), reverse=True)
     return bool(below) and sum(weights[:_FEW]) >= _MOST * part.weight
 
 
 def _resources(part: _Part) -> Iterator[_Part]:
-    """Divide Kubernetes' keys by resource; a group's resources are one level deeper."""
+    """Divide Kubernetes keys by resource, which is one level deeper in an API group."""
     for resource in part.parts():
         name = resource.node.prefix.removeprefix(part.node.prefix)
         has_group = b"." in name or name == _NESTED

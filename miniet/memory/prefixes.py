@@ -1,13 +1,14 @@
 """`PrefixTally`: count keys by prefix, in bounded memory for any set of keys.
 
-A prefix is a directory of the key's name: `/registry/events/prod/web-1.17a` counts for
-`/registry/events/prod/`. The last part is a name and never a prefix. A key without
-directories counts for its first word: `user:` for `user:1001`, `key` for `key000123`.
+A prefix is a directory in the key's name: `/registry/events/prod/web-1.17a` is counted
+under `/registry/events/prod/`. The last path segment is never a prefix. A key without
+directories is counted under its first word: `user:` for `user:1001`, and `key` for
+`key000123`.
 
-Prefixes make a tree. If directories are named after ids (`<uuid>/state`), the tree
-would grow with the keys. Then the tally closes the prefixes with the most
-sub-prefixes: it counts all keys below a closed prefix together. So every count is
-exact, but the sub-prefixes of a closed prefix are not known.
+Prefixes form a tree. If directories are named after IDs (`<uuid>/state`), the tree
+would grow with the number of keys. To prevent that, the tally *closes* the prefixes
+with the most sub-prefixes, and counts all keys below a closed prefix together. So every
+count is exact, but the sub-prefixes of a closed prefix are unknown.
 """
 
 import re
@@ -15,11 +16,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass, fields
 
 PREFIXES_MAX = 50_000
-"""Prefixes that a tally counts separately; some 400 bytes each, so 20 MB."""
+"""Maximum number of prefixes that a tally counts separately. At about 400 bytes each,
+they take 20 MB."""
 DEPTH_MAX = 8
-"""Directories of a key that make prefixes. Kubernetes has 4 at the most."""
+"""Maximum number of directory levels that become prefixes. Kubernetes uses at most
+4."""
 PREFIX_BYTES_MAX = 256
-"""Longest prefix: keys below a longer directory count for the prefix above it."""
+"""Maximum length of a prefix. Keys in a longer directory are counted under its
+parent."""
 
 _FIRST_WORD = re.compile(
     rb"(?!/?[0-9A-Fa-f]{8})/?[A-Za-z\x80-\xff]{0,64}[^0-9A-Za-z\x80-\xff]?", re.DOTALL
@@ -29,32 +33,33 @@ _FIRST_WORD = re.compile(
 
 @dataclass(slots=True, kw_only=True)
 class PrefixCounts:
-    """Counts and lengths of a prefix's keys. The code that reads keys adds to them.
+    """Counts and sizes of a prefix's keys. Readers of keys increment them directly.
 
-    Lengths are those of keys and values, without the overhead of a store or a log.
+    Sizes are the bytes of keys and values, without the overhead of a store or a log.
     """
 
     key_count: int = 0
-    """Keys that exist."""
+    """Number of live keys."""
     key_bytes: int = 0
-    """Lengths of the keys that exist."""
+    """Total length of the live keys."""
     value_bytes: int = 0
-    """Lengths of the current values."""
+    """Total length of the current values."""
     leased_key_count: int = 0
-    """Keys that exist and are attached to a lease."""
+    """Number of live keys that are attached to a lease."""
     deleted_key_count: int = 0
-    """Keys that no longer exist and stay in the index until the next compaction."""
+    """Number of deleted keys, which stay in the index until the next compaction."""
     deleted_key_bytes: int = 0
-    """Lengths of the deleted keys in the index."""
+    """Total length of the deleted keys in the index."""
     old_revision_count: int = 0
-    """History: overwritten values, deleted values, and tombstones."""
+    """Number of revisions in the history: overwritten values, deleted values and
+    tombstones."""
     old_revision_bytes: int = 0
-    """Lengths of the keys and values in the history."""
+    """Total length of the keys and values in the history."""
     log_entry_count: int = 0
-    """Puts and deletes of the prefix's keys in the raft log; a txn counts each of its
-    operations."""
+    """Number of puts and deletes of the prefix's keys in the raft log. Each operation
+    of a txn is counted."""
     log_bytes: int = 0
-    """Lengths of the keys and values of the operations in the raft log."""
+    """Total length of the keys and values of the operations in the raft log."""
 
     def add(self, other: "PrefixCounts") -> None:
         """Add the counts of another prefix."""
@@ -63,7 +68,7 @@ class PrefixCounts:
 
     @property
     def payload_bytes(self) -> int:
-        """Bytes sent by clients that are kept: keys, values, history and log."""
+        """Client data that is still stored: keys, values, history and raft log."""
         return (
             self.key_bytes + self.value_bytes + self.old_revision_bytes + self.log_bytes
         )
@@ -81,7 +86,8 @@ class PrefixNode:
         self.prefix = prefix
         self.counts = PrefixCounts()
         self.below: dict[bytes, PrefixNode] | None = {}
-        """Sub-nodes by prefix. None once the node is closed: `counts` includes them."""
+        """Child nodes by prefix. None once the node is closed, which merges its
+        children into `counts`."""
 
     def walk(self) -> Iterator["PrefixNode"]:
         """Yield this node and all below it, parents first."""
@@ -98,9 +104,9 @@ class PrefixNode:
 
 
 class PrefixTally:
-    """Finds the counts that a key belongs to.
+    """Maps each key to the `PrefixCounts` of its prefix.
 
-    Use it as `tally.row(key).key_count += 1`: a few million times a second.
+    Use it as `tally.row(key).key_count += 1`, which runs a few million times a second.
     """
 
     def __init__(
@@ -109,26 +115,28 @@ class PrefixTally:
         """Start an empty tally.
 
         Args:
-            depth: directories of a key that make prefixes, 1 or more.
-            prefixes_max: prefixes to count separately.
+            depth: number of directory levels that become prefixes, 1 or more.
+            prefixes_max: maximum number of prefixes to count separately.
         """
         self.root = PrefixNode(b"")
-        """Parent of the first directories, and of `b""`: keys without directories."""
+        """Root of the tree. Its children are the top-level directories, and a node
+        `b""` for the keys without directories."""
         self._depth = depth
         self._prefixes_max = prefixes_max
         self._rows: dict[bytes, PrefixCounts] = {}
         """Counts by directory, to find the counts of most keys without a tree walk."""
         self._closed: PrefixNode | None = None
-        """The closed directory of the last such key; the next is often there too."""
+        """The closed node that the last tree walk ended at. It is checked first,
+        because the next key is often below it too."""
         self._node_count = 0
         self._below_max = [prefixes_max] * (max(1, depth) + 1)
-        """Prefixes that a node may have below it before it is closed, by depth."""
+        """By depth, the number of children that a node may have before it is closed."""
 
     def row(self, key: bytes) -> PrefixCounts:
-        """Return the counts to add to for a key.
+        """Return the counts of the prefix that `key` belongs to.
 
-        Add to the counts at once and call `row` again for the next key: the next call
-        may merge these counts into others.
+        Update the result immediately, and call `row` again for the next key. The next
+        call may merge these counts into those of a parent prefix.
         """
         return self._rows.get(key[: key.rfind(b"/") + 1]) or self._find(key)
 
@@ -158,7 +166,7 @@ class PrefixTally:
 
     def _prefixes(self, key: bytes) -> Iterator[bytes]:
         """Yield the prefixes of a key that may have a node, shortest first."""
-        end = key.find(b"/", 1) + 1  # a slash in front is part of the first name
+        end = key.find(b"/", 1) + 1  # a leading slash is part of the first name
         if not end:
             yield b""
             word = _FIRST_WORD.match(key)
@@ -180,10 +188,11 @@ class PrefixTally:
         return made
 
     def _close_widest(self) -> None:
-        """Make room: on the widest level, close the nodes with the most sub-nodes.
+        """Shrink the tree by closing the largest parents of its widest level.
 
-        The lower limit stays in force for later keys. So two prefixes with equally many
-        sub-prefixes are treated alike, whatever the order of their keys.
+        This halves the limit on children for those parents, and the new limit also
+        applies to later keys. So two prefixes with equally many sub-prefixes are
+        treated alike, whatever the order of their keys.
         """
         while self._node_count > self._prefixes_max // 2:
             levels = [[self.root]]

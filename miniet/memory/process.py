@@ -1,7 +1,7 @@
 """Read a process's memory and its connections from the operating system.
 
-Linux has these figures in /proc, for every process that the user may read. On other
-systems `ps` gives the resident memory, and `getrusage` the peak of this process.
+Linux has these metrics in /proc, for every process that the user may read. On other
+systems `ps` reports the RSS, and `getrusage` the peak RSS of this process.
 
 Source: Linux v6.1 Documentation/filesystems/proc.rst, net/ipv4/tcp_ipv4.c.
 """
@@ -16,8 +16,8 @@ from pathlib import Path
 from miniet.common.system import peak_resident_bytes
 
 _PROC = Path("/proc")
-# Regular expressions make strings only of what is needed: `smaps` has 10,000 lines, and
-# while memory is traced each string takes long.
+# Regular expressions create strings only for the needed fields. `smaps` has 10,000
+# lines, and each allocation is slow while memory is traced.
 _FIGURE = re.compile(
     r"^(VmHWM|VmRSS|RssAnon|Rss|Pss|Anonymous|LazyFree):\s+(\d+) kB$",
     re.MULTILINE,
@@ -30,24 +30,25 @@ _RESET_PEAK = "5"  # CLEAR_REFS_MM_HIWATER_RSS of Linux's fs/proc/task_mmu.c
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessMemory:
-    """Memory of one process, in bytes; None if the system does not give a figure."""
+    """Memory of one process, in bytes. A field is None if the OS does not report it."""
 
     resident_bytes: int
-    """RSS: all pages in RAM, shared ones counted whole."""
+    """RSS: all pages in RAM, with shared pages counted in full."""
     proportional_bytes: int | None = None
     """PSS: like RSS, with each shared page divided by the processes that share it."""
     anonymous_bytes: int | None = None
     """Resident pages that belong to no file: heaps and stacks."""
     file_bytes: int | None = None
-    """Resident pages of files: program, libraries, the backend's map."""
+    """Resident pages of files: the executable, libraries and the backend's memory
+    map."""
     mapped_bytes: int | None = None
-    """Resident pages of the backend's file: the kernel takes them back when it needs
-    to. They count here even if the file is in a file system in memory (memory-only
-    servers)."""
+    """Resident pages of the backend's file, which the kernel can reclaim. They are
+    counted here even if the file is on an in-memory file system, as for memory-only
+    servers."""
     lazy_free_bytes: int | None = None
     """Pages released with MADV_FREE that still count as resident."""
     peak_resident_bytes: int | None = None
-    """Highest resident memory since the start or the last `reset_peak`."""
+    """Peak RSS since the process started, or since the last `reset_peak`."""
 
 
 def read_process(
@@ -58,11 +59,11 @@ def read_process(
     Args:
         pid: the process; None for this process.
         mapped_path: the backend's file, to learn how much of its map is resident. This
-            makes the kernel's text longer: 50 lines per mapping of the process.
+            requires reading `smaps`, which has 50 lines per mapping of the process.
     Raises:
         ProcessLookupError: there is no such process.
-        OSError: this system does not give the figures.
-    Cost: the kernel walks the page tables, 5 ms per GiB resident; without the GIL.
+        OSError: this system does not report process memory.
+    Cost: the kernel walks the page tables, 5 ms per GiB resident, without the GIL.
     """
     if not _PROC.joinpath("self").exists():
         return _read_elsewhere(pid)
@@ -77,7 +78,7 @@ def read_process(
 
 
 def read_mapped_bytes(path: str | os.PathLike[str]) -> int | None:
-    """Return only `mapped_bytes` of this process, at a fraction of the cost."""
+    """Return only this process's `mapped_bytes`, much faster than `read_process`."""
     try:
         text = os.fsdecode(_PROC.joinpath("self", "smaps").read_bytes())
     except OSError:
@@ -91,8 +92,8 @@ def parse_process(read: Callable[[str], str], mapped_path: str | None) -> Proces
     try:
         return _read_maps(read, mapped_path, status.get("VmHWM"))
     except (PermissionError, FileNotFoundError):
-        # The process belongs to another user, who lets others read `status` only, or
-        # the kernel has no `smaps_rollup`.
+        # Fall back to `status`. Either the process belongs to another user, so that
+        # only `status` is readable, or the kernel has no `smaps_rollup`.
         resident, anonymous = status.get("VmRSS", 0), status.get("RssAnon", 0)
         return ProcessMemory(
             resident_bytes=resident,
@@ -116,13 +117,15 @@ def reset_peak(pid: int | None = None) -> bool:
 
 
 def connection_count(ports: Collection[int], pid: int | None = None) -> int | None:
-    """Count the established TCP connections to servers on some ports.
+    """Count the established TCP connections to servers that listen on `ports`.
 
     Args:
-        ports: local ports of the servers; clients' ends have other ports.
-        pid: a process in the network namespace to look at; None for this process.
+        ports: local ports of the servers. The client end of a connection has another
+            local port, so it is not counted.
+        pid: a process in the network namespace to examine; None for this process.
+
     Returns:
-        None if the system does not tell.
+        None if the system does not report connections.
     """
     folder = _PROC / str(pid or "self") / "net"
     try:
@@ -132,7 +135,7 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
         text = "".join(file.read_text() for file in files)
     except OSError:
         return None
-    # The kernel may list a socket twice if others come and go during the read.
+    # The kernel may list a socket twice if other sockets open or close during the read.
     sockets = set(_ESTABLISHED.findall(text))
     return sum(int(port, 16) in ports for _, port, _ in sockets)
 
@@ -140,9 +143,9 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
 def _read_maps(
     read: Callable[[str], str], mapped_path: str | None, peak: int | None
 ) -> ProcessMemory:
-    """Add up the process's mappings: the counters in `status` lag behind.
+    """Sum the process's mappings, because the counters in `status` lag behind.
 
-    `smaps_rollup` has the format of `smaps`, with a single mapping for all.
+    `smaps_rollup` has the format of `smaps`, with all mappings summed into one.
     """
     mapped = None
     if mapped_path is None:
@@ -156,7 +159,7 @@ def _read_maps(
         resident_bytes=resident,
         proportional_bytes=sums.get("Pss"),
         anonymous_bytes=anonymous,
-        # The rest: pages of files on disk and of files in memory (shmem).
+        # All other resident pages belong to files, on disk or in memory (shmem).
         file_bytes=resident - anonymous,
         mapped_bytes=mapped,
         lazy_free_bytes=sums.get("LazyFree"),
@@ -165,7 +168,7 @@ def _read_maps(
 
 
 def _sums(text: str) -> dict[str, int]:
-    """Return the sums, in bytes, of the fields of `_FIGURE`: `Rss:     1772 kB`."""
+    """Sum each field that `_FIGURE` matches, such as `Rss:  1772 kB`, in bytes."""
     sums: dict[str, int] = {}
     for name, value in _FIGURE.findall(text):
         sums[name] = sums.get(name, 0) + int(value) * 1024
@@ -174,7 +177,8 @@ def _sums(text: str) -> dict[str, int]:
 
 def _resident_bytes_of(text: str, path: str) -> int | None:
     """Add up `Rss` of all mappings of a file; return None if the file is not mapped."""
-    # The head of a mapping, range, rights, offset, device, inode and path, then fields.
+    # A mapping starts with a header line: address range, permissions, offset, device,
+    # inode and path. Its fields follow, one per line.
     head = rf"^[\da-f]+-[\da-f]+ \S+ \S+ \S+ \d+ +{re.escape(path)}\n"
     pattern = re.compile(rf"{head}(?:[A-Z].*\n)*?Rss:\s+(\d+) kB$", re.MULTILINE)
     # Try only lines with the path: a search through all lines is much slower.

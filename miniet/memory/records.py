@@ -16,7 +16,7 @@ Record = TypeVar("Record")
 
 
 def to_json(value: Any) -> Any:
-    """Return a record, or a value of one of its fields, for `json.dumps`."""
+    """Convert a dataclass, or the value of one of its fields, for `json.dumps`."""
     if is_dataclass(value):
         return {spec.name: to_json(getattr(value, spec.name)) for spec in fields(value)}
     if isinstance(value, Mapping):
@@ -27,14 +27,17 @@ def to_json(value: Any) -> Any:
 
 
 def from_json(record: type[Record], document: Any, where: str = "") -> Record:
-    """Make a record from what `to_json` returned.
+    """Build a dataclass instance from the output of `to_json`.
 
     Args:
-        record: a dataclass; its annotations say which values are valid.
-        document: what `json.loads` returned.
-        where: the document's place in a larger one, for error texts: `stages[2]`.
+        record: a dataclass; its annotations define which values are valid.
+        document: the result of `json.loads`.
+        where: the document's path within a larger one, such as `stages[2]`, for error
+            messages.
+
     Raises:
-        ValueError: the document does not fit; one line that names the field.
+        ValueError: the document does not match the dataclass. The message is one line
+            that names the field.
     """
     return cast(Record, _read(record, document, where))
 
@@ -65,7 +68,7 @@ def _read(hint: Any, value: Any, where: str) -> Any:
 
 
 def _read_union(hints: tuple[Any, ...], value: Any, where: str) -> Any:
-    """Read a scalar that may have several types, or a record that may be absent."""
+    """Read a union of scalar types, or an optional dataclass."""
     if value is None and type(None) in hints:
         return None
     hints = tuple(hint for hint in hints if hint is not type(None))

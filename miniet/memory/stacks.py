@@ -23,9 +23,9 @@ from miniet.memory.components import Component
 from miniet.memory.traced import Line
 
 Stack = tuple[Frame, ...]
-"""Innermost frame first."""
+"""The stack of an allocation, innermost frame first."""
 Trace = tuple[int, int, Stack, int]
-"""One block: its domain, its size, the recorded frames, and the depth of the stack."""
+"""One allocated block: (domain, size in bytes, recorded frames, full stack depth)."""
 Lines = Mapping[Component, tuple[Line, ...]]
 
 _owner_of = lru_cache(maxsize=4096)(owner_of)
@@ -49,11 +49,11 @@ def sizes_by_stack(traces: Iterable[Trace]) -> dict[Stack, list[int]]:
 
 
 def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
-    """Sum up blocks by component and line.
+    """Sum the blocks by component and source line.
 
     Returns:
-        The lines of each component, most bytes first; then the bytes and the number
-        of the blocks that belong to no component.
+        The lines of each component, largest first, followed by the total bytes and the
+        number of the blocks that belong to no component.
     """
     owned: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(list)
     for stack, blocks in sizes.items():
@@ -91,15 +91,16 @@ def with_source(lines: Lines) -> Lines:
 
 
 def function_at(text: Sequence[str], number: int) -> str:
-    """Return the qualified name of the function or class around a line of miniet.
+    """Return the qualified name of the function or class around line `number`.
 
-    The indentation shows it. Parsing the files would stall a traced server for seconds.
+    The name is derived from the indentation, because parsing miniet's files would stall
+    a traced server for seconds.
     """
     names, depth = [], None
     for line in reversed(text[:number]):
         code = line.lstrip()
         indent = len(line) - len(code)
-        if code.startswith(")"):  # it may close a signature, at the depth of `def`
+        if code.startswith(")"):  # may close a signature, at the indentation of `def`
             indent += 1
         if code and (depth is None or indent < depth):
             depth = indent
@@ -116,7 +117,7 @@ def interned(traces: Sequence[Trace]) -> list[Trace]:
 
 
 def without_measurement(traces: Sequence[Trace]) -> tuple[Trace, ...]:
-    """Drop the blocks that measuring has allocated; allocate nothing for each block."""
+    """Drop the blocks that measuring allocated, without allocating per block."""
     dropped = {*filter(is_measurement, {trace[2] for trace in traces})}
     return tuple(trace for trace in traces if trace[2] not in dropped)
 
@@ -124,8 +125,9 @@ def without_measurement(traces: Sequence[Trace]) -> tuple[Trace, ...]:
 def pack(traces: Sequence[Trace]) -> str:
     """Encode traces as text, without the blocks that measuring itself allocated.
 
-    A snapshot file is a pickle, which a client must not accept from a server. This is
-    compressed JSON: for each stack, the number of blocks of each size.
+    tracemalloc's own snapshot file is a pickle, which a client must not accept from a
+    server. So the format is compressed JSON with the number of blocks of each size for
+    each stack.
     """
     groups: dict[tuple[int, Stack, int], list[tuple[int, int]]] = defaultdict(list)
     counts = Counter(without_measurement(traces))

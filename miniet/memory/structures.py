@@ -24,12 +24,13 @@ _PLACES = {
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
-# `dataclasses.asdict` copies a dict by calling its class with only the items.
+# The constructors must accept the items alone, because `dataclasses.asdict` copies a
+# dict by calling its class with only the items.
 _Items = dict[str, int] | Iterable[tuple[str, int]]
 
 
 class Sizes(dict[str, int]):
-    """Bytes by the name of a structure; it prints as a table."""
+    """A dict from structure name to bytes that prints as a table."""
 
     def __missing__(self, name: str) -> int:
         raise KeyError(f"no size for {name!r}; use one of {', '.join(map(repr, self))}")
@@ -52,14 +53,14 @@ class EtcdSizes(Sizes):
         return "\n".join(f"{name:14}{self.cell(name)}" for name in self)
 
     def cell(self, name: str) -> str:
-        """Return a size with the label that marks it as an estimate."""
+        """Return the formatted size of a structure, labeled as an estimate."""
         return f"{'~' + size(self[name]):>13}  estimate for etcd {self._version}"
 
 
 class NodeSizes(Sizes):
-    """A node's measured bytes; it prints them beside the estimate for etcd.
+    """A node's measured bytes by structure, printed beside the estimate for etcd.
 
-    etcd: the estimated bytes of the four structures on the heap, under the same names.
+    etcd: the estimated bytes of the four heap structures in etcd, under the same names.
     """
 
     def __init__(
@@ -84,7 +85,7 @@ class NodeSizes(Sizes):
 
 
 def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
-    """Add up a snapshot's files by package: each structure allocates in its own."""
+    """Sum tracemalloc's per-file statistics by structure, using each file's package."""
     totals: Counter[Component | None] = Counter()
     for statistic in by_file:
         totals[component_of(statistic.traceback[0].filename)] += statistic.size
@@ -92,7 +93,7 @@ def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
 
 
 def measure(backend_path: Path, backend_bytes: int) -> Sizes:
-    """Return the measured sizes of `ToyNode.memory`."""
+    """Measure the sizes that `ToyNode.memory` returns."""
     if is_compiled():
         raise CompiledError(
             "tracemalloc cannot see into the compiled build; run Python with "

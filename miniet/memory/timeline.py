@@ -1,4 +1,4 @@
-"""`Timeline`: take captures at regular times, in bounded memory."""
+"""`Timeline`: take captures at regular intervals, in bounded memory."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,12 +19,12 @@ class Point:
 
     @property
     def resident_bytes(self) -> int:
-        """Resident memory of the process; 0 if it is not known."""
+        """RSS of the process; 0 if unknown."""
         return self.capture.process.resident_bytes if self.capture.process else 0
 
 
 class Timeline:
-    """Captures of a server that cover its whole run, `points_max` at most.
+    """Up to `points_max` captures of a server, which cover its whole run.
 
     When the timeline is full, it drops every second point and doubles the time between
     points, so that the points stay evenly spread. `peak` is kept even if its point is
@@ -34,11 +34,11 @@ class Timeline:
             sleep(timeline.step())
 
     Args:
-        read: takes a capture.
-        period_s: time between two points at the start.
+        read: a function that takes a capture.
+        period_s: initial interval between two points, in seconds.
         points_max: 4 or more.
 
-    Memory: `points_max` captures and the peak's, some KiB each without tracing.
+    Memory: `points_max` captures plus the peak capture, a few KiB each without tracing.
     """
 
     def __init__(
@@ -57,11 +57,13 @@ class Timeline:
         self._begun_s = clock.monotonic_s()
         self._due_s = -inf
         self.period_s = period_s
-        """Time between two points now."""
+        """Current interval between two points, in seconds."""
         self.points: list[Point] = []
-        """Points in order of time, always with the first and the newest capture."""
+        """The points in time order. The first and the newest capture are always
+        kept."""
         self.peak: Point | None = None
-        """The point with the most resident memory of all that were taken."""
+        """The point with the highest RSS so far, even if it was dropped from
+        `points`."""
 
     def step(self) -> float:
         """Take a capture if it is time for one.
@@ -84,8 +86,8 @@ class Timeline:
         self.points.append(point)
         if self.peak is None or point.resident_bytes > self.peak.resident_bytes:
             self.peak = point
-        # Count from the end of the reading: after a slow one, the next must not follow
-        # at once.
+        # Schedule from the end of this capture, so that a slow capture is not followed
+        # immediately by the next.
         self._due_s = self._clock.monotonic_s() + self.period_s
         return point
 

@@ -11,14 +11,14 @@ class Line:
     """Memory that one source line allocated and that is still in use."""
 
     file: str
-    """Path inside the project: `miniet/raft/memory_storage.py`."""
+    """Path within the project, such as `miniet/raft/memory_storage.py`."""
     line: int
     bytes: int
     blocks: int
     source: str = field(default="", compare=False)
     """The text of the line; empty if unknown."""
     function: str = field(default="", compare=False)
-    """Its function, such as `MemoryStorage.append`; empty if unknown."""
+    """The enclosing function, such as `MemoryStorage.append`; empty if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,11 +26,11 @@ class Traced:
     """A tracemalloc snapshot: blocks allocated since tracing was switched on."""
 
     since_s: float
-    """When tracing began, in seconds since 1970."""
+    """Unix time at which tracing began."""
     frame_count: int
-    """Frames kept per block."""
+    """Number of stack frames recorded per block."""
     bytes_by_component: Mapping[Component, int]
-    """Attributed bytes; 0 for a component without any."""
+    """Bytes attributed to each component; 0 for a component that has none."""
     blocks_by_component: Mapping[Component, int]
     other_bytes: int
     """Bytes attributed to no component: libraries and the interpreter itself."""
@@ -38,15 +38,15 @@ class Traced:
     measurement_bytes: int = 0
     """The part of `other_bytes` that measuring allocated, such as earlier captures."""
     peak_bytes: int
-    """Highest sum of traced bytes since tracing began or the peak was reset. It covers
-    the whole process."""
+    """Peak traced bytes of the whole process, since tracing began or the peak was
+    reset."""
     tracer_bytes: int
     """Size of tracemalloc's own tables; no other value includes them."""
     lines: Mapping[Component, tuple[Line, ...]]
-    """Lines of each component, most bytes first."""
+    """The source lines of each component, largest first."""
     untraced_bytes: Mapping[Component, int] | None = None
-    """What each component already held when tracing began, estimated from its counts;
-    None if that is unknown. tracemalloc sees neither this memory nor its release."""
+    """Bytes that each component already held when tracing began, estimated from its
+    counts; None if unknown. tracemalloc sees neither this memory nor its release."""
     packed_snapshot: str = field(default="", repr=False)
     """All blocks with their stacks, for `stacks.unpack`; empty unless requested."""
 

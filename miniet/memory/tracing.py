@@ -1,12 +1,12 @@
 """Switch tracemalloc on and off, and read it without stopping the server.
 
-Tracing belongs to the whole process: two servers in one process share it.
+Tracing is process-wide, so two servers in one process share it.
 
 Blocks that exist before `start` are not traced. `read_traced` holds the GIL for a time
 proportional to the number of blocks; `read_traced_apart` pauses only for a fork and
 does the rest in the child. `benchmarks/run.py tracing` measures the pauses.
 
-Tracing takes about 50 bytes per block, `Traced.tracer_bytes`.
+Tracing costs about 50 bytes per block, which `Traced.tracer_bytes` reports.
 """
 
 import gc
@@ -31,15 +31,15 @@ from miniet.memory.components import Component
 from miniet.memory.traced import Line, Traced
 
 FRAME_COUNT = 4
-"""Frames to keep per block. Recording frames is most of the cost of tracing. Four reach
-a component for over 99% of its bytes; three would miss 6% of a connection's, which
-`hpack` allocates."""
+"""Stack frames to record per block, which is most of the cost of tracing. Four frames
+attribute over 99% of a component's bytes. Three would miss the 6% of a connection's
+bytes that `hpack` allocates."""
 
 _APART_S_MAX = 120.0
 _READ_BYTES = 1 << 16
 # Values that grpcio reads as false.
 _GRPC_FALSE = {"0", "f", "false", "n", "no"}
-# Requests are more urgent than the child, which only reports memory.
+# The forked child only reports memory, so it gets a lower priority than requests.
 _CHILD_NICENESS = 10
 # This tuple keeps the keys of lmdb's statistics interned. Without it, each commit
 # interns them again, until Python reallocates its table of interned strings.
@@ -60,7 +60,10 @@ class TracingError(RuntimeError):
 
 
 def use_one_frame() -> None:
-    """Make tracing cheaper in a process that runs only a server; call this first."""
+    """Record one frame per block by default, which makes tracing cheaper.
+
+    Call this before tracing starts, in a process that runs only a server.
+    """
     global _default_frame_count
     _default_frame_count = 1
     claim_libraries()
@@ -70,10 +73,11 @@ def start(frame_count: int = 0) -> None:
     """Trace every block that is allocated from now on, unless tracing is on already.
 
     Args:
-        frame_count: frames to keep per block; 0 for the default. With fewer than
-            `FRAME_COUNT`, many blocks are attributed to no component.
+        frame_count: stack frames to record per block; 0 for the default. With fewer
+            than `FRAME_COUNT`, many blocks are attributed to no component.
     Raises:
-        CompiledError: miniet runs compiled, so blocks have no frames to book them by.
+        CompiledError: miniet is running compiled, so blocks have no frames to attribute
+            them by.
     """
     global _since_s
     if not tracemalloc.is_tracing():
@@ -89,26 +93,27 @@ def start(frame_count: int = 0) -> None:
 def stop() -> None:
     """Stop tracing and forget all traces. Does nothing if tracing is off.
 
-    This holds the GIL while tracemalloc frees its tables: 0.1 s per million blocks,
-    half of that if there was no fork before. The tables cannot be freed in steps.
+    This holds the GIL while tracemalloc frees its tables: 0.1 s per million blocks, or
+    half of that if the process has never forked. The tables cannot be freed in steps.
     """
     tracemalloc.stop()
 
 
 def is_tracing() -> bool:
-    """Tell whether tracing is on."""
     return tracemalloc.is_tracing()
 
 
 def read_traced(*, with_snapshot: bool = False) -> Traced:
-    """Book every traced block to its component, in this process.
+    """Attribute every traced block to its component, without forking.
 
     Args:
         with_snapshot: also fill `Traced.packed_snapshot`.
+
     Raises:
         TracingError: tracing is off.
-    Memory: 150 bytes per block while it runs. Cost: a second per million blocks, with
-        the GIL.
+
+    Memory: 150 bytes per block while it runs. Cost: one second per million blocks,
+    holding the GIL.
     """
     return _reading(with_snapshot)()
 
@@ -116,16 +121,17 @@ def read_traced(*, with_snapshot: bool = False) -> Traced:
 def _reading(with_snapshot: bool) -> Callable[[], Traced]:
     """Copy the current traces; return a function that analyses them.
 
-    The returned function runs faster if tracing is switched off before.
+    The returned function runs faster if tracing is stopped first.
     """
     traced, traces = read_sizes()
     return lambda: with_details(traced, traces if with_snapshot else None)
 
 
 def read_sizes() -> tuple[Traced, list[stacks.Trace]]:
-    """Do only the quick part of `read_traced`; also return the raw traces."""
+    """Like `read_traced`, without source text or snapshot; also return raw traces."""
     _check_tracing()
-    # Read these first: copying the traces takes memory, which would count here.
+    # Read these first, because copying the traces allocates memory that would inflate
+    # them.
     _, peak_bytes = tracemalloc.get_traced_memory()
     tracer_bytes = tracemalloc.get_tracemalloc_memory()
     traces = stacks.current_traces()
@@ -155,10 +161,12 @@ def with_details(traced: Traced, traces: list[stacks.Trace] | None) -> Traced:
 
 
 def claim_free_pairs() -> None:
-    """Fill Python's free list of 2,000 pairs, about 110 kB, before a reading.
+    """Fill Python's free list of 2-tuples before the traces are read.
 
-    Dead pairs would count for their last user. An empty list would instead get the
-    reading's untraced pairs, and hide those that the server creates next.
+    The list holds 2,000 tuples, about 110 kB. Freed tuples on it would stay attributed
+    to the code that last used them. Emptying it would not help: reading the traces
+    would refill it with untraced tuples, and the tuples that the server creates next
+    would reuse them and go unseen.
     """
     list(zip(bytes(2000), bytes(2000), strict=True))
 
@@ -180,19 +188,21 @@ def _sums(
 def read_traced_apart(
     seconds_max: float = _APART_S_MAX, *, with_snapshot: bool = False
 ) -> Traced:
-    """Do the work of `read_traced` in a forked process. Call this on a thread.
+    """Like `read_traced`, but in a forked process. Call this on a worker thread.
 
-    Redis saves its data in the same way. Other threads stop only during the fork, while
-    the kernel copies the page tables; then the caller waits without the GIL. The child
-    sees the memory as it was at the fork, and needs as much memory again as the traces.
+    Redis saves its data in the same way. Other threads pause only during the fork,
+    while the kernel copies the page tables. The caller then waits without the GIL. The
+    child sees the memory as it was at the fork, and needs about as much extra memory as
+    the traces take.
 
-    If a fork is not safe, this process reads the traces itself and other threads wait.
-    That is so on Windows, and in a program that uses grpcio with its fork support on.
-    Only miniet's commands turn that off.
+    If forking is not safe, this process reads the traces itself, and other threads
+    wait. That is the case on Windows, and in a program that uses grpcio with its fork
+    support on. Only miniet's commands turn that support off.
 
     Args:
         seconds_max: time after which the child is killed.
         with_snapshot: also fill `Traced.packed_snapshot`.
+
     Raises:
         TracingError: tracing is off, or the child failed or took too long.
         OSError: the system cannot start another process.
@@ -211,7 +221,7 @@ def read_traced_apart(
 
 
 def _can_fork() -> bool:
-    """Tell whether a forked child would have only the calling thread."""
+    """Return whether forking is safe: the child would have only the calling thread."""
     if not hasattr(os, "fork"):
         return False
     grpc_follows = os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "1").lower()
@@ -234,8 +244,8 @@ def _fork_reader(receiver: int, sender: int, with_snapshot: bool) -> int:
 
 
 def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
-    """Return what the child sends, and wait for its end; kill it at the deadline."""
-    # `select` would not take file descriptors above 1,023.
+    """Return the child's output and wait for it to exit; kill it at the deadline."""
+    # Use `poll`, because `select` rejects file descriptors above 1,023.
     poll = select.poll()
     poll.register(receiver, select.POLLIN)
     chunks = []
@@ -249,8 +259,8 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
     try:
         exit_code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     except ChildProcessError:
-        # The program that uses miniet has already waited for all its children, or it
-        # ignores them: the exit code is lost.
+        # The exit code is lost, because the program that uses miniet has already reaped
+        # its children, or ignores them.
         exit_code = 0 if chunks else 1
     if exit_code != 0:
         reason = f"signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}"
@@ -261,19 +271,19 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
 
 
 def _be_the_child(sender: int, with_snapshot: bool) -> NoReturn:
-    """Read the traces, send them pickled, and end without cleaning anything up."""
+    """In the child: read the traces, send them pickled, and exit without cleanup."""
     exit_code = 1
     try:
-        # A collection would write to every shared page, and so copy it.
+        # A garbage collection would write to every shared page, and so copy it.
         gc.disable()
-        # The child inherits the parent's signal handlers; a signal must simply end it.
+        # Reset the inherited signal handlers, so that a signal simply ends the child.
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)
         _close_all_but(sender)
         os.nice(_CHILD_NICENESS)
         book = _reading(with_snapshot)
-        # With tracing on, the rest would be slower.
+        # The traces are copied, and analyzing them is faster with tracing off.
         tracemalloc.stop()
         answer = memoryview(pickle.dumps(book()))
         while answer:

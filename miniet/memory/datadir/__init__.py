@@ -19,11 +19,13 @@ and LMDB (miniet).
 
 **Counts** describe a member that has started from these files and has no clients yet:
 the raft log since the last snapshot, the index and the leases. `unseen` lists the
-unavailable counts: those of clients, and without a WAL those of the raft log. The last
-100 ms of a killed server's writes are only in the WAL; `estimated` reports how many.
+unavailable counts: the client counts, and the raft log counts if there is no WAL. The
+last 100 ms of a killed server's writes are only in the WAL; `estimated` reports how
+many.
 
 **Order.** Revisions are read newest first. The first record of a key is its current
-value and later records are its history, so the reader only tracks which keys it saw.
+value and later records are its history, so the reader only tracks which keys it has
+seen.
 
 **Read-only.** Nothing is locked, mapped or created. A read-only mount is sufficient,
 and a server may be using the files.

@@ -11,7 +11,7 @@ class NoDataError(DataError):
 
     @classmethod
     def of(cls, error: OSError, path: PathLike[str]) -> Self:
-        """Make the error from the system's error for `path`."""
+        """Build the error from the `OSError` that reading `path` raised."""
         remedy = None
         if isinstance(error, PermissionError):
             remedy = "run miniet as the user that etcd runs as, or with sudo"

@@ -9,7 +9,7 @@ _MARK_MASK: Final = (1 << 48) - 1
 
 
 class KeySet:
-    """A set that can only tell whether a key is new.
+    """A compact set that supports only `add` and membership tests.
 
     Python's `set` needs 100 bytes or more per key. This set keeps only 48 bits of a
     key's hash, in one of 65,536 byte strings; 16 other bits of the hash choose the

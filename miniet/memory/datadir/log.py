@@ -27,7 +27,7 @@ from miniet.wal import (
 from miniet.wal.segment import list_segments
 
 _NODE_ID: Final = 1
-"""Field of the log's metadata that holds the id of the member."""
+"""Number of the protobuf field in the WAL's metadata that holds the member ID."""
 
 
 @dataclass(slots=True)
@@ -37,15 +37,16 @@ class LogCounts:
     segment_count: int = 0
     disk_bytes: int = 0
     member_id: int | None = None
-    """None if the log does not name the member."""
+    """None if the WAL's metadata has no member ID."""
     snapshot_index: int = 0
     commit_index: int = 0
     entry_count: int = 0
     payload_bytes: int = 0
     unapplied_count: int = 0
-    """Entries that write keys and are not yet applied to the backend."""
+    """Number of entries that write keys and are not yet applied to the backend."""
     is_partial: bool = False
-    """A running member changed the WAL so that it could not be read to its end."""
+    """Whether the read is incomplete because a running member changed the WAL during
+    it."""
     damages: list[Damage] = field(default_factory=list)
 
     @property
@@ -55,7 +56,7 @@ class LogCounts:
 
 
 class LogCounter:
-    """Reads the log of a member.
+    """Reads a member's WAL and counts its entries.
 
     Args:
         applied_index: log index of the last entry that was applied to the backend.
@@ -100,17 +101,19 @@ class LogCounter:
             return counts
         self._take(contents.entries)
         counts.commit_index = contents.hard_state.commit
-        # A torn end is not damage: it was never acknowledged, and a start cuts it off.
+        # A torn write at the end of the WAL is not damage. It was never acknowledged,
+        # and startup truncates it.
         counts.member_id = _member_id(contents)
         if counts.last_index < self._applied_index:
             self._check_lost_end(at)
         return counts
 
     def _check_lost_end(self, at: WalSnapshot) -> None:
-        """Add a damage if the WAL lacks entries that the database has applied.
+        """Record damage if the WAL lacks entries that the database has applied.
 
         The database was read first, but a running etcd may apply an entry just before
-        it writes it to the WAL. So the WAL must not have grown on a second read.
+        it writes the entry to the WAL. So the WAL is read again, and counts as damaged
+        only if it has not grown.
         """
         last_index = self.counts.last_index
         sizes: list[int] = []
@@ -130,9 +133,10 @@ class LogCounter:
         )
 
     def _recurs(self, error: DataError) -> bool:
-        """Return whether a second read fails at the same position.
+        """Return whether a second read of the WAL fails where `error` did.
 
-        A running member appends and purges during a read, which can look like damage.
+        A running member appends entries and purges segments during a read, which can
+        look like damage.
         """
         try:
             read_log(self._directory, self._newest_snapshot(), lambda _: None)
@@ -141,12 +145,14 @@ class LogCounter:
         return False
 
     def _newest_snapshot(self) -> WalSnapshot:
-        """Return the snapshot that a start would use; index 0 without any."""
+        """Return the raft snapshot that startup would use; index 0 if none."""
         for name in SnapshotFiles(self._place.snapshots).names():
             try:
                 snapshot = read_snapshot(self._place.snapshots / name)
             except SnapshotDamagedError:
-                continue  # a start skips it, too, if the log reaches back far enough
+                # Startup also skips a damaged snapshot, if the WAL reaches back far
+                # enough.
+                continue
             at = WalSnapshot(snapshot.index, snapshot.term)
             try:
                 if at in valid_snapshots(self._directory, at.index):

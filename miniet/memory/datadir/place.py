@@ -24,7 +24,7 @@ class Place:
 
     backend: Path
     log: Path | None
-    """Directory of the log's segments; None if `backend` is a snapshot file."""
+    """Directory of the WAL segments; None if `backend` is a snapshot file."""
 
     @property
     def snapshots(self) -> Path:
@@ -52,10 +52,11 @@ class Place:
             return None
 
     def needs_database(self) -> bool:
-        """Return whether a raft snapshot stands for data that only the database has.
+        """Return whether the member needs its database file to recover its data.
 
-        Without a snapshot, a member rebuilds its database from the WAL. It can also
-        recover from the `.snap.db` file that a leader sent with the snapshot.
+        This is the case once a raft snapshot exists. Without a snapshot, a member
+        rebuilds its database from the WAL. It can also recover from the `.snap.db` file
+        that a leader sent with the snapshot.
         """
         newest = max(self.snapshots.glob("*-*.snap"), default=None)
         if newest is None:
@@ -64,7 +65,7 @@ class Place:
         return not (self.snapshots / f"{index}.snap.db").exists()
 
     def log_bytes(self) -> int:
-        """Return the total size of the log's segments."""
+        """Return the total size of the WAL segments."""
         if self.log is None:
             return 0
         total = 0
@@ -78,7 +79,7 @@ class Place:
         return self.backend.stat().st_size if _exists(self.backend) else 0
 
     def total_bytes(self) -> int:
-        """Return the total size of the log and the backend."""
+        """Return the total size of the WAL and the backend."""
         return self.log_bytes() + self.backend_bytes()
 
     def below(self, path: str) -> str:

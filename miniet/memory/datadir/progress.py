@@ -4,16 +4,16 @@ from collections.abc import Callable
 from typing import Final
 
 OnProgress = Callable[[int, int], None]
-"""Called with the bytes read so far, and the bytes in total."""
+"""Progress callback, called with the bytes read so far and the total bytes."""
 
 _STEPS: Final = 200
 
 
 class Progress:
-    """Counts the bytes read, and reports them about 200 times.
+    """Counts the bytes read, and reports progress about 200 times in total.
 
-    Parts that are never read, such as free pages, count as read at the end of their
-    file.
+    Parts that are never read, such as free pages, are counted as read when their file
+    is finished.
     """
 
     def __init__(self, total: int, on_progress: OnProgress | None) -> None:

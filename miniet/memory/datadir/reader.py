@@ -121,7 +121,10 @@ def read(
 
 
 def read_without_database(place: Place, error: BackendDamagedError) -> Capture:
-    """Count a member's raft log, and list `error` from `read` as a damage."""
+    """Capture only the raft log of a member whose database is unreadable.
+
+    `error` is the error that `read` raised. The capture lists it as damage.
+    """
     log = LogCounter(place, 0, None, lambda _: None).read()
     damage = _damage(place, error)
     return Capture(
@@ -164,7 +167,11 @@ def _require_database(place: Place) -> None:
 
 
 def _open(place: Place, progress: Progress) -> TreeFile:
-    """Open the database. A bad file outside a member proves nothing about a member."""
+    """Open the database.
+
+    An invalid file outside a data directory raises `NotADatabaseError`, because it is
+    no evidence that a member is damaged.
+    """
     if place.log is not None:
         return open_tree_file(place.backend, progress.add)
     path = str(place.backend)
@@ -202,15 +209,16 @@ class _Reading:
     applied_index: int
     """Raft index of the last entry that the database has applied."""
     finished: int
-    """Revision of the last finished compaction; -1 without any."""
+    """Revision of the last finished compaction; -1 if there is none."""
     scheduled: int
-    """Revision of the last accepted compaction; -1 without any."""
+    """Revision of the last accepted compaction; -1 if there is none."""
     is_loose: bool
-    """Whether the file has lost the pages that lead to its revisions."""
+    """Whether damage made all revisions unreachable through the B+ tree, so that they
+    were recovered by scanning the file's pages."""
 
     @property
     def product(self) -> str:
-        """The program that wrote the file, with its release if the file names it."""
+        """The program that wrote the file, with its release if the file records one."""
         if self.file.format == "LMDB":
             return "miniet"
         return f"etcd {self.release}" if self.release else "etcd"
@@ -321,7 +329,8 @@ def _counts(reading: _Reading) -> Counts:
         index_key_bytes=keys.index_key_bytes,
         index_generation_count=keys.index_generation_count,
         index_revision_count=keys.index_revision_count,
-        # A compaction may have deleted the newest record, but revisions never go back.
+        # A compaction may have deleted the newest record, but the current revision
+        # never decreases.
         current_revision=max(keys.newest_revision, compacted),
         compact_revision=compacted,
         backend_size_bytes=file.size_bytes,
@@ -342,7 +351,7 @@ def _unseen(log: LogCounts | None) -> frozenset[str]:
 
 
 def _estimated(reading: _Reading) -> Mapping[str, str]:
-    """Return the counts that may differ after a start, each with the reason."""
+    """Return the counts that may differ after startup, each with the reason."""
     reasons = {}
     if reading.file.restart_count:
         reasons["backend_in_use_bytes"] = "a backend that changed while it was read"
@@ -394,8 +403,9 @@ def _files(reading: _Reading, path: str, progress: Progress) -> Files:
 def _was_recreated(reading: _Reading) -> bool:
     """Return whether the database is the blank file that a failed startup leaves.
 
-    etcd creates it in place of a missing file before it finds the raft snapshot. A
-    running new member also has a blank file, until it installs the leader's.
+    If the database is missing, etcd creates a blank one before it finds the raft
+    snapshot. A new member that is running also has a blank file, until it installs the
+    leader's database.
     """
     return (
         reading.health is not None

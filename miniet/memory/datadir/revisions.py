@@ -1,7 +1,8 @@
-"""Counts revisions as the index and the lessor of a started server would hold them.
+"""Counts revisions as the index and the lessor would hold them after startup.
 
-Records come newest first: the first record of a key is its current value, all later
-records are its history. So it is enough to remember which keys were seen (`KeySet`).
+Records are read newest first. The first record of a key is its current value, and all
+later records are its history. So it is enough to remember which keys were seen
+(`KeySet`).
 """
 
 import re
@@ -24,13 +25,14 @@ _AFTER_KEY: Final = re.compile(
         b"NUMBER", rb"[\x80-\xff]*[\x00-\x7f]"
     )
 )
-"""Fields of `mvccpb.KeyValue` after the key: three numbers, then the value's size."""
+"""Matches the fields of `mvccpb.KeyValue` after the key: `create_revision`,
+`mod_revision`, `version`, and the size of the value."""
 _LEASE_TAG: Final = 0x30
 
 
 @dataclass(slots=True)
 class KeyCounts:
-    """Counts of the keys that a server holds after a start; fields as in `Counts`."""
+    """The key counts of a server after startup. The fields are as in `Counts`."""
 
     key_count: int = 0
     index_key_count: int = 0
@@ -44,13 +46,14 @@ class KeyCounts:
 
 
 class RevisionCounter:
-    """Counts records, newest first.
+    """Counts the records of the `key` bucket, which must be added newest first.
 
     Args:
-        compacted: revision of the last finished compaction; -1 without any. If a key
-            was deleted at or before it, only the deletion may be left of the key.
-        keeps_deletes: whether a start puts such deletions into the index.
-        leases: ids of the existing leases, 8 bytes each.
+        compacted: revision of the last finished compaction; -1 if there is none. A key
+            that was deleted at or before this revision may have only its tombstone
+            left.
+        keeps_deletes: whether startup adds such tombstones to the index.
+        leases: IDs of the existing leases, 8 bytes each.
     """
 
     def __init__(
@@ -120,7 +123,10 @@ class RevisionCounter:
             row.old_revision_bytes += len(name) + value_bytes
 
     def _add_deletion(self, revision: bytes, name: bytes) -> bool | None:
-        """Count a tombstone; return `is_newest` as `Visitor.record` takes it."""
+        """Count a tombstone; return whether it is the key's newest record.
+
+        Returns None for a compacted tombstone that startup leaves out of the index.
+        """
         counts = self.counts
         main = _main(revision)
         if counts.newest_revision == 1:
@@ -167,7 +173,7 @@ def lease_set(ids: Iterable[bytes]) -> tuple[KeySet, int]:
 
 
 def is_revision(key: bytes) -> bool:
-    """Tell whether `key` is an encoded revision, a key of the bucket `key`."""
+    """Return whether `key` is an encoded revision, as used in the `key` bucket."""
     try:
         parse_revision_key(key)
     except ValueError:

@@ -1,7 +1,7 @@
 """Verifies the SHA-256 that `etcdctl snapshot save` appends to a database.
 
-As in etcdutl, the file length shows whether there is one: databases are a multiple of
-512 bytes long.
+As in etcdutl, the file length shows whether a checksum is present, because the length
+of a database is a multiple of 512 bytes.
 """
 
 import hashlib
@@ -22,7 +22,7 @@ def has_checksum(file_bytes: int) -> bool:
 
 
 def verify_checksum(path: Path, on_read: Callable[[int], None]) -> list[Damage]:
-    """Return the damage that a checksum proves; none for a file without a checksum."""
+    """Return the damage that the checksum reveals; empty if there is no checksum."""
     file_bytes = path.stat().st_size
     end = file_bytes - file_bytes % _SECTOR_BYTES
     if end == file_bytes:

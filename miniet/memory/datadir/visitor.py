@@ -1,4 +1,4 @@
-"""`Visitor`: sees the entries, leases and records that `read` counts."""
+"""`Visitor`: receives the entries, leases and records that `read` counts."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -7,23 +7,23 @@ from miniet.raft.messages import Entry
 
 
 class Visitor(Protocol):
-    """Receives the contents of the files, in the order of its methods."""
+    """Receives the files' contents. Methods are called in definition order."""
 
     def entries(self, entries: Sequence[Entry]) -> None:
-        """See the next raft entries after the newest snapshot."""
+        """Receive the next batch of raft entries after the newest snapshot."""
 
     def lease(self, record: bytes) -> None:
-        """See a record of the bucket `lease`; it may be damaged."""
+        """Receive a record of the `lease` bucket, which may be damaged."""
 
     def record(
         self, revision: bytes, record: bytes, key: bytes, is_newest: bool | None
     ) -> None:
-        """See the next record of the bucket `key`, the newest first.
+        """Receive the next record of the `key` bucket, newest first.
 
         Args:
-            is_newest: whether it is the key's last change. None: it is a compacted
-                tombstone, which a startup leaves out of the index.
+            is_newest: whether the record is the key's last change. None for a compacted
+                tombstone, which startup leaves out of the index.
         """
 
     def end(self, *, commit_index: int, applied_index: int, page_bytes: int) -> None:
-        """See the WAL's commit index, and the database's index and page size."""
+        """Receive the WAL's commit index, and the db's applied index and page size."""

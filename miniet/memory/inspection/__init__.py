@@ -7,11 +7,12 @@
 
 Both readers describe entries with `raft_log`, and keys and records with `keyspace`.
 `running_log` finds the entries that a member holds while it runs on the files.
-`holders` answers who holds a key, and `sizes` what each structure costs. `disk` lists
-the files of the data directory.
+`holders` lists the structures that hold a key, and `sizes` estimates the memory of each
+structure. `disk` lists the files of the data directory.
 
-An inspection is bounded by its `Selection`, has no values, and changes nothing: not
-the counts, and not the resident pages of the backend.
+An inspection lists only as many items as its `Selection` allows, and never includes the
+values of keys. It changes neither the counts nor which pages of the backend are
+resident.
 """
 
 import miniet.memory.inspection.layout  # noqa: F401 - registers how the model prints

@@ -20,20 +20,20 @@ _NOTED_FREE_BYTES: Final = MIB
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogFindings:
-    """What a reader found in the raft log."""
+    """The entries and state of the raft log, from a live member or its files."""
 
     entries: tuple[model.LogEntry, ...]
     commit_index: int
     position: LogPosition
     truncation: Truncation
     bytes_max: int = 0
-    """miniet's --max-raft-log-bytes; 0 without one."""
+    """miniet's --max-raft-log-bytes; 0 if there is no limit."""
     role: str = ""
     term: int = 0
     followers: tuple[model.Follower, ...] = ()
 
     def dropped_in(self, index: int, counts: Counts) -> int:
-        """Return how many more entries are applied before `index` is dropped."""
+        """Return how many more entries must be applied before `index` is dropped."""
         applied, bytes_max = self.position.applied_index, self.bytes_max
         by_count = self.truncation.dropped_at(index, self.position) - applied
         if not bytes_max or not counts.raft_payload_bytes:
@@ -45,9 +45,9 @@ class LogFindings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Findings:
-    """What a reader found besides the counts of a `Capture`.
+    """The items that a scan found, which supplement the counts of a `Capture`.
 
-    `scan`, `held` and `selected_lease_count` matter only if a key is selected.
+    `scan`, `held` and `selected_lease_count` are used only if a key is selected.
     """
 
     scan: LogScan
@@ -62,13 +62,13 @@ class Findings:
     leases: tuple[model.Lease, ...]
     selected_lease_count: int
     watchers: Callable[[Size], model.Watchers] | None = None
-    """Describes the watchers, given their size."""
+    """Callback that builds the watchers section, given the watchers' memory size."""
     alarms: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspection:
-    """Return the inspection of the member that `capture` counts."""
+    """Build an inspection from the counts in `capture` and the items in `found`."""
     counts, is_all = capture.counts, selection.key is None
     size = sizes(capture, found.resident_bytes)
     key_count = counts.index_key_count if is_all else found.held.index_keys.count
@@ -146,7 +146,7 @@ def _raft_log(
         snapshot_index=counts.raft_snapshot_index,
         commit_index=log.commit_index,
         applied_index=log.position.applied_index,
-        # Any snapshot drops entry 1, which frees nothing.
+        # Start at entry 2: any snapshot drops entry 1, which frees no memory.
         truncation_in=log.dropped_in(max(2, counts.raft_first_index), counts),
         entries=log.entries,
         omitted_count=max(0, selected_count - len(log.entries)),

@@ -14,7 +14,7 @@ _INDEXED: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.(?:wal|snap)")
 
 
 def list_disk(backend: Path, wal: Path, limit: int) -> Disk:
-    """Return up to `limit` files of each kind, from `wal` and beside `backend`."""
+    """List up to `limit` files of each kind in `wal` and `backend`'s directory."""
     segments, spares, snapshots, others = [], [], [], []
     db_bytes = 0
     for directory, prefix in {wal: "wal/", backend.parent: "snap/"}.items():

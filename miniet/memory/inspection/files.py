@@ -40,18 +40,20 @@ def inspect_files(
     wal_dir: str | os.PathLike[str] | None = None,
     on_progress: OnProgress | None = None,
 ) -> Inspection:
-    """Return what a member would hold after starting from these files.
+    """Inspect what a member would hold in memory after starting from these files.
 
-    If etcd is running on them, the raft log is the one that it holds now.
+    If etcd is running on the files, the inspection shows the raft log that it holds
+    now.
 
-    The arguments and errors are those of `miniet.memory.datadir.read`. Memory: as
-    there, and a small record per lease.
+    The arguments and errors are those of `miniet.memory.datadir.read`. Memory usage is
+    that of `read`, plus a small record per lease.
     """
     scan = _FileScan(selection)
     capture = read(path, wal_dir=wal_dir, on_progress=on_progress, visitor=scan)
     place = find_place(path, wal_dir)
     if capture.files and capture.files.is_in_use and capture.files.store == "bbolt":
-        with suppress(DataError, OSError):  # the notes then describe a startup
+        # On failure, keep the raft log that startup would load. The notes state this.
+        with suppress(DataError, OSError):
             capture = scan.use_running_log(capture, place)
     found = assemble(capture, selection, scan.findings(capture))
     if place.log is None:
@@ -74,11 +76,14 @@ class _Lease:
     ttl_s: int
     key_count: int = 0
     keys: tuple[bytes, ...] = ()
-    """Some of the selected ones."""
+    """Up to `nested_limit` of the selected keys that are attached to the lease."""
 
 
 class _WalScan:
-    """Feeds a `LogScan`. Without a key, it decodes only the last entries."""
+    """Passes WAL entries to a `LogScan`.
+
+    If no key is selected, only the last entries are decoded.
+    """
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
@@ -106,7 +111,7 @@ class _WalScan:
 
 
 class _FileScan:
-    """A `datadir.Visitor` that keeps what an inspection lists."""
+    """A `datadir.Visitor` that collects the items that an inspection lists."""
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
@@ -116,7 +121,8 @@ class _FileScan:
         self._leases: dict[int, _Lease] = {}
         self._records: list[Record] = []
         self._record_count = 0
-        # The keys of `_records`, the first keys seen so far, and their histories.
+        # Candidates for the list of keys: the keys of `_records`, and the lowest keys
+        # seen so far in sort order. `_histories` has the revisions of both.
         self._recent_keys: set[bytes] = set()
         self._first_keys: list[bytes] = []
         self._histories: dict[bytes, _History] = {}
@@ -150,7 +156,7 @@ class _FileScan:
         if history is not None and is_newest is not None:
             history.count += 1
             if len(history.newest) < self._selection.nested_limit:
-                parse_revision_key(revision)  # `read` reports an invalid one as damage
+                parse_revision_key(revision)  # raises if invalid; `read` reports damage
                 history.newest.append(revision)
 
     def _attach(self, key: bytes, lease_id: int, is_selected: bool) -> None:
@@ -164,7 +170,7 @@ class _FileScan:
                 lease.keys += (key,)
 
     def _add_key(self, key: bytes) -> None:
-        """Start a key's history, and drop the one that can no longer be listed."""
+        """Start a history for `key`, and drop any that can no longer be listed."""
         is_full = len(self._first_keys) == self._selection.limit
         if is_full and key > self._first_keys[-1] and key not in self._recent_keys:
             return
@@ -176,13 +182,14 @@ class _FileScan:
                 del self._histories[last]
 
     def end(self, *, commit_index: int, applied_index: int, page_bytes: int) -> None:
-        # The WAL records a commit index only with the next write.
+        # The WAL records a commit index only with the next write, so it may lag behind
+        # the applied index.
         self._commit_index = max(commit_index, applied_index)
         self._applied_index = applied_index
         self._page_bytes = page_bytes
 
     def use_running_log(self, capture: Capture, place: Place) -> Capture:
-        """Read the log of the running member; return `capture` with its counts."""
+        """Read the running member's raft log; return `capture` updated to match."""
         if place.log is None or capture.health is None:
             return capture
         log = _WalScan(self._selection)
@@ -204,11 +211,12 @@ class _FileScan:
         return replace(capture, counts=counts)
 
     def findings(self, capture: Capture) -> Findings:
-        """Describe what was kept; `capture` is the result of `read`."""
+        """Return the collected items; `capture` is the result of `read`."""
         assert capture.files is not None
         is_all = self._selection.key is None
         leases = [each for each in self._leases.items() if is_all or each[1].keys]
-        # A new leader gives each lease its full TTL, so this is the order of its heap.
+        # A new leader resets each lease to its full TTL, so sorting by TTL gives the
+        # order of the lease heap.
         first = nsmallest(self._selection.limit, leases, key=lambda each: each[1].ttl_s)
         scan = self._log.finish()
         log = self._log_findings(capture, scan)

@@ -1,4 +1,4 @@
-"""Lists the places that hold the selected keys, and what frees each."""
+"""Lists the structures that hold the selected keys, and what frees that memory."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -11,27 +11,27 @@ from miniet.mvcc.packed import REVISION_BYTES
 
 @dataclass(slots=True)
 class Amount:
-    """A number of things and their total size."""
+    """A number of items and their total size in bytes."""
 
     count: int = 0
     size_bytes: int = 0
     is_estimate: bool = False
 
     def add(self, size_bytes: int) -> None:
-        """Count one more."""
+        """Count one item of `size_bytes`."""
         self.count += 1
         self.size_bytes += size_bytes
 
 
 @dataclass(slots=True)
 class Holdings:
-    """What the structures other than the raft log hold of the selected keys."""
+    """Items and bytes of the selected keys in each structure but the raft log."""
 
     index_keys: Amount = field(default_factory=Amount)
     live: Amount = field(default_factory=Amount)
     """Backend records with current values."""
     old: Amount = field(default_factory=Amount)
-    """All other backend records, including tombstones."""
+    """Backend records of old revisions, including tombstones."""
     attached: Amount = field(default_factory=Amount)
     events: Amount = field(default_factory=Amount)
 
@@ -42,10 +42,10 @@ class Holdings:
 
 
 def holders(log: LogScan, dropped_in: int, held: Holdings) -> tuple[Holder, ...]:
-    """Return the places that hold something, in the order of the write path.
+    """Return the structures that hold the selected keys, in write path order.
 
     Args:
-        dropped_in: writes until the log drops the newest selected entry.
+        dropped_in: number of writes until the raft log drops the newest selected entry.
     """
     return tuple(
         Holder(

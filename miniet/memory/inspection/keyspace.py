@@ -26,7 +26,7 @@ class Pair:
     def record(
         self, backend_key: bytes, *, is_live: bool, is_committed: bool = True
     ) -> Record:
-        """Describe the record that stores this pair."""
+        """Describe the backend record that stores this key-value pair."""
         revision, sub, is_tombstone = parse_revision_key(backend_key)
         return Record(
             revision=revision,
@@ -42,7 +42,7 @@ class Pair:
 
 
 def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) -> Pair:
-    """Decode a pair and skip its value; `read` takes an offset and a size."""
+    """Decode a key-value pair but skip its value; `read` takes offset and size."""
     key, numbers = b"", {}
     position = start
     while position < start + size_bytes:
@@ -52,7 +52,7 @@ def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) ->
         field = head[0] >> 3
         if field == _KEY_FIELD:
             key = read(position, number)
-        numbers[field] = number  # of a string, its length
+        numbers[field] = number  # for a bytes field, this is its length
         if head[0] & 7 == LENGTH_DELIMITED:
             position += number
     wanted = (_VALUE_FIELD, _LEASE_FIELD, _VERSION_FIELD, _CREATE_FIELD)
@@ -60,12 +60,17 @@ def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) ->
 
 
 def pair_of(record: bytes | memoryview) -> Pair:
-    """Decode a pair that is in memory."""
+    """Decode a key-value pair from a record that is in memory."""
     return read_pair(lambda at, size: bytes(record[at : at + size]), 0, len(record))
 
 
 def key_history(key: bytes, newest: Sequence[bytes], total: int) -> KeyHistory:
-    """Describe a key, given the backend keys of its newest revisions, oldest first."""
+    """Build the history of a key.
+
+    Args:
+        newest: the backend keys of its newest revisions, oldest first.
+        total: the number of all its revisions.
+    """
     generations: list[list[Revision]] = [[]]
     for backend_key in newest:
         revision, sub, is_tombstone = parse_revision_key(backend_key)

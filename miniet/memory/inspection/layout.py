@@ -1,4 +1,4 @@
-"""Words an `Inspection` as sections of rows; `render` turns them into text or HTML."""
+"""Lays out an `Inspection` in sections of rows, for `render` to format."""
 
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -27,10 +27,12 @@ from miniet.releases import SNAPSHOT_HOLD_S, LogPosition
 
 
 class LiveScan:
-    """One inspection: run `steps`, then call `result` while no entry is half applied.
+    """One inspection of a running member.
 
-    Only a selected key makes the steps grow with the store. Writes continue between
-    them, so its counts are then not those of a single moment.
+    Run `steps`, then call `result` while no entry is partly applied.
+
+    The number of steps grows with the store only if a key is selected. Writes continue
+    between steps, so the counts for that key are not from a single moment.
     """
 
     def __init__(self, engine: Engine, backend: Backend, selection: Selection) -> None:
@@ -43,7 +45,7 @@ class LiveScan:
         self._held = Holdings()
 
     def steps(self) -> Steps[None]:
-        """Find what to list, and count what holds the selected keys."""
+        """Collect the items to list, and count the memory of the selected keys."""
         for entry in self._log_entries():
             yield self._log.add(entry)
         yield from self._log.describe_steps()
@@ -52,7 +54,7 @@ class LiveScan:
             yield from self._watchers.count_steps(self._held.events)
 
     def _log_entries(self) -> list[Entry]:
-        """Return the entries to look at: all for a key, otherwise the newest."""
+        """Return all entries if a key is selected, and otherwise the newest."""
         storage, unstable = self._engine.raft_storage, self._engine.unstable_entries
         first, end = storage.first_index(), self._stable_index() + 1
         if self._selection.key is None:
@@ -61,17 +63,18 @@ class LiveScan:
         return (storage.entries(first, end, NO_LIMIT) if first < end else []) + unstable
 
     def _stable_index(self) -> int:
-        """Return the last entry in MemoryStorage that no unstable entry replaces."""
+        """Return the last index in MemoryStorage that no unstable entry replaces."""
         last = self._engine.raft_storage.last_index()
         unstable = self._engine.unstable_entries
         return min(last, unstable[0].index - 1) if unstable else last
 
     def result(self, capture: Capture, resident_bytes: int | None) -> Inspection:
-        """Return the inspection; `capture` has the member's counts of this moment."""
+        """Return the inspection; `capture` must have the member's current counts."""
         engine, config = self._engine, self._engine.config
         committed, applied = engine.committed_index, engine.applied_index
         stage = partial(stage_of, self._stable_index(), committed, applied)
-        # The backend measures its pages only when it notices that a commit has ended.
+        # The backend updates its page counts only when it notices that a commit has
+        # finished, so wait for the commit before reading them.
         self._backend.wait_committed()
         backend = self._backend.statistics()
         counts = replace(

@@ -29,11 +29,11 @@ SAMPLED_FROM = 20_000
 """With more selected records than this, their size is estimated from a sample."""
 
 _LOOKUP_ITEMS: Final = 4
-"""Finding a record in the file takes as long as this many items of a step."""
+"""Cost of finding one record in the file, in the work items that limit a step."""
 
 
 class _Sample:
-    """Counts backend keys, and keeps every n-th one; n doubles to bound the memory."""
+    """Counts backend keys, and samples every n-th; n doubles to bound memory."""
 
     def __init__(self, amount: Amount) -> None:
         self._amount = amount
@@ -48,7 +48,7 @@ class _Sample:
             self._stride *= 2
 
     def measure_steps(self, backend: Backend) -> Steps[None]:
-        """Set the size of the amount."""
+        """Set the `Amount`'s size in bytes, extrapolated from the sampled records."""
         keys, total = self._keys, 0
         batch = max(1, step_items() // _LOOKUP_ITEMS)
         for first in range(0, len(keys), batch):
@@ -70,10 +70,10 @@ class StoreScan:
         self._selection = selection
         self._newest: list[bytes] = []  # backend keys, the newest first
         self._lease_ids: set[int] = set()
-        self._next_leases: list[tuple[float, int]] = []  # expiry and ID
+        self._next_leases: list[tuple[float, int]] = []  # (expiry time, lease ID)
 
     def count_steps(self, held: Holdings) -> Steps[None]:
-        """Visit the selected keys; not needed if all keys are selected."""
+        """Add the selected keys to `held`; not needed if all keys are selected."""
         live, old = _Sample(held.live), _Sample(held.old)
         has_attached = self._lessor.statistics().attached_key_count > 0
         for batch in self._store.index.scan(*self._selection.range):
@@ -115,7 +115,11 @@ class StoreScan:
         return len(self._lease_ids)
 
     def records_and_keys(self) -> tuple[tuple[Record, ...], tuple[KeyHistory, ...]]:
-        """Describe the newest records, and their keys followed by the first others."""
+        """Return the newest records and the key histories to list.
+
+        The keys of those records are listed. If the limit allows more, the first
+        selected keys in sort order are added.
+        """
         index, selection = self._store.index, self._selection
         newest = self._newest
         if selection.key is None:
@@ -125,7 +129,9 @@ class StoreScan:
         shown: dict[bytes, KeyIndex] = {}
         for backend_key in reversed(newest):
             pair, is_committed = self._read(extents, backend_key)
-            if not pair.key:  # just compacted, or the mark of a bumped revision
+            # The record was just compacted, or only marks a revision bumped by a
+            # restore.
+            if not pair.key:
                 continue
             entry = index.entry(pair.key)
             is_live = entry is not None and _current_key(entry) == backend_key
@@ -142,7 +148,7 @@ class StoreScan:
         return tuple(records), tuple(keys)
 
     def _read(self, extents: Extents, backend_key: bytes) -> tuple[Pair, bool]:
-        """Return a record, and whether it is committed."""
+        """Return the record at `backend_key`, and whether it is committed."""
         if extent := extents.find(backend_key):
             return read_pair(extents.read, *extent), True
         record = self._backend.batch_tx.peek(KEY_BUCKET, backend_key)

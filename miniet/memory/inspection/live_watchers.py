@@ -1,4 +1,4 @@
-"""Describes the watchers of a running member, and the events that wait for them."""
+"""Describes the watchers of a running member, and their unsent events."""
 
 from collections.abc import Iterator
 from itertools import chain, islice
@@ -19,9 +19,10 @@ _STATES = {
     WatcherState.UNSYNCED: model.WatcherState.UNSYNCED,
     WatcherState.SYNCED: model.WatcherState.SYNCED,
 }
-"""In the order of the listing."""
+"""The watcher states to list, in the order in which they are listed."""
 _RESPONSE_REVISIONS: Final = 1_000
-"""etcd's `watchBatchMaxRevs`, its only limit on a response with history."""
+"""etcd's `watchBatchMaxRevs`: the maximum revisions in a response to a watcher that is
+catching up. etcd has no other limit on such a response."""
 
 
 class WatcherScan:
@@ -34,7 +35,10 @@ class WatcherScan:
         self._watcher_count = 0
 
     def count_steps(self, events: Amount) -> Steps[None]:
-        """Visit all watchers and waiting events; not needed without a selected key."""
+        """Find the watchers of the selected keys, and add unsent events to `events`.
+
+        This visits all watchers, and is needed only if a key is selected.
+        """
         batches: set[EventBatch] = set()
         for stream in self._watch.streams():
             batches.update(batch for _, batch in _queued(stream.outbox))
@@ -55,13 +59,15 @@ class WatcherScan:
             yield len(part)
 
     def backlog_steps(self, backlog: Amount) -> Steps[None]:
-        """Estimate the events that etcd would hold for victims, and miniet does not.
+        """Add to `backlog` the extra events that etcd would hold for victims.
 
-        For a watcher that catches up, miniet ends a response after a few MiB, and etcd
-        only after 1,000 revisions. The events that miniet has not read are assumed to
-        be like those that it has.
+        For a watcher that is catching up, miniet ends a response after a few MiB, and
+        etcd only after 1,000 revisions. The estimate assumes that the events that
+        miniet has not read yet resemble those that it has read.
         """
-        seen: set[EventBatch] = set()  # watchers that were read together share events
+        # Watchers that caught up together share their batches, so count each batch
+        # once.
+        seen: set[EventBatch] = set()
         for outbox, kept in list(self._watch.places.victims.items()):
             queued = [each for each in _queued(outbox) if each[1].history_end]
             yield 1 + len(outbox) // 4
@@ -159,7 +165,7 @@ class WatcherScan:
 
 
 def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> None:
-    """Add what etcd would have put into the same responses as the batches `read`."""
+    """Add to `backlog` the further events that etcd would put in the batches `read`."""
     if not all(read):  # a very large batch is emptied while it is sent
         return
     revisions = sum(batch.revision_count for batch in read)

@@ -31,15 +31,15 @@ _KINDS: Final[dict[type, str]] = {
     requests.V2Request: "v2 request",
     AuthRequest: "auth",
 }
-"""Other requests are named after their class."""
+"""Display names of request types. Other requests are named after their class."""
 
 _Write = tuple[bytes, bytes, int | None]
-"""Key, range end, and the size of the value or None for a delete."""
+"""A put or delete: (key, range end, value size in bytes or None for a delete)."""
 
 
 @dataclass(slots=True)
 class _Summary:
-    """An entry without its values."""
+    """A raft entry with the sizes of its values in place of the values."""
 
     index: int
     term: int
@@ -52,7 +52,7 @@ class _Summary:
 
 
 class LogScan:
-    """Keeps the newest entries that write a selected key, and counts all of them."""
+    """Counts the raft entries that write a selected key, and keeps the newest."""
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
@@ -61,7 +61,7 @@ class LogScan:
         self.put_count = 0
         self.delete_count = 0
         self.size_bytes = 0
-        """Bytes of the selected keys and their values."""
+        """Total size of the selected keys and their values in the scanned entries."""
 
     @property
     def last_index(self) -> int:
@@ -69,10 +69,11 @@ class LogScan:
         return self._newest[-1].index if self._newest else 0
 
     def add(self, entry: Entry) -> int:
-        """Look at the next entry; return what that cost, in items of a step."""
+        """Scan the next entry; return its cost in the work items that limit a step."""
         selection, data = self._selection, entry.data
-        # A txn without the key's bytes does not hold it, and searching is far faster
-        # than decoding. This skips txns that delete the key only as part of a range.
+        # Skip a txn whose bytes do not contain the selected key, because searching is
+        # far faster than decoding. This misses txns that delete the key only as part of
+        # a range.
         if selection.key and data.startswith(_TXN_TAG) and selection.key not in data:
             return cost(1, len(data))
         kind, detail, writes = _read(entry)
@@ -92,7 +93,7 @@ class LogScan:
         return cost(1 + len(writes), 0 if kind == "put" else len(data))
 
     def describe_steps(self) -> Steps[None]:
-        """Prepare `entries`; run this after the last `add`."""
+        """Format the writes that `entries` returns; run this after the last `add`."""
         for each in self._newest:
             each.described = tuple(
                 Write(key=key_text(key), range_end=key_text(end), value_bytes=size)
@@ -121,7 +122,7 @@ class LogScan:
 
 
 def stage_of(stable: int, committed: int, applied: int, index: int) -> Stage:
-    """Return the stage of an entry, given the last index that has reached each."""
+    """Return the stage of entry `index`, given the last index at each stage."""
     if index > stable:
         return Stage.UNSTABLE
     if index <= applied:

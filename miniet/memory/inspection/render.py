@@ -27,7 +27,7 @@ class Section:
     title: str
     summary: str = ""
     sizes: tuple[str, str] | None = None
-    """In miniet and in etcd."""
+    """Formatted memory estimates: (in miniet, in etcd)."""
     facts: list[str] = field(default_factory=list)
     rows: list[tuple[str, ...]] = field(default_factory=list)
     columns: str = ""
@@ -39,7 +39,7 @@ class Section:
 
 @dataclass(slots=True)
 class Page:
-    """A whole inspection."""
+    """A whole inspection, laid out for rendering."""
 
     heading: str
     scope: str
@@ -49,7 +49,7 @@ class Page:
 
 @singledispatch
 def lay_out(value: object) -> Page | Section:
-    """Word an inspection or one of its structures; `layout` registers how."""
+    """Lay out an inspection or one structure; `layout` registers each type."""
     raise TypeError(f"{type(value).__name__} has no layout")
 
 
@@ -124,12 +124,12 @@ def _row(row: tuple[str, ...], kinds: list[str], widths: list[int]) -> Iterator[
 
 
 def _width(cell: str) -> int:
-    """Return the number of terminal columns that a text takes, at most."""
+    """Return an upper bound on the terminal columns that `cell` takes."""
     return len(cell) + sum(unicodedata.east_asian_width(char) in "WF" for char in cell)
 
 
 def _shortened(cell: str, width: int) -> str:
-    """Drop the middle of a long text: keys tend to differ at their ends."""
+    """Cut the middle out of a long cell, since keys tend to differ at their ends."""
     shown, kept = cell, width - len("...")
     while _width(shown) > width:
         shown = f"{cell[: kept // 2]}...{cell[len(cell) - (kept + 1) // 2 :]}"

@@ -1,8 +1,8 @@
 """Reads from the WAL the raft log that a running etcd holds in memory.
 
-A startup loads only the entries after the newest snapshot on disk. A member that has
-kept running also holds the catch-up entries before that snapshot and, from etcd 3.6 on,
-has dropped later ones that a startup would load.
+Startup loads only the entries after the newest snapshot on disk. A member that has kept
+running also holds the catch-up entries before that snapshot. Since etcd 3.6, it has
+also dropped some later entries that startup would load.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,7 +33,8 @@ class RunningLog:
     payload_bytes: int
     position: LogPosition
     purged_count: int
-    """Earlier entries in the member's memory, whose WAL segments are deleted."""
+    """Number of older entries that the member holds in memory, but whose WAL segments
+    are deleted."""
 
 
 def read_running_log(
@@ -50,7 +51,8 @@ def read_running_log(
     """
     snapshots = [WalSnapshot(), *valid_snapshots(directory)]
     on_disk = snapshots[-1]
-    # Only snapshots in memory have followed, whatever the member's --snapshot-count is.
+    # Any snapshots after `on_disk` were in memory only, whatever the member's
+    # --snapshot-count is. Override that flag so that the rule takes none on disk.
     position = replace(rule, snapshot_count=applied_index).advance(
         LogPosition(on_disk.index, on_disk.index, on_disk.index), applied_index
     )
@@ -68,7 +70,8 @@ def read_running_log(
         take(new)
 
     if first <= on_disk.index:
-        # From an index without a snapshot, this yields only the committed entries.
+        # If the start index has no snapshot, `read_log` passes on only the committed
+        # entries.
         before = {each.index: each for each in snapshots}.get(first - 1)
         with suppress(SnapshotNotFoundError):
             read_log(directory, before or WalSnapshot(first - 1), take_next)
@@ -83,9 +86,9 @@ def read_running_log(
 
 
 def _last_startup(directory: Path, member_id: int | None, after: int) -> int:
-    """Return the index at which the member last published itself, as each startup does.
+    """Return the raft index of the member's last startup; 0 if not after `after`.
 
-    0 if that was not after the index `after`.
+    A member publishes its attributes in a raft entry at each startup.
     """
     found = 0
     for index, size, data in entry_heads(directory, after, _PUBLICATION_BYTES_MAX):

@@ -6,7 +6,7 @@ from typing import Final, Self
 from miniet.common.keys import key_text, prefix_range, to_bytes
 
 LIMIT: Final = 5
-"""Items per structure by default, so that the text fits on one screen."""
+"""Default number of items listed per structure, so that the text fits on one screen."""
 LIMIT_MAX: Final = 1_000
 
 _NESTED_MIN: Final = 8
@@ -23,7 +23,7 @@ class Selection:
 
     @classmethod
     def of(cls, key: str | bytes | None, prefix: bool, limit: int) -> Self:
-        """Check the arguments of `inspect`.
+        """Validate the arguments of `inspect`, and build a selection from them.
 
         Raises:
             TypeError, ValueError: an argument is invalid.
@@ -57,7 +57,7 @@ class Selection:
 
     @property
     def nested_limit(self) -> int:
-        """The most revisions to list per key, writes per entry, events per watcher."""
+        """Maximum revisions per key, writes per entry or events per watcher to list."""
         if self.key is not None and not self.is_prefix:
             return max(_NESTED_MIN, self.limit)
         return max(_NESTED_MIN, min(self.limit, _NESTED_TOTAL // self.limit))
@@ -69,7 +69,7 @@ class Selection:
         return key.startswith(self.key) if self.is_prefix else key == self.key
 
     def overlaps(self, key: bytes, range_end: bytes) -> bool:
-        """Return whether a range of etcd's API contains a selected key."""
+        """Return whether the range from `key` to `range_end` has a selected key."""
         if self.key is None or not range_end:
             return self.has(key)
         first = max(key, self.key)

@@ -8,19 +8,20 @@ from miniet.memory.estimate import estimated_bytes
 from miniet.memory.inspection.model import Size, Structure
 from miniet.memory.predict.captured import predict_capture
 
-# What `estimated_bytes` leaves out: an item's slots in hash tables and sorted lists.
+# Bytes per item for its slots in hash tables and sorted lists, which `estimated_bytes`
+# leaves out.
 _KEY_SLOT_BYTES: Final = 60
 _LEASE_SLOT_BYTES: Final = 130
 _ATTACHED_KEY_SLOT_BYTES: Final = 35
-_FURTHER_KEY_SLOT_BYTES: Final = 65  # in the set of a lease with several keys
+_FURTHER_KEY_SLOT_BYTES: Final = 65  # per key after the first, in a lease's set of keys
 
 
 def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]:
-    """Return the sizes of the five structures.
+    """Return the estimated memory of the five structures, in miniet and in etcd.
 
     Args:
-        resident_bytes: resident pages of the backend; None: all pages in use, which a
-            startup reads.
+        resident_bytes: size of the backend's resident pages. None assumes all pages in
+            use, because startup reads them.
     """
     counts = capture.counts
     own = estimated_bytes(counts)

@@ -5,8 +5,8 @@
                and maps of Go                                            freed heap kept
 
 Counts mean the same in Python and in Go. Python object sizes are never an input.
-Every result is a `Band` with a low, a likely and a high value. Where the requests
-themselves are known, `simulation` follows them one by one instead.
+Every result is a `Band` with a low, a likely and a high value. If the individual
+requests are known, `simulation` replays them one by one instead.
 
     go_sizes      sizes of Go's allocations, slices, maps and channels
     profiles      etcd releases, each with the Go version that builds it
@@ -16,9 +16,9 @@ themselves are known, `simulation` follows them one by one instead.
     process       live heap -> heap in use, mapped pages, RSS
     go_model      `GoModel`: the complete model, advanced one capture at a time
     simulation    requests -> RSS, with Go's `collector` and bbolt's `bolt_file`
-    raft_log      its length under given flags, and the lowest safe flags
+    raft_log      the log's length under given flags, and the lowest safe flags
     limit         the container memory limit that a member needs
-    workload_limit   the same for all stages of a workload
+    workload_limit   the memory limit for all stages of a workload
     captured      the model for a `Capture`, in which some counts may be unknown
     planned_member, workload   the counts that a workload would produce
 """

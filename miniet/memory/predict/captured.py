@@ -24,24 +24,24 @@ _NEEDED = {
     GoComponent.WATCH: ("stream_count", "watcher_count"),
     GoComponent.CONNECTIONS: ("connection_count",),
 }
-"""Counts that the prediction of each component needs. Responses in flight are missing
-here: they come and go, and a steady member has none."""
+"""The counts that the prediction of each component needs. Responses in flight are not
+listed, because they are transient and a member in steady state has none."""
 
 
 def predict_capture(capture: Capture, *, peer_count: int | None = None) -> Prediction:
     """Predict the memory of etcd with the counts and flags of a capture.
 
     Args:
-        peer_count: other members of its cluster; None for those that the capture names.
+        peer_count: number of other cluster members; None to take it from the capture.
     """
     return step_capture(model_of(capture, peer_count=peer_count), capture)
 
 
 def under_release(capture: Capture, version: str) -> Capture:
-    """Return the same capture for another etcd release.
+    """Return a copy of the capture, as if it were of etcd release `version`.
 
-    The flags are dropped if the minor release changes: some may be defaults of the old
-    release, and the new release has other defaults.
+    The flags are dropped if the minor release changes, because some may be defaults of
+    the old release, and the new release has other defaults.
 
     Raises:
         ValueError: there is no such release.
@@ -55,9 +55,9 @@ def under_release(capture: Capture, version: str) -> Capture:
 
 
 def model_of(capture: Capture, *, peer_count: int | None = None) -> GoModel:
-    """Return a model of a capture's process, with its flags and without any counts yet.
+    """Return a model of a capture's process, with its flags but no counts yet.
 
-    Then call `step_capture` for each capture of the process, in order.
+    Next, call `step_capture` for each capture of the process, in order.
     """
     model = GoModel.of_flags(
         profile_of(capture.profile),
@@ -75,7 +75,7 @@ def step_capture(
     """Predict the memory at the next capture of the model's process.
 
     Args:
-        idle_s: seconds without load right before the capture.
+        idle_s: idle seconds immediately before the capture.
     """
     measured, unknown = _not_counted(capture)
     counts, past = capture.counts, capture.past or Past()
@@ -87,10 +87,11 @@ def step_capture(
     if "backend_opened_bytes" in capture.unseen and _is_restarted(capture):
         counts = replace(counts, backend_opened_bytes=counts.backend_size_bytes)
     mapped = past.simulated_mapped_bytes
-    if capture.go and capture.process:  # miniet maps another kind of file
+    # A real etcd; miniet's LMDB file is not comparable.
+    if capture.go and capture.process:
         mapped = capture.process.mapped_bytes
     elif capture.files and capture.files.store == "bbolt":
-        mapped = capture.files.disk_bytes  # a startup maps the whole file
+        mapped = capture.files.disk_bytes  # startup maps the whole file
     return model.step(
         counts,
         idle_s=idle_s,
@@ -112,14 +113,16 @@ def limit_of(
     """Calculate the container memory limit that the member of a capture needs.
 
     Args:
-        listing_clients: clients that list all keys with their values at once.
-        peer_count: other members of its cluster; None for those that the capture names.
+        listing_clients: number of clients that concurrently list all keys with their
+            values.
+        peer_count: number of other cluster members; None to take it from the capture.
         observed: measurements that replace the model's estimates.
-        write_rate: the highest to expect. A cluster needs it for a snapshot send.
+        write_rate: the highest expected write rate. In a cluster, it is needed to
+            calculate the memory for sending a snapshot.
     """
     measured, unknown = _not_counted(capture)
     if observed and capture.process:
-        unknown = ()  # RSS includes them
+        unknown = ()  # the observed RSS includes the unknown components
     return memory_limit(
         capture.counts,
         profile_of(capture.profile, go=capture.go.version if capture.go else ""),
@@ -134,7 +137,7 @@ def limit_of(
 
 
 def _peers(capture: Capture) -> int:
-    """Count the other members that a capture names."""
+    """Return the number of other cluster members that a capture lists."""
     members = capture.health.members if capture.health else ()
     return max(0, len(members) - 1)
 
@@ -143,8 +146,8 @@ def _not_counted(capture: Capture) -> tuple[dict[str, int], tuple[str, ...]]:
     """Find the components whose counts are unknown.
 
     Returns:
-        The sizes of these components by the heap profile; their names if there is no
-        heap profile.
+        With a heap profile, the bytes of each such component and an empty tuple.
+        Without one, an empty dict and the names of the components.
     """
     missing = [
         key
@@ -158,10 +161,11 @@ def _not_counted(capture: Capture) -> tuple[dict[str, int], tuple[str, ...]]:
 
 
 def _is_restarted(capture: Capture) -> bool:
-    """Tell whether the process was started on existing data.
+    """Return whether the process was started on existing data.
 
-    Each revision takes a put or a delete, and there is at most one delete per put. So
-    fewer puts than half of the revisions means that older revisions were read back.
+    Each revision needs a put or a delete, and there is at most one delete per put. So
+    if the process has made fewer puts than half of its revisions, it loaded older
+    revisions from disk.
     """
     counts = capture.counts
     return (

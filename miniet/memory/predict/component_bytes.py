@@ -13,19 +13,19 @@ def go_bytes(prediction: Prediction | None, component: Component) -> Band | None
 
 
 def profile_bytes(capture: Capture, component: Component) -> int | None:
-    """Return the bytes of a component by Go's heap profile."""
+    """Return the bytes of a component in etcd's heap profile, if there is one."""
     return measured_bytes(capture, COUNTERPARTS[component])
 
 
 def measured_bytes(capture: Capture, parts: Sequence[str]) -> int | None:
-    """Return the bytes of Go components in the heap profile."""
+    """Return the total bytes of the Go components `parts` in the heap profile."""
     if capture.go is None or capture.go.bytes_by_component is None:
         return None
     return sum(capture.go.bytes_by_component.get(part, 0) for part in parts)
 
 
 def predicted_bytes(prediction: Prediction | None, parts: Sequence[str]) -> Band | None:
-    """Return the predicted bytes of Go components."""
+    """Return the total predicted bytes of the Go components `parts`."""
     if prediction is None:
         return None
     bands = [prediction.components.get(part, Band(0, 0, 0)) for part in parts]

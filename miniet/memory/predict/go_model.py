@@ -24,14 +24,14 @@ from miniet.memory.predict.process import (
 from miniet.memory.predict.profiles import Profile
 
 PROFILE_NOISE = 0.15
-"""Error of a component's size in a heap profile, which is sampled; for 20 MiB."""
+"""Relative sampling error of a component's size in a heap profile, for 20 MiB."""
 _POWERS = {None: 0, "K": 10, "M": 20, "G": 30, "T": 40}
 WIDTH_MAX = 2.4
-"""Highest ratio of high to low in a band of RSS: a wider band would say nothing."""
+"""Maximum ratio of high to low in an RSS band. A wider band would be uninformative."""
 
 
 class GoModel:
-    """Model of one etcd process: call `step` with its counts at each later moment.
+    """Model of one etcd process. Call `step` with each set of counts, in time order.
 
     ::
 
@@ -40,8 +40,8 @@ class GoModel:
         model.step(compacted)
         model.step(compacted, idle_s=60)
 
-    With a single step, the model assumes the shortest way to the counts: one load and
-    one compaction. Memory: a few numbers.
+    With a single step, the model assumes the simplest history that leads to the counts:
+    one load and one compaction. Memory: a few numbers.
     """
 
     def __init__(
@@ -54,12 +54,12 @@ class GoModel:
         snapshot_count: int | None = None,
         go_limit_bytes: int | None = None,
     ) -> None:
-        """Begin with a process that has just been started.
+        """Model a process that has just started.
 
         Args:
             gogc: the process's GOGC variable.
             madvdontneed: the setting in its GODEBUG, 0 or 1; None for the default.
-            peer_count: other members of its cluster.
+            peer_count: number of other members in its cluster.
             snapshot_count: its --snapshot-count; None for the release's default.
             go_limit_bytes: its GOMEMLIMIT; None for no limit.
         """
@@ -85,9 +85,9 @@ class GoModel:
     def of_flags(
         cls, profile: Profile, flags: Mapping[str, str], *, peer_count: int = 0
     ) -> Self:
-        """Begin with a process that has the flags and variables of a `Capture`.
+        """Model a process with the flags and environment variables of a `Capture`.
 
-        A setting that is missing, or that Go would refuse, has its default.
+        A setting that is missing, or that Go would reject, gets its default.
         """
         settings = flags.get("GODEBUG", "").split(",")
         debug = dict(setting.partition("=")[::2] for setting in settings)
@@ -101,7 +101,7 @@ class GoModel:
         )
 
     def restart(self) -> None:
-        """Restart the process on its data; the next counts are its first."""
+        """Model a restart on existing data; the next `step` is the first after it."""
         self._history.restart()
         self._heap.restart()
         self._mapped.restart()
@@ -114,7 +114,7 @@ class GoModel:
         self._heap.collect()
 
     def page_out(self) -> None:
-        """Let the kernel take back the pages of the backend's file."""
+        """Model the kernel evicting the resident pages of the backend's file."""
         self._mapped.page_out()
 
     def step(
@@ -127,18 +127,18 @@ class GoModel:
         unknown: Sequence[str] = (),
         is_defragmented: bool = False,
     ) -> Prediction:
-        """Predict the memory of the process at its next moment.
+        """Advance the model to `counts`, and predict the process's memory.
 
         Args:
-            counts: the counts now.
-            idle_s: seconds without load right before.
-            measured: live bytes of components from a heap profile; they replace what
-                the counts would give.
+            counts: the current counts.
+            idle_s: idle seconds immediately before these counts.
+            measured: live bytes of components from a heap profile. They replace the
+                predictions from the counts.
             mapped_bytes: resident bytes of the backend's file, if they are known.
-            unknown: components whose counts are not known; their figures and all
+            unknown: components whose counts are unknown. Their predictions and all
                 totals are lower bounds.
-            is_defragmented: whether the backend was defragmented since the startup.
-                Only the first step needs it; later ones see the new file.
+            is_defragmented: whether the backend was defragmented since startup. Only
+                the first step needs it; later steps detect the new file.
         """
         before = self._before
         is_restarted = self._is_restarted
@@ -199,16 +199,17 @@ class GoModel:
 
 
 def parse_gogc(text: str) -> int | None:
-    """Read GOGC: 100 if it is unset or invalid, None if it is off.
+    """Parse GOGC; return 100 if it is unset or invalid, and None if it is off.
 
-    Go's metrics report `off` as an unsigned -1, and GOGC is a 32-bit number.
+    Go's metrics report `off` as -1 in an unsigned integer. GOGC is a 32-bit number, so
+    a larger value also means off.
     """
     number = go_integer(text) or 100
     return None if text == "off" or not 0 < number < 1 << 31 else number
 
 
 def parse_go_limit(text: str) -> int | None:
-    """Read GOMEMLIMIT: `800MiB`, `1073741824`; None for `off` and for invalid texts."""
+    """Parse GOMEMLIMIT, such as `800MiB` or `1073741824`; None if `off` or invalid."""
     found = re.fullmatch(r"(\d+)(?:B|([KMGT])iB)?", text, re.ASCII)
     return None if found is None else int(found[1]) << _POWERS[found[2]]
 

@@ -35,15 +35,18 @@ class Go:
     growth_offset: int
     """A slice with a larger capacity grows by (capacity + `growth_offset`) / 4."""
     has_swiss_maps: bool = False
-    """Maps consist of groups of eight entries and a control word. From Go 1.24 on."""
+    """Whether maps consist of groups of eight entries and a control word (since Go
+    1.24)."""
     kept_share: float = 0.5
-    """Share of a freed heap that is still resident some seconds later. Fit: by then the
-    scavenger of Go 1.19 has given half back, that of Go 1.16 next to nothing."""
+    """Fraction of freed heap that is still resident a few seconds later. Fitted: by
+    then, Go 1.19's scavenger has returned half to the OS, and Go 1.16's almost nothing.
+    """
     has_memory_limit: bool = False
-    """Go knows GOMEMLIMIT. From Go 1.19 on."""
+    """Whether GOMEMLIMIT is supported (since Go 1.19)."""
     keeps_freed_pages: bool = False
-    """Pages are given back with MADV_FREE: the kernel counts them as resident until
-    it needs them. Go 1.12 to 1.15, unless GODEBUG=madvdontneed=1."""
+    """Whether pages are returned to the OS with MADV_FREE, so that the kernel counts
+    them as resident until it needs them. True for Go 1.12 to 1.15, unless
+    GODEBUG=madvdontneed=1."""
 
 
 GO_1_12 = Go(
@@ -77,14 +80,14 @@ GO_1_24 = Go(
     has_memory_limit=True,
 )
 _GOS = {12: GO_1_12, 16: GO_1_16, 19: GO_1_19, 24: GO_1_24}
-"""By the first minor release that has these rules."""
+"""Memory rules, keyed by the first minor release of Go that has them."""
 
 
 def go_of(version: str) -> Go:
-    """Return the memory rules of a Go version: `1.17.13`, `go1.26`.
+    """Return the memory rules of a Go version such as `1.17.13` or `go1.26`.
 
     Raises:
-        ValueError: the text is no version of Go 1.
+        ValueError: the text is not a Go 1 version.
     """
     found = re.match(r"(?:go)?1\.(\d+)", version)
     if found is None:
@@ -119,10 +122,10 @@ def next_capacity(capacity: int, needed: int, item_bytes: int, go: Go) -> int:
 
 @lru_cache(maxsize=4096)
 def grown_capacity(start: int, count: int, item_bytes: int, go: Go) -> int:
-    """Return a slice's capacity after `append` was called for `count` single items.
+    """Return a slice's capacity once single appends have grown it to `count` items.
 
     Args:
-        start: the slice's capacity before.
+        start: the slice's initial capacity.
     """
     capacity = start
     while capacity < count:
@@ -145,10 +148,10 @@ def mean_capacity(start: int, mean_count: float, item_bytes: int, go: Go) -> flo
 
 
 def map_bytes(count: float, key_bytes: int, value_bytes: int, go: Go) -> int:
-    """Return the size of a map that has had `count` entries at its largest.
+    """Return the bytes of a map that has held at most `count` entries.
 
-    Maps never shrink, so the highest number of entries counts. The sizes for Go 1.24's
-    maps follow from Go's source and were not measured.
+    Maps never shrink, so the size depends on the peak number of entries. The sizes of
+    Go 1.24's maps follow from Go's source and were not measured.
     """
     if count <= 0:
         return MAP_HEADER_BYTES
@@ -174,5 +177,5 @@ def _swiss_table_bytes(count: float, entry_bytes: int, go: Go) -> int:
 
 
 def channel_bytes(capacity: int, item_bytes: int, go: Go) -> int:
-    """Return the size of a channel whose items have pointers."""
+    """Return the bytes of a channel whose items contain pointers."""
     return CHANNEL_HEADER_BYTES + size_class(capacity * item_bytes, go)

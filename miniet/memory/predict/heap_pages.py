@@ -4,8 +4,8 @@
                   live x (1 + GOGC / 100)    less those given back
 
 The result depends on earlier steps: a heap that was large once keeps its pages until a
-collection frees them and the scavenger gives them back. With MADV_FREE the pages stay
-resident until the kernel needs them.
+collection frees them and the scavenger returns them to the OS. With MADV_FREE the pages
+stay resident until the kernel needs them.
 """
 
 from miniet.memory.predict import calibration as fitted
@@ -21,7 +21,7 @@ def heap_goal(live: float, gogc: int = 100) -> float:
 
 
 class HeapPages:
-    """Resident pages of Go's heap, followed from step to step."""
+    """Tracks the resident size of Go's heap across the steps of a `GoModel`."""
 
     __slots__ = (
         "_churn",
@@ -42,14 +42,14 @@ class HeapPages:
         kept_share: float,
         limit_bytes: int | None = None,
     ) -> None:
-        """Begin with a process that has just been started.
+        """Model a process that has just started.
 
         Args:
-            gogc: the GOGC variable: garbage allowed, in percent of the live heap.
-            keeps_freed: freed pages stay resident (MADV_FREE).
-            kept_share: if not, the share of freed pages that is still resident some
-                seconds later.
-            limit_bytes: GOMEMLIMIT; Go collects garbage before the heap passes it.
+            gogc: the GOGC variable, the garbage allowed in percent of the live heap.
+            keeps_freed: whether freed pages stay resident (MADV_FREE).
+            kept_share: without `keeps_freed`, the fraction of freed pages that is still
+                resident a few seconds later.
+            limit_bytes: GOMEMLIMIT; Go collects garbage before the heap exceeds it.
         """
         self._gogc = gogc
         self._keeps_freed = keeps_freed
@@ -58,14 +58,14 @@ class HeapPages:
         self.restart()
 
     def restart(self) -> None:
-        """Begin with a new process: forget all earlier steps."""
+        """Reset the state to that of a new process."""
         self._peak = NOTHING
-        self._churn = NOTHING  # allocated since the last forced collection
+        self._churn = NOTHING  # bytes allocated since the last forced collection
         self._is_collected = False
         self._rest_s = 0.0
 
     def collect(self) -> None:
-        """Force a collection from outside: it frees the garbage but keeps its pages."""
+        """Model a forced collection, which frees garbage but keeps its pages."""
         self._is_collected = True
         self._churn = NOTHING
 
@@ -90,14 +90,14 @@ class HeapPages:
         """Predict the resident heap, including stacks, which are on the heap's pages.
 
         Args:
-            live: live heap now.
-            dropped: memory that was live during the load and is free now.
-            burst: memory that was live only for a moment.
+            live: the current live heap.
+            dropped: bytes that were live during the load and are now free.
+            burst: bytes that were live only briefly.
             churn: bytes allocated since the last step.
             settled_bytes: the part of `churn` that was allocated after `dropped` was
-                freed; None for all.
-            stacks: stacks of goroutines now.
-            idle_s: seconds without load right before.
+                freed; None for all of it.
+            stacks: the current size of the goroutine stacks.
+            idle_s: idle seconds immediately before this step.
         """
         self._rest_s = idle_s if churn.likely else self._rest_s + idle_s
         has_rested = self._rest_s >= fitted.FORCED_COLLECTION_S
@@ -110,7 +110,7 @@ class HeapPages:
         is_collected = self._is_collected or has_rested or churn.likely > live.likely
         if is_collected:
             left = self._left(live + stacks, kept, idle_s)
-        else:  # perhaps no collection has run
+        else:  # a garbage collection may not have run yet
             low = min(self._peak.low, live.low)
             left = Band(low, self._peak.likely, self._peak.high)
         self._peak = Band(
@@ -122,10 +122,11 @@ class HeapPages:
         return self._peak
 
     def _fresh(self, live: Band, dropped: Band, burst: Band, now: Band) -> Band:
-        """Estimate the pages needed since the last forced collection: up to the goal.
+        """Estimate the bytes that the heap needed since the last forced collection.
 
-        The low figure assumes that a collection ended right before the bytes in `now`
-        were allocated.
+        The heap grows with the allocations, up to the heap goal. `now` is the bytes
+        allocated in this step, and the low value assumes that a collection ended just
+        before them.
         """
         low, likely, high = fitted.LOADED_SHARE
         churn = self._churn
@@ -150,7 +151,7 @@ class HeapPages:
         )
 
     def _left(self, live: Band, kept: float, idle_s: float) -> Band:
-        """Estimate how many of the earlier pages are resident after a collection."""
+        """Estimate the bytes of the earlier peak still resident after a collection."""
         peak = self._peak
         if self._keeps_freed:
             return peak

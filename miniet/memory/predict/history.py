@@ -1,9 +1,9 @@
-"""`History`: follow how Go's containers grew, which counts alone do not show.
+"""`History`: tracks how Go's containers grew, which counts alone do not show.
 
-Go's memory depends on the number of items and on the order in which they came and
-went: slices keep their capacity, and buffers keep old pairs. Call `History.see` with
-all counts of a process, in order. After a single call it assumes the shortest way to
-the counts: one load and one compaction.
+Go's memory depends on the number of items and on the order in which they were added and
+removed: slices keep their capacity, and buffers keep old key-value pairs. Call
+`History.see` with each set of counts of a process, in order. After a single call, it
+assumes the simplest history that leads to the counts: one load and one compaction.
 """
 
 from miniet.memory.counts import Counts
@@ -15,7 +15,7 @@ _REVISION_BYTES = 16
 
 
 class KeyArray:
-    """The array of revisions of a mean key: its allocated and its used slots.
+    """The revision slice of an average key, and the slots allocated for its array.
 
     Compaction moves the start of the slice. The slots before the start stay allocated,
     and the slice's capacity shrinks. When the slice grows, only its items are copied.
@@ -73,7 +73,7 @@ class History:
         self.restart()
 
     def restart(self) -> None:
-        """Forget all counts: a new process starts and reads its data back."""
+        """Reset the state to that of a new process that loads its data from disk."""
         self._arrays: tuple[KeyArray, KeyArray] | None = None
         self._compact_revision: int | None = None
         self._first_index = 0
@@ -84,7 +84,7 @@ class History:
         self.log_slots = 0
         self.array_count = 0.0
         self.array_slots = 0.0
-        self.channel_count_max = 0  # connections and streams
+        self.channel_count_max = 0  # peak number of connections plus streams
         self.watcher_count_max = 0
         self.buffer_count = 0
         self.stale_count = 0
@@ -92,10 +92,11 @@ class History:
         self.is_stale_gone = False
 
     def see(self, counts: Counts, *, is_restarted: bool, rested_s: float) -> None:
-        """Follow the process to the counts of its next moment.
+        """Update the container sizes with the process's next counts.
 
         Args:
-            is_restarted: the counts are the first after a start on existing data.
+            is_restarted: whether these are the first counts after startup on existing
+                data.
             rested_s: seconds since the last write.
         """
         self._see_log(counts, is_restarted)
@@ -107,7 +108,11 @@ class History:
         self.watcher_count_max = max(self.watcher_count_max, counts.watcher_count)
 
     def _see_log(self, counts: Counts, is_restarted: bool) -> None:
-        """Follow the log's array: a cut or a start makes it fit, then it grows."""
+        """Update the capacity of the raft log's array.
+
+        Truncation or startup allocates an array that fits exactly, and appends then
+        grow it.
+        """
         slots = counts.raft_entry_count + 1  # a dummy entry comes first
         if is_restarted:
             self._log_start = slots
@@ -124,7 +129,7 @@ class History:
         )
 
     def _see_index(self, counts: Counts, is_restarted: bool) -> bool:
-        """Follow the array of the mean key; return whether a compaction has run."""
+        """Update the average key's array; return whether a compaction has run."""
         is_compacted = counts.compact_revision > max(0, self._compact_revision or 0)
         empty = counts.index_key_count - counts.key_count
         self.array_count = max(0, counts.index_generation_count - empty)
@@ -149,10 +154,11 @@ class History:
         return is_compacted
 
     def _see_batches(self, counts: Counts, is_compacted: bool, rested_s: float) -> None:
-        """Follow the backend's buffers, which keep the pairs of the largest batch.
+        """Update the backend's buffers, which retain the largest batch's contents.
 
-        A commit without puts frees the pairs. The counts still show the last commit
-        that had puts, so they are ignored until the next write.
+        A commit without puts frees the retained key-value pairs. The counts still
+        describe the last commit that had puts, so they are ignored until the next
+        write.
         """
         is_written = counts.current_revision != self._revision
         self._revision = counts.current_revision
@@ -172,7 +178,7 @@ class History:
         if count >= self.stale_count:
             self.stale_count, self.stale_bytes = count, size
         elif counts.put_total != self._put_total:
-            left = 1 - count / self.stale_count  # slots not overwritten
+            left = 1 - count / self.stale_count  # fraction of slots not overwritten
             self.stale_bytes = round(size + left * self.stale_bytes)
 
 

@@ -1,15 +1,17 @@
 """`memory_limit`: calculate the container memory limit that a member needs.
 
-The kernel kills a container if memory that it cannot reclaim exceeds the limit: Go's
-heap and stacks, files on tmpfs and locked pages. It reclaims the page cache first. So
+A container is OOM-killed if its unreclaimable memory exceeds the limit. That memory is
+Go's heap and stacks, files on tmpfs and locked pages. The kernel reclaims the page
+cache first. So
 
     limit = state + raft log + largest operation + garbage + program + cache + pinned
             '----------------- GOMEMLIMIT ---------------'
 
-With GOMEMLIMIT, Go collects garbage before its memory passes that figure. Go before
-1.19 does not know GOMEMLIMIT: its heap may grow to twice the live heap (GOGC=100).
+With GOMEMLIMIT, Go collects garbage before its memory exceeds that value. Go before
+1.19 does not support GOMEMLIMIT, so its heap may grow to twice the live heap
+(GOGC=100).
 
-Measured with `benchmarks/limits.py`: real etcds under control groups.
+Measured with `benchmarks/limits.py`, which runs real etcds in cgroups.
 """
 
 from collections.abc import Iterator, Mapping
@@ -31,27 +33,30 @@ from miniet.memory.predict.raft_log import (
 )
 
 MARGIN = 1.2
-"""GOMEMLIMIT over live memory at the peak: room for garbage between collections."""
+"""Ratio of GOMEMLIMIT to peak live memory. It leaves room for garbage."""
 CACHE_BYTES = 64 << 20
-"""Page cache that a member needs to work at a normal speed: WAL and written pages."""
+"""Page cache that a member needs for its WAL and written pages, to run at normal
+speed."""
 LISTED_KEY_BYTES = 70
-"""Fit: overhead per listed key: its slots in slices and the tags of its encoding."""
+"""Fit: overhead per key in a range response, for its slice slots and protobuf tags."""
 DEFRAGMENTED_COPIES = 2
-"""Fit: copies of a batch of pairs while a defragmentation writes the batch."""
+"""Fit: copies of a batch of key-value pairs in memory while defragmentation writes
+it."""
 STEP_BYTES = 16 << 20
 """Limits are rounded up to a multiple of this."""
 LEARNT_ENTRIES = 100
-"""Entries a log needs before their mean size says something about later entries."""
+"""Minimum number of raft entries whose mean size predicts the size of later entries."""
 LEARNT_BYTES = 32 << 20
-"""A log of this size predicts later entries, however few it has."""
+"""A raft log of this many bytes predicts later entries, even if it has few entries."""
 _KEPT_SHARE = 1.1
-"""Heap per byte of a raft entry: Go's size classes, and the runtime's tables."""
+"""Heap bytes per byte of a raft entry, including size class rounding and runtime
+tables."""
 SAVED_SHARE_MIN = 0.05
-"""Smallest saving that is worth a flag, as a share of the limit."""
+"""Smallest saving for which flags are recommended, as a fraction of the limit."""
 
 
 class Situation(StrEnum):
-    """A situation in which a member needs much memory."""
+    """A situation in which a member's memory usage peaks."""
 
     LOAD = "load"
     RESTART = "restart"
@@ -62,7 +67,7 @@ class Situation(StrEnum):
 
     @property
     def label(self) -> str:
-        """When the situation arises, such as `during defragmentation`."""
+        """A phrase for reports, such as `during defragmentation`."""
         return _LABELS[self]
 
 
@@ -77,20 +82,21 @@ _LABELS = {
 
 
 class Term(StrEnum):
-    """A summand of the limit; the value is its name in JSON."""
+    """One term of the sum that gives the limit. The value is its name in JSON."""
 
     STATE = "state"
     """Live heap and stacks, without the raft log."""
     RAFT_LOG = "raft-log"
     OPERATION = "operation"
-    """What the largest `Need` adds to the normal load."""
+    """Memory that the largest `Need` requires beyond the normal load."""
     GARBAGE = "garbage"
     PROGRAM = "program"
     CACHE = "cache"
     PINNED = "pinned"
     """Files on tmpfs and locked pages."""
     PEAK = "peak"
-    """What the observed peak or the advised fixes need beyond all other terms."""
+    """Memory that the observed peak or the advised fixes require beyond all other
+    terms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,23 +108,26 @@ class Observed:
     entry_bytes: int
     """Memory to expect for each entry of a full raft log."""
     data_bytes: int
-    """Database pages of the live keys."""
+    """Size of the database pages that hold the live keys."""
     spike_bytes: int = 0
     """Size of the heap during a past spike."""
     peak_resident_bytes: int = 0
     """Highest RSS; the limit is never lower."""
     pinned_bytes: int = 0
-    """Files on tmpfs and locked pages, which the kernel cannot reclaim."""
+    """Size of tmpfs files and locked pages, which the kernel cannot reclaim."""
     can_set_go_limit: bool = True
     """False if the deployment has no way to set GOMEMLIMIT."""
     fills_log: bool = True
     """Whether to assume that writes continue until the raft log is full."""
     advised_flags: Mapping[str, int] | None = None
-    """The result of `advise_flags`, if the caller knows more than the counts."""
+    """The result of `advise_flags`, if the caller can compute it from more than the
+    counts."""
     batch_bytes: int = 0
-    """Pages that a defragmentation copies at a time, if more than the counts show."""
+    """Bytes that defragmentation copies per batch. Used if larger than the estimate
+    from the counts."""
     replay_bytes: int = 0
-    """WAL entries that a restart reads, if more than `entry_bytes` suggests."""
+    """Memory for the WAL entries that a restart replays. Used if larger than the
+    estimate from `entry_bytes`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,7 +136,7 @@ class Need:
 
     situation: Situation
     live_bytes: int
-    """Go's live memory at its peak, which the kernel cannot take back."""
+    """Go's peak live memory, which the kernel cannot reclaim."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,9 +144,10 @@ class Saving:
     """Flags that lower the limit, once they have shortened the raft log."""
 
     flags: Mapping[str, int]
-    """Values by flag name; the names have no leading dashes."""
+    """Flag values by flag name, without the leading dashes."""
     saved_bytes: int
-    """How much these flags lower the limit; 0 if the peak RSS or the fixes set it."""
+    """Bytes by which these flags lower the limit; 0 if the peak RSS or the advised
+    fixes determine the limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,44 +155,48 @@ class MemoryLimit:
     """The limit that a member needs, and the needs that it was calculated from."""
 
     profile: str
-    """The etcd release: `3.5.14`."""
+    """The etcd release, such as `3.5.14`."""
     needs: tuple[Need, ...]
     """One need for each situation."""
     limit_bytes: int
     """The container's limit: enough for the largest need."""
     go_limit_bytes: int | None
-    """GOMEMLIMIT to set together with the limit; None if the release's Go does not know
-    it."""
+    """GOMEMLIMIT to set together with the limit; None if the release's Go version does
+    not support it."""
     without_go_limit_bytes: int
     """The container's limit if GOMEMLIMIT is not set."""
     file_bytes: int
     """Additional page cache that would keep the backend's whole file in memory."""
     longest_log: Need | None
-    """The need under load once the raft log has its full length, if later entries have
-    the size of the present ones. `limit_bytes` includes it only if it is based on
-    measurements. None if the log has had its full length already."""
+    """The need under load once the raft log reaches its full length, assuming that
+    later entries are as large as the current ones. `limit_bytes` includes this need
+    only if the limit is based on measurements. None if the log has already reached its
+    full length."""
     paging_saved_bytes: int = 0
-    """Always 0: what pagination saves depends on the clients' pages."""
+    """Always 0, because the saving from pagination depends on the clients' page
+    size."""
     compacting_saved_bytes: int = 0
-    """Always 0: a defragmentation may begin before a compaction has finished."""
+    """Always 0, because a defragmentation may begin before a compaction has
+    finished."""
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
-    """Components that are not known: the limit is a lower bound."""
+    """Components whose size is unknown. If there are any, the limit is a lower
+    bound."""
     terms: Mapping[Term, int] = field(default_factory=dict)
-    """The summands of `limit_bytes`."""
+    """Bytes of each term; they add up to `limit_bytes`."""
     log_entry_count: int = 0
-    """Entries in the raft log that `Term.RAFT_LOG` covers."""
+    """Number of raft log entries that `Term.RAFT_LOG` covers."""
     has_peers: bool = False
 
     @property
     def lacks_write_rate(self) -> bool:
-        """Whether the limit omits a snapshot send, which makes it a lower bound."""
+        """Whether the limit omits sending a snapshot, and so is a lower bound."""
         sends = any(need.situation is Situation.SNAPSHOT_SEND for need in self.needs)
         return self.has_peers and not sends
 
     @property
     def unreclaimable_bytes(self) -> int:
-        """The limit without any reserve. Under a lower one, the member is killed."""
+        """The limit without headroom. With a lower limit, the member is OOM-killed."""
         beside = (self.terms.get(term, 0) for term in (Term.PROGRAM, Term.PINNED))
         return self.largest.live_bytes + sum(beside)
 
@@ -193,7 +207,7 @@ class MemoryLimit:
 
 
 def is_learnt(entry_count: int, size_bytes: int) -> bool:
-    """Return whether raft entries are enough to predict the size of later ones."""
+    """Return whether this sample of raft entries predicts the size of later ones."""
     return entry_count >= LEARNT_ENTRIES or size_bytes >= LEARNT_BYTES
 
 
@@ -213,15 +227,17 @@ def memory_limit(
 
     Args:
         counts: the member's counts under its usual load.
-        listing_clients: clients that list all keys with their values at once, as
-            kube-apiservers do when they start.
-        flags: flags and variables in force, as a `Capture` has them.
-        measured: live bytes of components from a heap profile; they replace what the
-            counts would give.
-        unknown: components that are not known.
-        peer_count: other members of its cluster.
-        observed: measurements; with them, the limit covers a full raft log.
-        write_rate: the highest to expect. A cluster needs it for a snapshot send.
+        listing_clients: number of clients that concurrently list all keys with their
+            values, as kube-apiservers do at startup.
+        flags: the effective flags and environment variables, as in a `Capture`.
+        measured: live bytes of components from a heap profile. They replace the
+            predictions from the counts.
+        unknown: components whose size is unknown.
+        peer_count: number of other members in the cluster.
+        observed: measurements of the member. With them, the limit covers a full raft
+            log.
+        write_rate: the highest expected write rate. In a cluster, it is needed to
+            calculate the memory for sending a snapshot.
     """
     member = _Member(
         counts=counts,
@@ -267,7 +283,7 @@ class _Member:
 
     @property
     def replication(self) -> Replication:
-        """What the member's followers need of its raft log."""
+        """The inputs that decide how much raft log the member's followers need."""
         return Replication(
             has_peers=self.peer_count > 0,
             database_bytes=self.counts.backend_size_bytes,
@@ -276,7 +292,7 @@ class _Member:
 
     @cached_property
     def has_full_log(self) -> bool:
-        """Whether the raft log has been full, or is assumed to become so."""
+        """Whether the raft log has reached its full length, or is assumed to."""
         counts = self.counts
         fills = self.observed is not None and self.observed.fills_log
         fills &= is_learnt(counts.raft_entry_count, counts.raft_payload_bytes)
@@ -284,7 +300,7 @@ class _Member:
 
     @property
     def log_count(self) -> int:
-        """Entries in the raft log under load."""
+        """Number of entries in the raft log under load."""
         longest = self.length.longest
         return (
             longest if self.has_full_log else min(self.counts.raft_entry_count, longest)
@@ -292,12 +308,13 @@ class _Member:
 
     @cached_property
     def load(self) -> int:
-        """Live memory under the normal load."""
+        """Live bytes under normal load."""
         return self._live(self.log_count)
 
     def needs(self, listing_clients: int) -> Iterator[Need]:
         """Yield the need in each situation."""
-        # Assume the longest log: a start right after a snapshot would read less back.
+        # Assume the worst case for a restart. One right after a snapshot would replay
+        # fewer entries.
         replayed = self.length.snapshot_count
         if not (self.has_full_log and self.observed and self.observed.fills_log):
             replayed = min(replayed, self.counts.raft_last_index)
@@ -314,7 +331,8 @@ class _Member:
             Situation.LISTING: self.load + listing_clients * self._listing_bytes(),
         }
         if self.peer_count and self.write_rate:
-            # A log that was never truncated has every entry that a follower misses.
+            # A log that was never truncated has every entry that a follower lacks, so
+            # no snapshot is sent.
             withheld = self.has_full_log * self.replication.withheld_bytes(self.length)
             sizes[Situation.SNAPSHOT_SEND] = self.load + _KEPT_SHARE * withheld
         if self.observed and self.observed.spike_bytes:
@@ -323,18 +341,18 @@ class _Member:
             yield Need(situation=situation, live_bytes=round(live))
 
     def defragmentation(self, pairs: int, least_bytes: int = 0) -> int:
-        """Return the need while a defragmentation copies `pairs` pairs in batches."""
+        """Return the live bytes while defragmentation copies `pairs` records."""
         all_pairs = max(1, self.counts.index_revision_count)
         batch = min(pairs, fitted.BATCH_OPERATIONS)
         copied = self.counts.backend_in_use_bytes * min(1.0, batch / all_pairs)
         return round(self.load + DEFRAGMENTED_COPIES * max(copied, least_bytes))
 
     def longest_log(self) -> Need | None:
-        """Return the need under load with the longest log.
+        """Return the need under load once the raft log has its full length.
 
         Returns:
-            None if the log has had its full length already, or has too few entries to
-            know their size.
+            None if the log has already reached its full length, or has too few entries
+            to predict their size.
         """
         has_cycled = self.counts.raft_last_index > self.length.longest
         if has_cycled or self.counts.raft_entry_count < LEARNT_ENTRIES:
@@ -349,7 +367,7 @@ class _Member:
             return self.limit_without_go_limit(peak_bytes), None
         go_limit = rounded_limit(MARGIN * peak_bytes)
         limit = self._container_limit(go_limit)
-        # If the observed peak raises the limit, Go may use that room too.
+        # If the observed peak raises the limit, raise GOMEMLIMIT by as much.
         return limit, limit - rounded_limit(sum(self._beside_go.values()))
 
     def limit_without_go_limit(self, peak_bytes: int) -> int:
@@ -357,7 +375,7 @@ class _Member:
         return self._container_limit(peak_bytes * self._heap_factor)
 
     def terms(self, peak_bytes: int) -> dict[Term, int]:
-        """Split the limit for a peak of live memory into its summands."""
+        """Split the limit for a peak of live memory into its terms."""
         limit, go_limit = self.limits(peak_bytes)
         state = min(self.load, self._live(0))
         go_bytes = (
@@ -375,12 +393,16 @@ class _Member:
             **self._beside_go,
             Term.PEAK: limit - modelled,
         }
-        # The peak varies between readings, so its JSON key must not depend on it.
+        # Omit zero terms, but always keep `PEAK`. It varies between readings, and the
+        # JSON keys must not.
         return {term: n for term, n in terms.items() if n or term is Term.PEAK}
 
     @property
     def _heap_factor(self) -> float:
-        """With GOGC=off no limit is enough, so that counts as the default."""
+        """Ratio of heap goal to live heap.
+
+        With GOGC=off no limit is enough, so the default GOGC is assumed.
+        """
         return 1 + (parse_gogc(self.flags.get("GOGC", "")) or 100) / 100
 
     @property
@@ -396,7 +418,7 @@ class _Member:
         return rounded_limit(max(go_bytes + sum(self._beside_go.values()), peak))
 
     def _live(self, entries: int) -> int:
-        """Return live heap, stacks and the runtime's tables for a log of `entries`."""
+        """Return the bytes of live heap, stacks and runtime tables for a log length."""
         if self.observed:
             live = self.observed.other_bytes + entries * self.observed.entry_bytes
             return round(live * (1 + fitted.RUNTIME_SHARE))
@@ -442,5 +464,5 @@ def _savings(member: _Member, listing_clients: int, peak: int) -> Iterator[Savin
 
 
 def rounded_limit(size: float) -> int:
-    """Round a size up to the next limit."""
+    """Round a size in bytes up to a multiple of `STEP_BYTES`."""
     return -(-round(size) // STEP_BYTES) * STEP_BYTES

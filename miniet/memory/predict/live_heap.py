@@ -21,7 +21,7 @@ from miniet.memory.predict.prediction import Band
 from miniet.memory.predict.profiles import Profile
 
 SLOT_BYTES = 48
-"""Key and value of a pair in the backend's buffers: two slice headers."""
+"""Size of one slot in the backend's buffers: two slice headers, for key and value."""
 BUFFER_SLOTS_MIN = 512
 BUCKET_COUNT = 2
 """The buckets `key` and `meta`, which have a read and a write buffer each."""
@@ -31,9 +31,9 @@ KEY_INDEX_BYTES = 64
 BACKEND_KEY_BYTES = 18
 """Capacity of an encoded revision."""
 PAIR_EXTRA_BYTES = 12
-"""Tags, lengths and revisions in an encoded key-value."""
+"""Bytes of tags, lengths and revisions in an encoded key-value pair."""
 LEASE_BYTES = 112 + 48 + 96
-"""A `Lease`, its map of items and its channel."""
+"""Size of a `Lease`, its map of items and its channel."""
 
 
 def live_heap(
@@ -42,7 +42,7 @@ def live_heap(
     """Predict the live heap of every component, in the order of `GoComponent`.
 
     Args:
-        peer_count: other members of the cluster.
+        peer_count: number of other members in the cluster.
     """
     connections = _connections(counts, profile)
     if peer_count:
@@ -61,7 +61,7 @@ def live_heap(
 
 
 def empty_heap(profile: Profile, peer_count: int) -> int:
-    """Predict the live heap of a member that has no data and one client."""
+    """Predict the live heap plus stacks of a member with no data and one client."""
     counts = Counts(connection_count=1)
     parts = live_heap(counts, profile, History(profile), peer_count=peer_count)
     return sum(band.likely for band in parts.values()) + fitted.STACK_BYTES
@@ -70,8 +70,9 @@ def empty_heap(profile: Profile, peer_count: int) -> int:
 def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the raft log: the data of its entries, and the array that holds them.
 
-    The function treats all entries as mean entries. If their sizes differ, the data
-    takes between its payload and a seventh more, and never a page more per entry.
+    The likely value assumes that all entries have the mean size. If their sizes differ,
+    Go's size classes add up to a seventh to the payload, and less than a page per
+    entry.
     """
     count = counts.raft_entry_count
     if not count:
@@ -94,8 +95,9 @@ def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
 def key_index(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the treeIndex: keys, keyIndexes, generations, revisions and the B-tree.
 
-    The function treats all keys as mean keys. Compaction only re-slices the arrays of
-    keys that still exist: an array keeps its size until it must grow (`KeyArray`).
+    Every key is assumed to be average. For a key that still exists, compaction only
+    re-slices the revision array, so the array keeps its size until it must grow
+    (`KeyArray`).
     """
     keys = counts.index_key_count
     if not keys:
@@ -123,10 +125,10 @@ def key_index(counts: Counts, profile: Profile, history: History) -> Band:
 
 
 def backend(counts: Counts, profile: Profile, history: History) -> Band:
-    """Predict the backend: slots of its buffers, their old pairs, bbolt's free list.
+    """Predict the backend: buffer slots, stale key-value pairs, bbolt's free list.
 
-    A commit resets the buffers by setting a counter. So the keys and values of the
-    largest batch stay until new pairs overwrite them (`History.stale_count`).
+    A commit empties the buffers only by resetting a counter. So the keys and values of
+    the largest batch stay live until new ones overwrite them (`History.stale_count`).
     """
     go = profile.go
     slots = BUFFER_SLOTS_MIN * (2 * BUCKET_COUNT - 1) + buffer_slots(
@@ -149,7 +151,7 @@ def backend(counts: Counts, profile: Profile, history: History) -> Band:
 
 
 def buffer_slots(pair_count: int) -> int:
-    """Return the length of a bucket's buffer that has held `pair_count` pairs."""
+    """Return the slots of a bucket's buffer that has held `pair_count` items."""
     slots = BUFFER_SLOTS_MIN
     while slots < pair_count:
         slots = slots * 3 // 2
@@ -177,7 +179,7 @@ def leases(counts: Counts, profile: Profile) -> Band:
 
 
 def watchers(counts: Counts, profile: Profile) -> Band:
-    """Predict watch streams with their channels, watchers, and events that wait.
+    """Predict watch streams with their channels, watchers, and unsent events.
 
     A release with `shares_history` keeps all the history that it has read for slow
     watchers. This is known from its source and an operator's report, not measured.
@@ -209,9 +211,10 @@ def watchers(counts: Counts, profile: Profile) -> Band:
 
 
 def requests(counts: Counts, profile: Profile) -> Band:
-    """Predict range responses not yet taken, and responses that streams encode ahead.
+    """Predict unsent range responses, and watch responses encoded in advance.
 
-    While a range response is built, its decoded values exist too: twice its size.
+    While a range response is being built, its decoded values exist too, which doubles
+    its size.
     """
     ranges = counts.response_in_flight_bytes
     blocked = min(
@@ -229,22 +232,22 @@ def requests(counts: Counts, profile: Profile) -> Band:
 
 
 def is_catching_up(counts: Counts) -> bool:
-    """Tell whether watchers read history: their responses then have many events."""
+    """Return whether watchers are catching up, judged by the events per response."""
     return counts.pending_event_count > 2 * counts.pending_response_count
 
 
 def exactly(value: float) -> Band:
-    """Return a band whose three figures are equal."""
+    """Return a band whose low, likely and high values are all `value`."""
     return Band(round(value), round(value), round(value))
 
 
 def around(value: float, share: float) -> Band:
-    """Return a band from `value` less `share` of it to `value` plus `share` of it."""
+    """Return a band around `value`, with a relative error of `share` either way."""
     return Band(round(value * (1 - share)), round(value), round(value * (1 + share)))
 
 
 def _closed(counts: Counts, history: History) -> Band:
-    """Predict the memory that closed connections, streams and watchers still take."""
+    """Predict the memory retained by closed connections, streams and watchers."""
     channels = counts.connection_count + counts.stream_count
     closed = history.channel_count_max - channels
     canceled = history.watcher_count_max - counts.watcher_count

@@ -13,7 +13,7 @@ from miniet.memory.predict.prediction import Band
 
 NOTHING = Band(0, 0, 0)
 FRESH_BYTES = 5 * 4096
-"""Size of a new member's file."""
+"""Size of a new member's backend file."""
 
 
 def defragmented_length(size: int, step_bytes: int) -> int:
@@ -27,37 +27,37 @@ def defragmented_length(size: int, step_bytes: int) -> int:
 
 
 class MappedPages:
-    """Resident pages of the backend's file, followed from step to step."""
+    """Tracks the resident size of the backend's file across a `GoModel`'s steps."""
 
     __slots__ = ("_before", "_file", "_is_dense", "_pages", "_step_bytes")
 
     def __init__(self, step_bytes: int = 0) -> None:
-        """Begin with an empty file.
+        """Start with an empty file.
 
         Args:
-            step_bytes: step in which the file grows; 0 if it does not grow in steps.
+            step_bytes: the increment by which the file grows; 0 if it has none.
         """
         self._step_bytes = step_bytes
         self._is_dense = False
         self.restart()
 
     def restart(self) -> None:
-        """Begin with a new process: the next step gives `backend_opened_bytes`."""
+        """Reset for a new process, whose first step uses `backend_opened_bytes`."""
         self._pages = self._file = NOTHING
         self._before = Counts()
 
     def page_out(self) -> None:
-        """Let the kernel take back all pages."""
+        """Model the kernel evicting all resident pages."""
         self._pages = self._file = NOTHING
 
     def step(
         self, counts: Counts, *, is_opened: bool, is_defragmented: bool = False
     ) -> Band:
-        """Predict the resident pages.
+        """Predict the resident bytes of the file.
 
         Args:
-            is_opened: the file was opened since the last step.
-            is_defragmented: the file was defragmented since the last step.
+            is_opened: whether the file was opened since the last step.
+            is_defragmented: whether the file was defragmented since the last step.
         """
         pages = self._pages
         read = counts.backend_read_bytes
@@ -77,7 +77,8 @@ class MappedPages:
         pages = pages + self._written(counts) + self._compacted(counts)
         size = counts.backend_size_bytes
         in_use = max(1, min(size, counts.backend_in_use_bytes))
-        # Reading a value makes its pages resident; reading all values, the whole file.
+        # Reading a value makes its pages resident. Scale the bytes read so that reading
+        # all values makes the whole file resident.
         brought = round(read * size / in_use)
         self._pages = Band(
             min(size, max(pages.low, round(0.9 * min(brought, size)))),
@@ -94,9 +95,9 @@ class MappedPages:
     def _whole_file(self, size: int) -> Band:
         """Return the size of the file, including the space after its last page.
 
-        The file grows in steps, and new pages then fill the space. A file smaller than
-        a step has grown once, at the first startup, or to a power of two if it was
-        defragmented.
+        The file grows in increments of `step_bytes`, which new pages then fill. If the
+        pages take less than one increment, the file has grown once, at the first
+        startup. If it was defragmented, it has grown to a power of two instead.
         """
         step = self._step_bytes
         if size <= FRESH_BYTES or not step:
@@ -108,7 +109,7 @@ class MappedPages:
         return Band(size, step, size + step)
 
     def _written(self, counts: Counts) -> Band:
-        """Estimate the pages that commits make resident.
+        """Estimate the bytes that commits make resident.
 
         Each commit reads the last leaf again, and Linux maps the pages around it too.
         """
@@ -122,7 +123,7 @@ class MappedPages:
         return Band(round(0.4 * likely), round(likely), round(2 * likely))
 
     def _compacted(self, counts: Counts) -> Band:
-        """Estimate the pages that a compaction makes resident: the leaves it cleans."""
+        """Estimate the bytes that a compaction makes resident: the leaves it edits."""
         before = self._before
         if counts.compact_revision <= max(0, before.compact_revision):
             return NOTHING

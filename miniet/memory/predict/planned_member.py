@@ -1,8 +1,9 @@
 """`PlannedMember`: calculate the counts that a member would have after a load.
 
-It follows the raft log, the index, the file and the leases with arithmetic and stores
-no data: a million puts cost a few steps. Where chance decides in a real member (where a
-batch ends, which pages are free), it uses the mean.
+It models the raft log, the index, the backend file and the leases with arithmetic and
+stores no data, so a million puts take only a few operations. Where a real member's
+behavior is random, such as where a batch ends or which pages are free, it uses the
+mean.
 """
 
 from collections import deque
@@ -16,26 +17,27 @@ from miniet.releases import CATCHUP_ENTRIES, LogPosition
 
 PAGE_BYTES = 4096
 FILL_SHARE = 0.9
-"""Share of a page that bbolt fills with revisions before it splits the page."""
+"""Fraction of a page that bbolt fills with revisions before it splits the page."""
 ELEMENT_BYTES = 16 + 17
 """Overhead of an element in a leaf: its header, and a revision as its key."""
 PAIR_BYTES = 14
-"""Overhead of an encoded key-value: tags, lengths and revisions."""
+"""Overhead of an encoded key-value pair: tags, lengths and revisions."""
 REQUEST_BYTES = 20
 """Overhead of an encoded request: header, tags and lengths."""
 OPERATION_BYTES = 8
 """Overhead of one operation in a transaction: tags and lengths."""
 BOOT_ENTRIES = 4
-"""Entries in a new member's log: membership, an empty entry, name and version."""
+"""Number of entries in a new member's raft log: its membership, an empty entry, its
+name and the cluster version."""
 BOOT_ENTRY_BYTES = 60
-"""Mean size of these entries."""
+"""Mean size of the entries that a member writes at startup."""
 FILE_BYTES_MIN = 5 * PAGE_BYTES
 
 
 class PlannedMember:
-    """A member without data; `counts()` returns what a real member would count.
+    """Models a member without storing data; `counts()` predicts a real one's counts.
 
-    Puts write the keys in turn. Sizes are bytes.
+    Puts write the keys round-robin. All sizes are in bytes.
     """
 
     def __init__(
@@ -45,25 +47,27 @@ class PlannedMember:
         snapshot_count: int | None = None,
         catch_up: int = CATCHUP_ENTRIES,
     ) -> None:
-        """Begin with an empty member.
+        """Start with an empty member.
 
         Args:
             snapshot_count: --snapshot-count; None for the release's default.
-            catch_up: entries that stay in the log after a cut.
+            catch_up: number of entries that stay in the raft log after a truncation.
         """
         self._rule = profile.release.truncation(snapshot_count or None, catch_up)
         self._keeps_deletes = profile.release.keeps_deletes_at_compaction
-        self._log: deque[list[int]] = deque()  # [entries, bytes of each]
-        self._on_disk: list[list[int]] = []  # cut since the last snapshot
+        self._log: deque[list[int]] = deque()  # runs of [entry count, bytes per entry]
+        # Runs of entries after the last snapshot on disk that were truncated from
+        # memory. A restart loads them again.
+        self._on_disk: list[list[int]] = []
         self._first_index = 1
         self._last_index = 0
-        self._snapshot_index = 0  # on disk
-        self._truncated_at = 0  # the newest snapshot, on disk or in memory
+        self._snapshot_index = 0  # index of the last snapshot on disk
+        self._truncated_at = 0  # index of the last snapshot, on disk or in memory
         self._snapshot_range = (0, 0)  # lowest and highest possible snapshot index
         self._in_flight = 1
         self._keys = self._dead_keys = 0
-        self._deleted_last = 0  # keys that the latest revision deleted
-        self._key_bytes = 0.0  # mean length
+        self._deleted_last = 0  # number of keys that the latest revision deleted
+        self._key_bytes = 0.0  # mean key length
         self._revisions = self._dead_revisions = 0
         self._cut_revisions = self._compacted_revisions = 0
         self._revision, self._compact_revision = 1, -1
@@ -82,10 +86,10 @@ class PlannedMember:
 
     @property
     def is_cut_open(self) -> bool:
-        """Whether a real member may or may not have cut its log by now.
+        """Whether it is uncertain if a real member would have truncated its log yet.
 
-        A member checks once per batch of applied entries whether a cut is due. So a cut
-        comes up to `in_flight` entries late.
+        A member checks whether to truncate once per batch of applied entries. So a
+        truncation can be up to `in_flight` entries late.
         """
         first, last = self._snapshot_range
         if self._last_index < last:
@@ -108,12 +112,12 @@ class PlannedMember:
         in_flight: int = 1,
         is_leased: bool = False,
     ) -> None:
-        """Put `count` times: write `keys` keys in turn, new keys first.
+        """Model `count` puts, round-robin over `keys` keys, new keys first.
 
         Args:
-            per_txn: puts in one transaction, and so in one raft entry.
-            in_flight: requests that clients send at once.
-            is_leased: every key is attached to one of the leases.
+            per_txn: number of puts per transaction, and so per raft entry.
+            in_flight: number of concurrent requests.
+            is_leased: whether every key is attached to one of the leases.
         """
         self._in_flight = in_flight
         put_bytes = key_bytes + value_bytes
@@ -167,8 +171,8 @@ class PlannedMember:
     def compact(self) -> None:
         """Compact at the latest revision.
 
-        Some releases keep the keys that the latest revision deleted: they stay in the
-        index with their tombstones, and their arrays are only re-sliced.
+        Some releases keep the keys that the latest revision deleted. These keys stay in
+        the index with their tombstones, and their arrays are only re-sliced.
         """
         kept = self._deleted_last if self._keeps_deletes else 0
         of_kept = round(self._dead_revisions * kept / max(1, self._dead_keys))
@@ -187,10 +191,10 @@ class PlannedMember:
         self._read_bytes = 0
 
     def restart(self) -> None:
-        """Stop and start on the same data: read the log back from the last snapshot on.
+        """Model a restart, which loads the raft log from the last snapshot on disk.
 
-        Entries that were cut from memory since that snapshot are in memory again until
-        the next cut.
+        Entries after that snapshot that were truncated from memory are loaded again,
+        and stay until the next truncation.
         """
         self._log.extendleft(reversed(self._on_disk))
         self._first_index -= sum(count for count, _ in self._on_disk)
@@ -210,23 +214,23 @@ class PlannedMember:
         self._append(2, BOOT_ENTRY_BYTES)
 
     def read(self, value_bytes: int) -> None:
-        """Read values of `value_bytes` in total, a few at a time."""
+        """Model small reads whose values total `value_bytes`."""
         self._read_bytes += value_bytes
 
     def range_at_once(
         self, count: int, response_bytes: int, *, read_bytes: int | None = None
     ) -> None:
-        """Answer `count` ranges at once; the clients take the responses.
+        """Model `count` concurrent range requests whose responses the clients read.
 
         Args:
-            read_bytes: bytes of values read for one range; None for `response_bytes`.
+            read_bytes: bytes of values read for one request; None for `response_bytes`.
         """
         self._response_max = max(self._response_max, count * response_bytes)
         self._range_max = max(self._range_max, response_bytes)
         self._read_bytes += count * (read_bytes or response_bytes)
 
     def hold_responses(self, response_bytes: int) -> None:
-        """Keep `response_bytes` of range responses that clients do not take."""
+        """Hold `response_bytes` of range responses that clients do not read."""
         self._held_response = response_bytes
 
     def grant(self, count: int, *, in_flight: int = 1) -> None:
@@ -240,7 +244,7 @@ class PlannedMember:
     def revoke_all(self) -> None:
         """Revoke all leases and delete their keys.
 
-        The elements of the expiry heap stay until the leases would have expired.
+        Their elements stay in the expiry heap until the leases would have expired.
         """
         count, attached = self._leases, self._attached
         self._leases = self._attached = 0
@@ -263,8 +267,9 @@ class PlannedMember:
         """Set the numbers of connections, watch streams and watchers.
 
         Args:
-            watchers: watchers of a single key.
-            watched_keys: distinct keys of these watchers; None if each has its own.
+            watchers: number of single-key watchers.
+            watched_keys: number of distinct keys that they watch; None if each watches
+                a different key.
         """
         self._connections, self._streams = connections, streams
         self._watchers = watchers + range_watchers
@@ -273,7 +278,7 @@ class PlannedMember:
         self._watcher_key_bytes = (watchers + 2 * range_watchers) * key_bytes
 
     def counts(self) -> Counts:
-        """Return the member's counts now."""
+        """Return the member's current counts."""
         key_count = self._keys + self._dead_keys
         batch_count, batch_bytes = self._batch
         return Counts(
@@ -324,20 +329,20 @@ class PlannedMember:
         return max(FILE_BYTES_MIN, round(self._stored))
 
     def _grow_file(self, churned: int) -> None:
-        """Let the file grow to its pages in use, and some free pages.
+        """Grow the file to hold the pages in use, plus some free pages.
 
-        Large values leave free pages, because each commit writes the last leaf to a new
-        place.
+        Large values leave free pages, because each commit rewrites the last leaf at a
+        new position.
         """
         batches = churned / max(1.0, puts_per_batch(churned / max(1, self._put_total)))
         free = min(0.15 * self._in_use(), batches)
         self._file_bytes = max(self._file_bytes, round(self._in_use() + free))
 
     def _append(self, count: int, size: int) -> None:
-        """Append entries; make the snapshots and truncations that are due on the way.
+        """Append `count` entries of `size` bytes; snapshot and truncate as needed.
 
-        A member checks once per batch of applied entries, so on average a snapshot on
-        disk comes half a batch late.
+        A member checks whether to snapshot once per batch of applied entries, so on
+        average a snapshot on disk is half a batch late.
         """
         if count <= 0:
             return
@@ -384,10 +389,10 @@ def request_bytes(put_bytes: int, per_txn: int) -> int:
 
 
 def pair_bytes(payload_bytes: float) -> float:
-    """Return how many bytes of the file a key-value takes, as its share of pages.
+    """Return the file bytes per key-value pair, including unused page space.
 
-    bbolt splits a leaf at 90 % of a page, but keeps at least two pairs together: two
-    large values share a run of whole pages.
+    bbolt splits a leaf at 90 % of a page, but keeps at least two key-value pairs in
+    each leaf. So two large values share a run of whole pages.
     """
     element = ELEMENT_BYTES + PAIR_BYTES + payload_bytes
     fitting = int((FILL_SHARE * PAGE_BYTES - 16) // element)
@@ -396,10 +401,10 @@ def pair_bytes(payload_bytes: float) -> float:
 
 
 def payload_bytes(stored_bytes: float) -> float:
-    """Return the largest payload of a key-value that takes `stored_bytes` of the file.
+    """Return the largest key plus value size that fits `stored_bytes` of the file.
 
-    This reverses `pair_bytes`. It allows 2 % more, because `stored_bytes` may be a mean
-    that is a little too small.
+    This is the inverse of `pair_bytes`. It allows 2 % more, because `stored_bytes` may
+    be a mean that is slightly too small.
     """
     stored_bytes *= 1.02
     low, high = 0.0, stored_bytes

@@ -1,4 +1,4 @@
-"""`Prediction`: what etcd with given counts would hold."""
+"""`Prediction`: the memory that etcd would use for given counts."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -23,18 +23,20 @@ class Prediction:
     """The predicted memory of a process at one moment."""
 
     profile: str
-    """The etcd release: `3.5.14`."""
+    """The etcd release, such as `3.5.14`."""
     components: Mapping[str, Band]
     """Live heap by component; the keys are those of `GoComponent`."""
     live_heap: Band
-    """Sum of all components: HeapAlloc right after a collection."""
+    """Sum of all components. It corresponds to HeapAlloc right after a garbage
+    collection."""
     heap_in_use: Band
-    """Spans in use between collections."""
+    """Size of the heap spans in use between garbage collections."""
     mapped: Band
     """Resident pages of the backend's file."""
     resident: Band
     """RSS."""
     unknown: tuple[str, ...] = ()
-    """Components that are not known: their figures and all totals are lower bounds."""
+    """Components whose counts are unknown. Their values and all totals are lower
+    bounds."""
     notes: tuple[str, ...] = ()
-    """Sentences for the user that limit the figures: what was not known or measured."""
+    """Caveats for the user, about what was unknown or not measured."""

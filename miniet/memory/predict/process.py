@@ -1,8 +1,8 @@
 """Estimate allocations between two moments, and a process's memory outside the heap.
 
-churn      all allocated bytes: they decide whether collections have run
-dropped    memory that was live during the load and is free now
-burst      memory that was live only for a moment: range responses while they are built,
+churn      all bytes allocated, which decide whether garbage collections have run
+dropped    memory that was live during the load and is now free
+burst      memory that was live only briefly: range responses while they are built,
            large transactions, a defragmentation
 """
 
@@ -22,7 +22,7 @@ def churn(counts: Counts, before: Counts, *, is_restarted: bool) -> Band:
     """Estimate how many bytes were allocated between two moments.
 
     Args:
-        is_restarted: the process was started in between, and has read the log back.
+        is_restarted: whether the process restarted in between and replayed its WAL.
     """
     put_bytes = max(0, counts.put_bytes_total - before.put_bytes_total)
     read_bytes = max(0, counts.backend_read_bytes - before.backend_read_bytes)
@@ -47,17 +47,17 @@ def churn(counts: Counts, before: Counts, *, is_restarted: bool) -> Band:
 
 
 def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
-    """Estimate the memory that was live during the load and is free now.
+    """Estimate the memory that was live during the load and is now free.
 
-    This is the memory of entries that were cut from the log, and memory that was only
-    needed to make new watchers.
+    This is the memory of entries that were truncated from the raft log, and temporary
+    memory for creating watchers.
     """
     watchers = max(0, counts.watcher_count - before.watcher_count)
     total = watchers * fitted.NEW_WATCHER_BYTES
     count = counts.raft_entry_count
     if before.raft_first_index < counts.raft_first_index and count:
         mean = counts.raft_payload_bytes / count
-        # The counts show how many catch-up entries the last truncation has kept.
+        # Derive from the counts how many catch-up entries the last truncation kept.
         kept = max(0, count - _since_truncation(counts, rule))
         longest = replace(rule, catchup_entries=kept).longest
         new = counts.raft_last_index - before.raft_last_index
@@ -71,11 +71,12 @@ def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
 
 
 def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) -> int:
-    """Estimate how much of `work` was allocated after the log's old entries were cut.
+    """Estimate the bytes of `work` allocated after old log entries were truncated.
 
-    Most releases cut the log at a snapshot, so all old entries go at once. A release
-    with `memory_snapshot_count` cuts it often: the old entries are gone when the first
-    entry is a new one.
+    `work` is the result of `churn`. Most releases truncate the raft log at a snapshot,
+    which drops all old entries together. A release with `memory_snapshot_count`
+    truncates often, and the old entries are gone once the log's first entry is newer
+    than `before`.
     """
     new = counts.raft_last_index - before.raft_last_index
     if new <= 0 or counts.raft_first_index <= before.raft_first_index:
@@ -90,7 +91,7 @@ def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) 
 def burst(
     counts: Counts, before: Counts, profile: Profile, *, is_restarted: bool
 ) -> Band:
-    """Estimate the memory that was live for a moment between `before` and `counts`."""
+    """Estimate the memory that was live only briefly between `before` and `counts`."""
     return (
         _ranges(counts, before, profile)
         + _catch_up(counts, before)
@@ -100,10 +101,10 @@ def burst(
 
 
 def defragmentation_copies(counts: Counts) -> Band:
-    """Estimate the heap of the defragmentation that wrote the current file.
+    """Estimate the heap used by the defragmentation that wrote the current file.
 
-    It copies 10,000 pairs per batch. The pages of a batch stay in memory until the
-    batch is committed.
+    Defragmentation copies 10,000 key-value pairs per batch. The pages of a batch stay
+    in memory until the batch is committed.
     """
     share = min(1.0, fitted.BATCH_OPERATIONS / max(1, counts.index_revision_count))
     batch = round(counts.backend_opened_bytes * share)
@@ -124,10 +125,10 @@ def stacks(counts: Counts, profile: Profile) -> Band:
 def outside_heap(
     counts: Counts, heap: Band, profile: Profile, *, peer_count: int
 ) -> Band:
-    """Predict anonymous pages outside the heap, and the program's pages.
+    """Predict the resident memory outside the heap: Go's runtime and the executable.
 
-    Buffers that were never filled count in the heap but are not resident, so the
-    function subtracts them.
+    Buffers that were never written to count as heap but are not resident, so they are
+    subtracted here.
     """
     release = profile.release
     low, likely, high = fitted.RUNTIME_BYTES
@@ -156,7 +157,10 @@ def heap_in_use(live: Band, heap: Band) -> Band:
 
 
 def _since_truncation(counts: Counts, rule: Truncation) -> int:
-    """Return the entries since the last snapshot. Counts show only those on disk."""
+    """Return the number of entries since the last snapshot, on disk or in memory.
+
+    The counts show only snapshots on disk, so those in memory are derived from `rule`.
+    """
     on_disk, last = counts.raft_snapshot_index, counts.raft_last_index
     if not rule.memory_snapshot_count:
         return last - on_disk
@@ -165,11 +169,12 @@ def _since_truncation(counts: Counts, rule: Truncation) -> int:
 
 
 def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
-    """Estimate the memory of range responses that were built and taken.
+    """Estimate the memory of range responses that were built and sent.
 
-    A response takes twice its size: decoded values and their encoding. If the highest
-    sum of responses at once has not risen, the counts do not say whether later reads
-    were at once. The same holds for values that were read to return only keys.
+    A response takes twice its size, for the decoded values and their encoding. If the
+    peak size of concurrent responses has not risen, the counts do not show whether
+    later reads were concurrent. They also do not show this for values that were read by
+    keys-only requests.
     """
     most = counts.response_in_flight_bytes_max
     gone = max(0, 2 * most - counts.response_in_flight_bytes)
@@ -193,7 +198,8 @@ def _catch_up(counts: Counts, before: Counts) -> Band:
 def _transaction(counts: Counts, before: Counts, profile: Profile) -> Band:
     """Estimate the list of changes of a large transaction.
 
-    A commit with more operations than a batch was a single transaction.
+    A commit with more operations than the batch limit must have been a single
+    transaction.
     """
     count = counts.backend_last_commit_count
     if count <= fitted.BATCH_OPERATIONS or count == before.backend_last_commit_count:
@@ -211,9 +217,9 @@ def _defragmentation(counts: Counts, before: Counts) -> Band:
 
 
 def _replay(counts: Counts) -> Band:
-    """Estimate the memory of WAL entries that a start reads back and does not need.
+    """Estimate the memory of WAL entries that startup reads and then discards.
 
-    They are in the same segment as the last snapshot, but before it.
+    These entries precede the last snapshot, but are in the same WAL segment.
     """
     if not counts.raft_snapshot_index:
         return NOTHING

@@ -1,6 +1,7 @@
-"""`Profile`: an etcd release together with the Go that it is built with.
+"""`Profile`: an etcd release together with the Go version that it is built with.
 
-`miniet.releases` has the differences between etcd releases; this module adds Go's.
+`miniet.releases` describes the differences between etcd releases. This module adds the
+differences between Go versions.
 """
 
 from dataclasses import dataclass, replace
@@ -22,11 +23,11 @@ class Profile:
     """The release's rules, and the sizes of its structs."""
     go: Go
     note: str = ""
-    """A sentence for the user if no such release was measured; else empty."""
+    """A caveat for the user if no equivalent release was measured; otherwise empty."""
 
     @property
     def name(self) -> str:
-        """The version of etcd: `3.5.14`."""
+        """The etcd version, such as `3.5.14`."""
         return self.release.name
 
     @property
@@ -49,16 +50,17 @@ class Profile:
 
 @lru_cache
 def profile_of(version: str, *, go: str = "") -> Profile:
-    """Find the profile of a version: `3.4.9`, `3.5`, `etcd 3.5.1`.
+    """Return the profile of a version such as `3.4.9`, `3.5` or `etcd 3.5.1`.
 
-    An etcd newer than all known releases gets the profile of the newest known release,
-    with a note that says so.
+    A version newer than all known releases gets the profile of the newest known
+    release, with a note to that effect.
 
     Args:
-        go: the Go that etcd was built with, as `1.19.8`; empty for the Go of the
-            official binaries.
+        go: the Go version that etcd was built with, such as `1.19.8`; empty for the
+            version of the official binaries.
+
     Raises:
-        ValueError: the text is no version of etcd from 3.3 on.
+        ValueError: the text is not a version of etcd 3.3 or later.
     """
     release = release_of(version)
     if release.is_known:

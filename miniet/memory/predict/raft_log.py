@@ -19,30 +19,36 @@ from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release, Truncatio
 
 SNAPSHOT_COUNT = "snapshot-count"
 CATCH_UP = "snapshot-catchup-entries"
-"""This flag's name in a capture. `Release.catch_up_flag` is the name to set."""
+"""The name of the catch-up flag in a capture. To set the flag, use the name in
+`Release.catch_up_flag`."""
 TARGET_BYTES = 32 * MIB
-"""The size of a full log with the advised flags, if their minimums allow it."""
+"""Target size of a full raft log under the advised flags, if their minimums allow
+it."""
 SNAPSHOT_COUNT_MIN = 100
-"""Every raft snapshot forces a backend commit and an fsync."""
+"""Lowest --snapshot-count to advise. Every raft snapshot forces a backend commit and an
+fsync."""
 RESTART_S = 30
-"""How long a restarted follower is away, without the time to read its database."""
+"""Assumed downtime of a restarting follower, excluding the time to read its
+database."""
 RESTART_READS_WAL = (
     "A restart loads up to --snapshot-count entries, however few the log keeps."
 )
 _USEFUL_SNAPSHOT_COUNT = 1_000
-"""A lower count saves little if the log keeps 5,000 catch-up entries anyway."""
+"""A --snapshot-count below this saves little if the log keeps 5,000 catch-up entries
+anyway."""
 _CATCH_UP_ALONE = 10
 _CATCH_UP_MIN = 100
 _CATCH_UP_MIN_LARGE = 1_000
 _LARGE_DATABASE_BYTES = 100 * MIB
-"""Sending a larger database is costly enough to reserve entries for bursts too."""
+"""A database above this size is so costly to send that the leader should also keep
+catch-up entries for write bursts."""
 _DISK_BYTES_PER_S = 50 * MIB
-"""Reading or sending a database on a modest cloud disk."""
+"""Assumed throughput for reading or sending a database on a modest cloud disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogLength:
-    """The entries that a release keeps under given flags."""
+    """The number of raft log entries that a release keeps under given flags."""
 
     release: Release
     snapshot_count: int
@@ -59,21 +65,21 @@ class LogLength:
 
     @property
     def truncation(self) -> Truncation:
-        """The rule that these flags give."""
+        """The truncation rule that results from these flags."""
         return self.release.truncation(self.snapshot_count, self.catch_up_count)
 
     @property
     def interval(self) -> int:
-        """Entries from one truncation to the next."""
+        """Number of entries between two truncations."""
         return self.truncation.interval
 
     @property
     def longest(self) -> int:
-        """Entries in memory right before a truncation."""
+        """Number of entries in memory just before a truncation."""
         return self.truncation.longest
 
     def explain(self, entry_count: int) -> str:
-        """Say when a log of this length is truncated, and which flag shortens it."""
+        """Explain when a log of this length is truncated, and which flag helps."""
         rule, flag = self.truncation, self.release.catch_up_flag
         text = (
             f"etcd truncates the log every {number(rule.interval)} entries, and keeps "
@@ -83,7 +89,8 @@ class LogLength:
         if spare <= 0:
             text += " So no truncation shortens this log, whatever --snapshot-count is."
         else:
-            # Where snapshots in memory set the interval, a count must undercut them.
+            # If in-memory snapshots set the truncation interval, --snapshot-count
+            # matters only when it is below that interval.
             is_count = rule.interval == rule.due_on_disk(0)
             lower = "A lower --snapshot-count"
             if not is_count:
@@ -98,7 +105,7 @@ class LogLength:
         return f"{text} etcd {self.release.name} has no flag to keep fewer."
 
     def with_flags(self, flags: Mapping[str, int]) -> Self:
-        """Return the length after the change that `advise_flags` returned."""
+        """Return a copy with the flags from `advise_flags` applied."""
         catch_up = flags.get(self.release.catch_up_flag, flags.get(CATCH_UP))
         return replace(
             self,
@@ -117,12 +124,12 @@ class WriteRate:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replication:
-    """What decides how many entries a leader must keep for its followers."""
+    """The inputs that decide how many entries a leader must keep for its followers."""
 
     has_peers: bool
     database_bytes: int
     rate: WriteRate | None = None
-    """The highest rate to expect; None if unknown."""
+    """The highest expected write rate; None if unknown."""
 
     @property
     def transfer_s(self) -> float:
@@ -131,12 +138,15 @@ class Replication:
 
     @property
     def restart_s(self) -> float:
-        """How long a follower is away during a restart."""
+        """The downtime of a restarting follower, in seconds."""
         return RESTART_S + self.transfer_s
 
     @property
     def catch_up_min(self) -> int | None:
-        """The fewest catch-up entries that cover a restart; None without a rate."""
+        """The fewest catch-up entries that cover a follower's restart.
+
+        None if the member has peers and the write rate is unknown.
+        """
         if not self.has_peers:
             return _CATCH_UP_ALONE
         if self.rate is None:
@@ -148,12 +158,16 @@ class Replication:
         return max(least, -(-missed // step) * step)
 
     def withheld_bytes(self, length: LogLength) -> int:
-        """Return how far the leader's log outgrows `length` around a snapshot send."""
+        """Return the extra bytes of the leader's log while it sends a snapshot.
+
+        The leader delays truncation during the transfer, so its log exceeds `length`.
+        """
         rate = self.rate
         if not self.has_peers or rate is None or not rate.entries_per_s:
             return 0
         paused = rate.entries_per_s * (self.transfer_s + SNAPSHOT_HOLD_S)
-        # A send follows a truncation, and costs nothing if it ends before the next.
+        # A snapshot is sent only after a truncation. It costs no memory if the delay
+        # ends before the next truncation.
         if paused + rate.entries_per_s * self.restart_s < length.interval:
             return 0
         skipped = ceil(paused / length.interval) * length.interval
@@ -163,11 +177,11 @@ class Replication:
 def advise_flags(
     length: LogLength, replication: Replication, entry_bytes: float, catch_up_flag: str
 ) -> dict[str, int]:
-    """Return the flags to lower, by name, for a log near `TARGET_BYTES`.
+    """Return lower flag values, by name, that keep the log near `TARGET_BYTES`.
 
     Args:
-        catch_up_flag: the name under which the member accepts that flag; empty if it
-            has none, or if the name is unknown.
+        catch_up_flag: the name under which the member accepts the catch-up flag; empty
+            if it has no such flag, or if the name is unknown.
     """
     if catch_up_flag and (needed := replication.catch_up_min):
         every, affordable = (
@@ -183,16 +197,17 @@ def advise_flags(
 def log_flags(
     length: LogLength, catch_up: int, entry_bytes: float, catch_up_flag: str
 ) -> dict[str, int]:
-    """Return the flags to lower for a log that keeps `catch_up` entries.
+    """Return lower flag values, by name, for a log that keeps `catch_up` entries.
 
-    A restart reads the WAL since the last snapshot on disk, however few entries the
-    log keeps. So the snapshot count always falls with the catch-up entries.
+    A restart replays the WAL since the last snapshot on disk, however few entries the
+    log keeps. So --snapshot-count is always lowered together with the catch-up entries.
     """
     every, affordable = length.release.memory_snapshot_count, _affordable(entry_bytes)
     least = _USEFUL_SNAPSHOT_COUNT
     if catch_up_flag:
         least = max(SNAPSHOT_COUNT_MIN, min(least, _round_down(catch_up // 5)))
-    # Where snapshots do not truncate the log, they still bound what a restart reads.
+    # In releases that truncate at in-memory snapshots, --snapshot-count still bounds
+    # the entries that a restart replays.
     count = max(least, _round_down(affordable if every else affordable - catch_up))
     flags = {}
     if count < length.snapshot_count:
@@ -211,5 +226,5 @@ def _leading_unit(count: int) -> int:
 
 
 def _round_down(count: int) -> int:
-    """Keep the first digit: 1,857 becomes 1,000."""
+    """Round down to one significant digit: 1,857 becomes 1,000."""
     return max(0, count - count % _leading_unit(max(0, count)))

@@ -19,11 +19,12 @@ from miniet.releases import (
 )
 
 RESTS = (("after 1 min", 60.0), ("after 6 min", 300.0))
-"""Rests at the end. Freed memory is given back after the first and before the second
-ends."""
+"""The final idle stages, as (name, seconds). Go returns freed memory to the OS during
+the second one."""
 AT_LEAST_ONE = ("keys", "key_size", "puts_per_txn", "in_flight", "quota_backend_bytes")
 SIZES = ("_size", "_bytes")
-"""Endings of the settings that are sizes in bytes, which may be written as `1MiB`."""
+"""Name suffixes of the settings that are sizes in bytes, which may be written as
+`1MiB`."""
 GIB = 1 << 30
 COUNT_MAX = 2**63 - 1
 """Largest value of any setting: etcd counts in signed 64-bit integers."""
@@ -38,19 +39,19 @@ class PlannedStage:
     name: str
     counts: Counts
     idle_s: float = 0.0
-    """Seconds without load right before the counts."""
+    """Idle seconds immediately before the counts."""
     is_restarted: bool = False
-    """The server was restarted in this stage."""
+    """Whether the server was restarted in this stage."""
     needed_flags: Mapping[str, int] = field(default_factory=dict)
-    """Flags that the load needs, with their lowest values. Without these flags etcd
-    would refuse some of the requests."""
+    """Flags that the load needs, with their lowest values. Without these flags, etcd
+    would reject some of the requests."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """What clients do, in order: lease, put, watch, range, delete, compact, rest.
+    """A client load. In order: lease, put, watch, range, delete, compact, rest.
 
-    Sizes are bytes. A step with 0 or False is left out.
+    Sizes are in bytes. A stage whose setting is 0 or False is skipped.
 
     Raises:
         ValueError: a setting is below its minimum, 0 or 1, or a request is larger than
@@ -64,10 +65,10 @@ class Workload:
     puts_per_txn: int = 1
     in_flight: int = 1
     snapshot_count: int = 0
-    """0 for the release's default."""
+    """etcd's --snapshot-count; 0 for the release's default."""
     catch_up: int = CATCHUP_ENTRIES
     quota_backend_bytes: int = QUOTA_BYTES
-    """etcd would refuse puts beyond the quota. The counts include them all the same."""
+    """etcd would reject puts beyond the quota, but the counts still include them."""
     leases: int = 0
     """Leases granted before the puts; the keys are attached to them."""
     connections: int = 1
@@ -76,13 +77,13 @@ class Workload:
     watchers: int = 0
     range_watchers: int = 0
     ranges: int = 0
-    """Ranges over all keys, all answered at once."""
+    """Number of concurrent range requests, each for all keys."""
     deletes: int = 0
     compact: bool = False
     defragment: bool = False
     restart: bool = False
     rest: bool = False
-    """Rest for a minute, then for five more."""
+    """Whether to end with an idle minute, followed by five more."""
 
     @classmethod
     def load(cls, path: Path) -> Self:
@@ -91,7 +92,7 @@ class Workload:
         Sizes and counts may be strings, such as `1MiB` and `100k`.
 
         Raises:
-            ValueError: the file is no TOML, or has a wrong name or value.
+            ValueError: the file is not TOML, or has an invalid name or value.
             OSError: the file cannot be read.
         """
         data = path.read_bytes()
@@ -122,13 +123,14 @@ class Workload:
                 except ValueError as error:
                     raise ValueError(f"{name}: {error}") from None
             elif isinstance(value, float) and value.is_integer() and value >= 1000:
-                document[name] = value = int(value)  # 1e6, but not the ambiguous 1.000
+                # Accept 1e6, but not the ambiguous 1.000.
+                document[name] = value = int(value)
             if type(value) is not kinds[name]:
                 raise ValueError(f"{name} must be {_NAMES[kinds[name]]}: {value!r}")
         return cls(**document)
 
     def __post_init__(self) -> None:
-        if self.quota_backend_bytes == 0:  # the default, as in etcd
+        if self.quota_backend_bytes == 0:  # 0 selects the default, as in etcd
             object.__setattr__(self, "quota_backend_bytes", QUOTA_BYTES)
         for name, value in asdict(self).items():
             if value < (name in AT_LEAST_ONE):

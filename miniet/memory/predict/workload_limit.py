@@ -1,8 +1,9 @@
 """The memory limit for a whole `Workload`.
 
-The limit covers every stage, and neither another stage nor more load lowers it. So it
-rests on the most that each component ever holds, and not on a stage's raft log, whose
-length and mean entry depend on where the last truncation happened to fall.
+The limit covers every stage, and adding a stage or more load never lowers it. So it is
+based on the peak size of each component. It does not use the raft log of any one stage,
+because that log's length and mean entry size depend on when the last truncation
+happened.
 """
 
 from collections import Counter
@@ -27,7 +28,7 @@ from miniet.memory.predict.raft_log import LogLength, WriteRate
 from miniet.memory.predict.workload import Workload
 
 _ATTACHED_KEY_BYTES = 48
-"""A key's share of its lease's map, right after that map has grown."""
+"""Bytes per key in a lease's map of keys, just after the map has grown."""
 
 
 def workload_limit(
@@ -55,7 +56,8 @@ def workload_limit(
     held: Counter[str] = Counter()
     for counts in stages.values():
         held |= _upper_bounds(counts, profile, peer_count)
-    # `memory_limit` adds the entries of the puts.
+    # Count only the raft entries of the lease grants here; `memory_limit` adds those of
+    # the puts.
     length = LogLength.of(release, flags)
     slot = release.entry_slot_bytes + release.entry_object_bytes
     grants = min(load.leases, max(length.longest, length.snapshot_count))
@@ -65,7 +67,8 @@ def workload_limit(
     return memory_limit(
         loaded,
         profile,
-        # A delete reads the values of its range, as a list does.
+        # A range delete reads the values of its keys, so it counts as one listing
+        # client.
         listing_clients=max(listing_clients, load.ranges, min(1, load.deletes)),
         flags=flags,
         peer_count=peer_count,
@@ -82,7 +85,7 @@ def workload_limit(
 
 
 def _upper_bounds(counts: Counts, profile: Profile, peer_count: int) -> Counter[str]:
-    """Return a stage's components, as if each array and map had just doubled."""
+    """Return each component's bytes, as if every array and map had just doubled."""
     bare = replace(
         counts,
         index_revision_count=counts.index_key_count,
