@@ -3,7 +3,9 @@
     block ──records──► Result ──is read by──► MemoryTrace, table, summary, page, chart
 
 Recording runs on the server's thread. It only observes, in bounded memory, and its own
-allocations are not attributed to any component.
+allocations are not attributed to any component. A *row* is one size in the table: a
+component, the whole heap, or a size of the backend. A *mark* is a server event, such as
+a compaction, or a point that the user has labeled.
 
     block                 measures the start and `end`, and installs the observers
     ├── sampler           each row's size over time: `samples`, `marks` and the `peak`
@@ -17,7 +19,7 @@ allocations are not attributed to any component.
         └── etcd_reads    what etcd would load for a read
 
 Reporting needs no server. `key_tree` finds the key prefixes, `key_rows` chooses a few
-as table rows, and `key_table` computes their values. `summary` describes the `causes`
-and the store, and adds the estimate from `etcd_growth`. `layout` fits the text to one
-screen, and `page_notes` has the details that only the HTML page shows.
+for the table of keys, and `key_table` computes their values. `summary` describes the
+`causes` and the store, and adds the estimate from `etcd_growth`. `layout` fits the text
+to one screen, and `page_notes` has the details that only the HTML page shows.
 """

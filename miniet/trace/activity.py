@@ -43,7 +43,7 @@ _WATCHERS_STEP = 1.25
 
 
 class Activity:
-    """Fills a `Usage`; it scans no store, and its memory is bounded."""
+    """Records client activity in a `Usage`, in bounded memory and without scans."""
 
     def __init__(
         self, member: BuiltMember, start: Counts, clock: Callable[[], float]
@@ -62,14 +62,15 @@ class Activity:
         self._clock, self._backend = clock, member.backend
         self._defragment_count = member.backend.defragment_count
         self._has_new_file = False
-        self._deleted_count = 0  # by the current request
-        # Requests may have run since `start` was counted, and no observer saw them.
+        self._deleted_count = 0  # keys deleted by the current request
+        # Read the key count again instead of taking it from `start`. Requests may have
+        # run since `start` was counted, before any observer was installed.
         self._start_key_count = member.engine.store.index.live_count
-        self._applied_s = 0.0  # the time of the last request
+        self._applied_s = 0.0  # trace time of the last request
         self.on_create = self._usage.new_keys.on_create
 
     def finish(self) -> Usage:
-        """Return what the clients did."""
+        """Finish recording, and return the completed `Usage`."""
         usage = self._usage
         self._responses.find_peak()
         if self._engine.watch.places.watcher_count > self._watcher_count:
@@ -91,7 +92,7 @@ class Activity:
             self._usage.keyless_count += 1
 
     def on_delete(self, entries: Sequence[KeyIndex]) -> None:
-        """Count keys that a request, or the end of their lease, is about to delete."""
+        """Count keys that a request or an ending lease is about to delete."""
         self._usage.new_keys.on_delete(entries)
         self._deleted_count += len(entries)
         if self._deleted_count > self._usage.deleted_count_max:
@@ -100,12 +101,12 @@ class Activity:
             self._stored.on_delete(entries)
 
     def on_clear(self) -> None:
-        """Note a reset, or a snapshot from the leader; neither is a request."""
+        """Record that a reset or a snapshot from the leader has replaced the store."""
         self._begin_change()
         self._usage.new_keys.on_clear()
 
     def on_counts(self, counts: Counts) -> None:
-        """Note the counts of a sample, and look at the watchers after a large rise."""
+        """Record a sample's counts; resample watchers and backlogs after a big rise."""
         self._responses.on_counts(counts)
         self._note_defragmentation(counts)
         usage = self._usage
@@ -120,7 +121,10 @@ class Activity:
                 usage.unread.add(name, size_bytes)
 
     def _note_defragmentation(self, counts: Counts) -> None:
-        """A defragmentation's own sample has the old file, and the next has the new."""
+        """Record what a defragmentation would cost etcd, one sample after it ran.
+
+        The sample at the defragmentation still has the counts of the old file.
+        """
         if self._has_new_file:
             burst = defragmentation(counts)
             if burst.heap_bytes >= self._usage.defragmentation.heap_bytes:
@@ -142,7 +146,7 @@ class Activity:
         self._usage.new_keys.advance(self._applied_s)
 
     def _note_key_count(self) -> None:
-        """Note the number of keys that the last change has left."""
+        """Record the net change in live keys, as of the last applied request."""
         count = self._engine.store.index.live_count - self._start_key_count
         self._usage.key_count.add(self._applied_s, count)
 

@@ -1,4 +1,4 @@
-"""Run the block of `trace_memory()` in the server's process, and record it."""
+"""Record a `trace_memory()` block in the server's process."""
 
 import asyncio
 import gc
@@ -24,19 +24,23 @@ from miniet.trace.result import Result
 from miniet.trace.sampler import TICK_S, Sampler
 
 _LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
-"""Modules that a server imports on first use. They are no part of a block's growth."""
+"""Modules that a server imports on first use. They are imported in advance, so that
+they do not count as growth during the block."""
 _CLIENT_IMPORTS = ("miniet.client.etcd", "grpc._channel")
-"""The same for the built-in client; grpcio imports the second for its first channel."""
+"""Modules that the built-in client imports on first use. grpcio imports `grpc._channel`
+when it opens its first channel."""
 
 _WAIT_S_MAX = 60.0
-"""How long a measurement waits for committed entries and for a compaction."""
+"""Maximum time that a measurement waits for committed entries to be applied and for a
+compaction to finish."""
 _STALL_S_MAX = 2.0
-"""The same, if the member applies nothing meanwhile, or if the block has failed."""
+"""Maximum time that a measurement waits if the member applies no entries meanwhile, or
+if the `with` block has raised an exception."""
 _POLL_S = 0.005
 
 
 class Holds(Protocol):
-    """The stages of the write path that a test has stopped."""
+    """Access to the holds with which a test pauses stages of the write path."""
 
     @property
     def stop_writes(self) -> bool: ...
@@ -44,8 +48,9 @@ class Holds(Protocol):
 
 
 async def import_ahead(has_clients: bool) -> None:
-    """Import what a traced block may need; best before tracing is switched on."""
-    # Long tracebacks make an import very slow, but they let `owner_of` recognize it.
+    """Import the modules that a traced block may need, ideally before tracing."""
+    # Skip this if tracemalloc records long tracebacks. They make imports very slow, and
+    # `owner_of` can recognize an import's allocations from them anyway.
     if tracemalloc.is_tracing() and tracemalloc.get_traceback_limit() > FRAME_COUNT:
         return
     modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
@@ -59,7 +64,8 @@ async def trace_memory(
     """Record the server's memory during an `async with` block, in its own process.
 
     The yielded `Handle` receives the result, and can be sent to another process.
-    With `only_marks`, nothing is recorded between the marks: no peaks and no keys.
+    With `only_marks`, the server is measured only at the marks, so the trace has no
+    peaks and no keys.
     """
     await import_ahead(not has_own_process)
     server._check_running()
@@ -77,7 +83,7 @@ async def trace_memory(
             except GeneratorExit:
                 raise
             except BaseException as error:
-                with suppress(Exception):  # the block's own error matters more
+                with suppress(Exception):  # do not mask the block's own error
                     await block.settle_end(_STALL_S_MAX * isinstance(error, Exception))
                     await block.end()
                 raise
@@ -88,7 +94,7 @@ async def trace_memory(
 
 
 class Block:
-    """A running trace of one run of a server."""
+    """A trace in progress. It cannot continue across a restart of the server."""
 
     def __init__(self, server: Node, holds: Holds, has_own_process: bool) -> None:
         self._server, self._member = server, server._member
@@ -131,7 +137,7 @@ class Block:
         hooks.callback(engine.store.key_observers.remove, activity)
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
-        """Wait before the end, unless a blocking caller has already done so."""
+        """Let pending work finish, unless a blocking caller has already done so."""
         if not self._has_settled:
             await self.settle("the end", wait_s_max)
             self._has_settled = True
@@ -171,7 +177,11 @@ class Block:
         )
 
     def mark(self, label: str) -> dict[str, int]:
-        """Measure as at the ends. Only a caller on another thread can wait first."""
+        """Measure the server and label the sample; return the sizes by row.
+
+        A caller on another thread first waits for pending work to finish. A caller on
+        the server's thread cannot wait.
+        """
         if not self._sampler.is_own_thread:
             work = self.settle_and_mark(label)
             return asyncio.run_coroutine_threadsafe(work, self._loop).result()
@@ -181,12 +191,12 @@ class Block:
         return self._sampler.tick(label)
 
     async def settle_and_mark(self, label: str) -> dict[str, int]:
-        """Wait for the member, and then `mark`."""
+        """Let the member's pending work finish, and then call `mark`."""
         await self.settle(f'"{label}"')
         return self.mark(label)
 
     async def settle(self, moment: str, wait_s_max: float = _WAIT_S_MAX) -> None:
-        """Let pending work finish, as far as the holds allow; propose nothing."""
+        """Wait for pending work, as far as the holds allow; propose no raft entry."""
         self._check_running()
         try:
             async with asyncio.timeout(wait_s_max):
@@ -243,10 +253,11 @@ class Block:
 
 
 def _collect_garbage() -> None:
-    """Keep objects that nobody holds out of the components' sizes.
+    """Collect garbage, so that unreferenced objects count for no component.
 
     A collection empties Python's free lists, but not asyncio's, which keeps the
-    iterators of 255 awaited futures. Reusing those attributes them to this function.
+    iterators of 255 awaited futures. Reusing those iterators here attributes them to
+    this function.
     """
     future = asyncio.get_running_loop().create_future()
     iterators = [iter(future) for _ in range(255)]

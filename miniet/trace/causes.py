@@ -19,13 +19,14 @@ from miniet.trace.result import Result
 _MANY = 200
 """This many new watchers, leases, connections or open calls are notable."""
 _CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
-"""What miniet holds for a request in progress, and for each pair that it reads."""
+"""Bytes that miniet holds per request in progress, and per key-value pair that the
+request reads."""
 _NAMES_MAX, _NAMED_SHARE = 3, 0.8
 _RAFT, _LEASES = Component.RAFT.label, Component.LEASE.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
 _WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
 _TLS_BUFFER_BYTES = 256 * KIB
-"""asyncio and uvloop allocate this for each TLS connection."""
+"""Size of the buffer that asyncio and uvloop allocate for each TLS connection."""
 _REMEDIES = {
     Component.BACKEND: (
         "The backend's Python objects are freed when a commit, scan or backup ends."
@@ -44,17 +45,21 @@ _REMEDIES = {
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """What the clients did, and what frees that memory."""
+    """A description of client activity that used memory, and of what frees it."""
 
     text: str
     rows: Mapping[str, int]
-    """Its counted bytes in each row."""
+    """Bytes that this cause accounts for in each component, by the component's
+    label."""
     is_notable: bool = False
     """Whether the summary reports this cause even if another component grew more."""
 
 
 class Causes:
-    """Each method returns None if its cause did not occur."""
+    """Finds a trace's causes of growth.
+
+    A method returns None if its cause is absent.
+    """
 
     def __init__(self, result: Result) -> None:
         self._result, self._usage = result, result.usage
@@ -70,7 +75,7 @@ class Causes:
         return [*filter(None, causes)]
 
     def by_level(self) -> dict[str, Cause]:
-        """Return the causes that state a highest count, by the noun that they count."""
+        """Return the causes about peak counts, keyed by the noun that they count."""
         return {
             "watcher": self._watchers(),
             "lease": self._leases(),
@@ -78,11 +83,11 @@ class Causes:
         }
 
     def remedy(self, component: Component) -> str:
-        """Return what frees a component that none of the causes explains."""
+        """Describe what frees a component whose growth no cause explains."""
         return self._log() if component is Component.RAFT else _REMEDIES[component]
 
     def ranges(self) -> Cause | None:
-        """Describe the overlapping ranges that would cost etcd most."""
+        """Describe the concurrent ranges that would cost etcd the most memory."""
         if not (reads := _typical(self._usage.reads)):
             return None
         count, kind, names = _describe(reads, "read")
@@ -105,7 +110,7 @@ class Causes:
         )
 
     def events(self) -> Cause | None:
-        """Describe the revision whose events would cost etcd most."""
+        """Describe the revision whose watch events would cost etcd the most memory."""
         if not (reads := _typical(self._usage.events)):
             return None
         count, kind, names = _describe(reads)
@@ -121,12 +126,12 @@ class Causes:
         )
 
     def history(self) -> Cause | None:
-        """Describe the watchers that read much history."""
+        """Describe the watchers that caught up on a large amount of history."""
         reads = [*self._usage.replay.reads.elements()]
         if not (reads and self._is_large(loaded_bytes := reads[0].loaded_bytes)):
             return None
         if self._new("event_bytes") > 4 * len(reads) * loaded_bytes:
-            return None  # the backlog is much larger
+            return None  # the backlog of queued events is a much larger cause
         count, kind, names = _describe(reads)
         remedy = "Each watcher gets its own copy of the events that it has missed."
         if kind == FROM_OLD_REVISION:
@@ -139,15 +144,16 @@ class Causes:
         )
 
     def open_calls(self) -> Cause | None:
-        """Describe the method with the most open streams, or calls that wait."""
+        """Describe the gRPC method with the most open streams or waiting calls."""
         counts = {method: self._new(method) for method in OPEN_CALLS.values()}
         if counts["Watch"] <= 2 * self._new("watchers"):
-            del counts["Watch"]  # the sentence on watchers covers their streams
+            del counts["Watch"]  # the cause for watchers already covers their streams
         method = max(counts, key=counts.__getitem__)
         if (count := counts[method]) < 2:
             return None
         text = f"Up to {self._result.highest[method]:,} {method} calls"
-        # These methods keep their own watch open inside the server.
+        # These methods also keep a watch open inside the server, so each call costs
+        # more.
         copies = 3 if method in ("Campaign", "Lock", "Observe") else 1
         rows = {_REQUESTS: count * copies * _CALL_BYTES}
         if method == "Watch":
@@ -163,7 +169,8 @@ class Causes:
     def _backlog(self) -> Cause:
         size_bytes, usage = self._new("event_bytes"), self._usage
         names = _names(usage.unread.amounts())
-        # The events of a few revisions also wait for a watcher that keeps up.
+        # Even a watcher that keeps up has the events of a few revisions queued, so a
+        # backlog must be several times the largest response.
         largest_bytes = max((read.sent_bytes for read in usage.events.reads), default=0)
         count = self._rise("held_event_count", "held_event_bytes")
         rows = _sizes(held_event_count=count, held_event_bytes=size_bytes)
@@ -192,7 +199,7 @@ class Causes:
         return f"{self._unstored()} {text}".strip()
 
     def _unstored(self) -> str:
-        """Describe what filled the raft log, if the store does not have it."""
+        """Describe large raft log contents that never reached the store, if any."""
         usage, count = self._usage, self._usage.keyless_count
         if _sizes(raft_entry_count=count)[_RAFT] > usage.written.total:
             return f"{count:,} raft entries had no key, like lease grants and logins."
@@ -204,7 +211,7 @@ class Causes:
         return ""
 
     def _log_holders(self) -> str:
-        """Name the keys in the truncated log, and those of a much larger peak."""
+        """Name the keys in the raft log after truncation, and at a much larger peak."""
         held, peak, text = self._usage.logged, self._usage.logged_at_peak, ""
         if _total(peak) > 2 * _total(held):
             text += f" At its peak, it held mostly writes to {_names(peak)}."
@@ -241,7 +248,7 @@ class Causes:
         remedy = f"{_remaining(left)}. {_REMEDIES[Component.LEASE]}"
         return Cause(
             text + (remedy if left else "; all have expired or were revoked."),
-            {_LEASES: self._result.rises[_LEASES]},  # that row holds nothing else
+            {_LEASES: self._result.rises[_LEASES]},  # only leases use this component
             count >= _MANY,
         )
 
@@ -263,7 +270,7 @@ class Causes:
         return self._result.level_rise(level)
 
     def _rise(self, count: str, record: str = "") -> int:
-        """Return the growth of a count until it, or `record`, was highest."""
+        """Return the growth of `count` at the peak of `record`, or at its own peak."""
         counts = self._usage.records[record or count]
         return int(max(getattr(counts, count) - getattr(self._start, count), 0))
 
@@ -272,7 +279,7 @@ class Causes:
 
 
 def _describe(reads: list[Read], mixed: str = "watcher") -> tuple[int, str, str]:
-    """Return the number, the kind and the keys of some reads or watchers."""
+    """Return the number of these reads or watchers, their kind, and their keys."""
     kinds = {read.kind for read in reads}
     kind = kinds.pop() if len(kinds) == 1 else mixed
     names = _names([(read.name, 1) for read in reads])
@@ -280,7 +287,7 @@ def _describe(reads: list[Read], mixed: str = "watcher") -> tuple[int, str, str]
 
 
 def _names(amounts: Amounts) -> str:
-    """Return the fewest keys or prefixes that have `_NAMED_SHARE` of the amounts."""
+    """Name the fewest keys or prefixes that make up `_NAMED_SHARE` of the total."""
     names = choose_names([amounts])
     cells, texts = divide(names, amounts), labels(names)
     names.sort(key=lambda name: -cells[name].total)
@@ -292,7 +299,7 @@ def _names(amounts: Amounts) -> str:
 
 
 def _typical(burst: Burst) -> list[Read]:
-    """Return the reads of about the size that has most of a burst's bytes."""
+    """Return a burst's reads that are within 4x of its byte-weighted median size."""
     reads = sorted(burst.reads.elements(), key=lambda read: read.heap_bytes)
     sums = [*accumulate(read.heap_bytes for read in reads)]
     middle = reads[bisect_left(sums, sums[-1] / 2)].heap_bytes if reads else 0
@@ -300,7 +307,10 @@ def _typical(burst: Burst) -> list[Read]:
 
 
 def _held_bytes(reads: list[Read]) -> int:
-    """Return what miniet holds for responses; the gateway also has them as JSON."""
+    """Return the bytes that miniet holds for the responses to `reads`.
+
+    A response through the gateway counts more, because it also exists as JSON.
+    """
     return sum(
         (read.sent_bytes + read.pair_count * _PAIR_BYTES) * (3 if read.is_json else 1)
         + read.loaded_bytes * (read.kind == BY_VALUE)

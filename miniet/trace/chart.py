@@ -10,7 +10,7 @@ from miniet.memory.components import Component
 from miniet.trace.samples import HEAP, Samples
 
 _MARKS_MAX = 20
-"""The most marks of a trace that get a name."""
+"""Maximum number of marks that are labeled in the chart."""
 
 
 def trace_png(samples: Samples) -> bytes:

@@ -1,4 +1,4 @@
-"""`Counters`: the counters of a traced member, read at every checkpoint."""
+"""`Counters`: the counters of a traced member, read at every `steps.checkpoint`."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -26,16 +26,21 @@ _RECORD_STEPS = {
     **dict.fromkeys(("event_bytes", "response_bytes"), 32 * KIB),
     **dict.fromkeys(("connections", "watchers", "leases"), 32),
 }
-"""These levels need a sample when they exceed the last such sample by this much."""
+"""The levels (gauges) whose new maximum triggers a sample, and the minimum rise since
+the last sample that each triggered."""
 
 
 class Counters:
-    """The events and the highest levels of a member; it is the `Sampled` server.
+    """Tracks a member's events and levels; implements `Sampled` for the sampler.
 
-    events: the total of each mark. A new object replaces it at each event.
+    A level is a gauge that is cheap to read, such as the number of watchers.
+
+    events: how often each event has occurred, by mark name. Each event replaces this
+        mapping with a new object.
     first, highest: each level at the start of the trace, and its maximum since then.
     is_idle: whether no request and no background work is in progress.
-    overlapped_bytes: the total size of requests that arrived during other ones.
+    overlapped_bytes: total size of the requests that arrived while others were in
+        progress.
     """
 
     def __init__(
@@ -56,7 +61,8 @@ class Counters:
         self.first = self._levels = self._read_levels()
         self.highest = dict(self._levels)
         self._due = {name: self.first[name] for name in _RECORD_STEPS}
-        # Whether a watcher is behind, a backup is open, and the log is held.
+        # Whether a watcher is behind, a backup is in progress, and a snapshot send
+        # delays log truncation.
         self._states = False, False, False
         self._changes = Counter[str]()
         self._grown_bytes = Counter[str]()
@@ -68,7 +74,7 @@ class Counters:
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
     def poll(self) -> bool:
-        """Read the counters; return whether the change of a level needs a sample."""
+        """Read the counters; return whether a level changed enough to need a sample."""
         calls = self._member.call_metrics
         traffic = calls.received_bytes_total, calls.sent_bytes_total
         live_count = self._engine.store.index.live_count
@@ -76,7 +82,8 @@ class Counters:
         scanned_count = self._member.backend.batch_tx.scanned_count
         self._is_scanning = scanned_count - self._scanned_count >= _STEP_ITEMS
         self._live_count, self._scanned_count = live_count, scanned_count
-        # Each operation of a txn is a checkpoint, and the one after the txn is enough.
+        # Skip the checkpoints after each operation of a txn. The checkpoint after the
+        # whole txn is enough.
         if self._engine.store.is_writing and traffic == self._traffic:
             self.is_idle = False
             return self._is_deleting
@@ -102,11 +109,11 @@ class Counters:
         return is_due or self._is_deleting or self._is_scanning
 
     def state(self) -> object:
-        """Return a value that changes whenever an idle member's memory can have."""
+        """Return a value that changes if an idle member's memory may have changed."""
         return self._levels, self.events, self.streamed_total()
 
     def counts(self) -> Counts:
-        """Return all counts, which takes a hundred times as long as `poll`."""
+        """Return the full `Counts`. This takes 100 times as long as `poll`."""
         counts = Counts.of(
             self._member.statistics(), connection_count=self._clients.count
         )
@@ -118,11 +125,11 @@ class Counters:
         return self._engine.store.copied_bytes_total
 
     def arriving_bytes(self) -> int:
-        """Return the size of the event loop's buffer, which belongs to no component."""
+        """Return the size of the data just received, which no component owns."""
         return self._member.call_metrics.arriving_bytes
 
     def unsent_bytes(self) -> int:
-        """Return what waits in gRPC streams until their clients read."""
+        """Return the bytes that gRPC streams buffer until their clients read them."""
         wires = (
             c for c in self._clients.connections() if isinstance(c, ClientProtocol)
         )
@@ -133,7 +140,10 @@ class Counters:
         return self._engine.watch.undelivered.events_total
 
     def holders(self) -> list[Component]:
-        """Return who can hold large objects that are not counted, likeliest first."""
+        """Return the components that may hold large uncounted objects now.
+
+        The most likely component comes first.
+        """
         _, has_backup, is_sending_snapshot = self._states
         is_possible = {
             Component.WATCH: self._engine.watch.has_unsynced,
@@ -144,15 +154,15 @@ class Counters:
         return [component for component in is_possible if is_possible[component]]
 
     def mapped_bytes(self) -> int | None:
-        """Return the resident size of the backend, in a few milliseconds."""
+        """Return the resident size of the backend. This takes a few milliseconds."""
         path = self._member.backend.path
         if (size_bytes := read_mapped_bytes(path)) is not None:
             return size_bytes
-        # For a moment, a defragmentation has replaced the file that is still mapped.
+        # A defragmentation has just replaced the file, and the old one is still mapped.
         return read_mapped_bytes(f"{path} (deleted)")
 
     def add_effect(self, mark: marks.Mark) -> None:
-        """Fill in what the events of a mark have done, where the server counts it."""
+        """Add the effect of a mark's events to it, if the server counts that effect."""
         entries, payload_bytes, revisions, file_bytes = map(
             sub, self._freed(), self._freed_before
         )
@@ -182,7 +192,11 @@ class Counters:
                 mark.note = "the backend reached its quota"
 
     def _follow_compaction(self) -> None:
-        """Measure its deletes, which have a checkpoint right before and after them."""
+        """Add up the backend bytes that the running compaction has deleted.
+
+        There is a checkpoint just before and after each batch of deletes, so the change
+        in the bucket's size between the two is due to the compaction.
+        """
         size_bytes = self._member.backend.bucket_bytes(KEY_BUCKET) or 0
         deleted = self._engine.store.compaction_deleted_total
         if deleted != self._deleted_total:
@@ -213,7 +227,10 @@ class Counters:
         }
 
     def _read_open_calls(self, total: int) -> dict[str, int]:
-        """Count the calls by method, which is slow, only if their total has changed."""
+        """Return the open calls by method.
+
+        Counting them is slow, so it is repeated only if `total` has changed.
+        """
         if total != self._open_total:
             self._open_total = total
             for name, calls in self._endless.items():
@@ -221,7 +238,7 @@ class Counters:
         return self._open_counts
 
     def _read_events(self) -> dict[str, int]:
-        """Return the totals, in the order in which one sample lists its marks."""
+        """Return each event's total, in the order in which a sample lists its marks."""
         engine, lessor, changes = self._engine, self._engine.lessor, self._changes
         return {
             marks.BEHIND: changes.get(marks.BEHIND, 0),
@@ -256,7 +273,8 @@ class Counters:
         if is_log_held:
             grown_bytes = levels["log_bytes"] - last["log_bytes"]
             self._grown_bytes[marks.LOG_HELD] += max(grown_bytes, 0)
-        # Events that move to their connection leave the traced size unchanged.
+        # When events move from a watcher to its connection, the traced size does not
+        # change, so request a sample explicitly.
         has_moved = last["event_bytes"] - levels["event_bytes"] >= _BEHIND_BYTES // 2
         is_due = has_moved or levels["file_bytes"] < last["file_bytes"]
         for name, level in levels.items():
@@ -272,7 +290,7 @@ class Counters:
         watch, waiting = self._engine.watch, self._engine.watch.undelivered
         if self._states[0]:
             return watch.has_victims or waiting.held_event_bytes >= _BEHIND_BYTES // 8
-        # A single large event is no backlog.
+        # A single large event does not count as a backlog.
         return watch.has_victims or (
             waiting.held_event_bytes >= _BEHIND_BYTES and waiting.held_event_count > 1
         )

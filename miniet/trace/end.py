@@ -1,4 +1,4 @@
-"""`TraceEnd`: the capture at one end of a trace, analysed when it is read."""
+"""`TraceEnd`: the capture at the start or end of a trace, completed on first use."""
 
 import tracemalloc
 from dataclasses import replace
@@ -10,10 +10,10 @@ from miniet.memory.traced import Traced
 
 
 class TraceEnd:
-    """Defers quoting and packing, which are slow while tracing is on."""
+    """Defers adding source text and the snapshot, which is slow while tracing is on."""
 
     sizes: Capture
-    """The capture without source text and snapshot."""
+    """The capture without source text or snapshot."""
 
     def read_traced(self) -> Traced:
         """Measure the heap for `sizes`, and keep the raw traces in compact form."""
@@ -22,14 +22,14 @@ class TraceEnd:
         return traced
 
     def snapshot(self) -> tracemalloc.Snapshot:
-        """Return the standard snapshot, which shares the raw traces."""
+        """Return a `tracemalloc.Snapshot`, which shares the raw traces."""
         assert self.sizes.traced is not None
         traces = stacks.without_measurement(self._traces)
         return tracemalloc.Snapshot(traces, self.sizes.traced.frame_count)
 
     @cached_property
     def capture(self) -> Capture:
-        """The complete capture."""
+        """The capture with source text and snapshot."""
         assert self.sizes.traced is not None
         traced = tracing.with_details(self.sizes.traced, self._traces)
         return replace(self.sizes, traced=traced)

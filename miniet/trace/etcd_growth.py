@@ -16,22 +16,26 @@ GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
 FROM_OLD_REVISION = "started at an old revision"
 BY_VALUE = "value-sorted range"
-"""The only kind of read for which miniet, too, loads more than it sends."""
+"""The only kind of read for which miniet, like etcd, loads more data than it sends."""
 OPEN_STREAMS = "open streams"
 _CALL_BYTES, _PAIR_BYTES = 8192, 200
-"""The stack and the stream of a call; the decoded form of a pair, besides its data."""
+"""Bytes in etcd per call, for its stack and stream, and per decoded key-value pair,
+excluding its data."""
 _WARM_UP_BYTES = 4 * MIB
 _PUT_BUFFERS = 30
-"""Puts of 900 kB grew etcd 3.6 by about this many values more than small puts did."""
+"""Number of value-sized buffers that large puts add. With puts of 900 kB, etcd 3.6 grew
+by about this many values more than with small puts."""
 _FAN_OUT_SHARE = 0.65
-"""Fitted to etcd 3.6: it sends some copies of an event before it encodes the last."""
+"""Fraction of an event's per-watcher copies that are in memory at the same time. etcd
+sends some copies before it encodes the last. Fitted to etcd 3.6."""
 _JSON_COPIES = 5
-"""The gateway decodes its copy of a response, and builds JSON in growing buffers."""
+"""Extra copies of a response in etcd's HTTP gateway, which decodes the response and
+builds JSON in growing buffers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A range, or a response to a watcher, as etcd would serve it."""
+    """A range request, or a response to a watcher, as etcd would serve it."""
 
     name: Name
     loaded_bytes: int
@@ -42,12 +46,12 @@ class Read:
 
     @property
     def heap_bytes(self) -> int:
-        """What etcd holds for it: the decoded values and the encoded response."""
+        """Heap bytes that etcd holds for this read: decoded values and the response."""
         response_bytes = self.sent_bytes + self.pair_count * _PAIR_BYTES
         if self.kind == "watcher":
             response_bytes = round(_FAN_OUT_SHARE * response_bytes)
         copies = 1 + _JSON_COPIES * self.is_json
-        # A single value is encoded at once, so its decoded copy does not last.
+        # A single value is encoded immediately, so its decoded copy is short-lived.
         decoded_bytes = (
             0 if self.kind == "range" and self.pair_count == 1 else self.loaded_bytes
         )
@@ -56,35 +60,42 @@ class Read:
 
 @dataclass(slots=True)
 class Burst:
-    """Reads that etcd would serve together, or a defragmentation."""
+    """A spike in etcd's heap, from concurrent reads or from a defragmentation."""
 
     counts: Counts = field(default_factory=Counts)
-    """What the member held at about that time."""
+    """The member's counts at about the time of the burst."""
     reads: Counter[Read] = field(default_factory=Counter)
     heap_bytes: int = 0
 
 
 def heap_growth(release: str, before: Counts, after: Counts) -> dict[GoComponent, int]:
-    """Return the growth of each component between two moments, with its garbage."""
+    """Return each Go component's growth in bytes, including its garbage."""
     profile = profile_of(release)
     model = GoModel(profile)
     old, new = model.step(before).components, model.step(after).components
     growth = {c: GARBAGE_FACTOR * (new[c].likely - old[c].likely) for c in GoComponent}
     stack_bytes = stacks(after, profile).likely - stacks(before, profile).likely
-    # Much of a connection's buffers is never written, and so never becomes resident.
+    # Undo the garbage factor for connections. Much of their buffers is never written
+    # to, and so never becomes resident.
     growth[GoComponent.CONNECTIONS] //= GARBAGE_FACTOR
     growth[GoComponent.CONNECTIONS] += stack_bytes
     return growth
 
 
 def buffer_bytes(put_bytes: int, put_squares: int) -> int:
-    """Return the growth that no count shows: warm-up, and the buffers of large puts."""
+    """Return the bytes of growth that no count shows: warm-up and large put buffers.
+
+    `put_bytes` and `put_squares` are the fields of `Usage`.
+    """
     typical_bytes = put_squares // max(put_bytes, 1)
     return _WARM_UP_BYTES + min(_PUT_BUFFERS * typical_bytes, 2 * put_bytes)
 
 
 def defragmentation(counts: Counts) -> Burst:
-    """Return the cost of writing the current file, which bbolt maps beside the old."""
+    """Return etcd's memory for the defragmentation that wrote the current file.
+
+    This is the copied pages plus the new file, which bbolt maps beside the old one.
+    """
     copied_bytes = defragmentation_copies(counts).likely
     return Burst(counts, heap_bytes=copied_bytes + counts.backend_opened_bytes)
 
@@ -97,16 +108,19 @@ def peak_growth(
     mapped_bytes: int,
     stream_count: int = 0,
 ) -> tuple[int, str]:
-    """Return the highest growth at any of these moments, or during a burst of reads.
+    """Return etcd's highest RSS growth since `start`, at any moment or burst.
 
     Args:
         mapped_bytes: the growth of the backend's resident pages on miniet.
-        stream_count: the highest number of new streams that have no watch stream.
+        stream_count: the peak number of new gRPC streams that are not watch streams.
+
     Returns:
-        The bytes, and what causes most of them: a burst's name, `OPEN_STREAMS` or "".
+        The growth in bytes, and the cause of most of it: a burst's name,
+            `OPEN_STREAMS`, or "" if there is no main cause.
     """
     is_new = profile_of(release).release.returns_write_buffers
-    # Such a stream has one goroutine, and a watch stream has three.
+    # `STREAM_STACK_BYTES` is for the three goroutines of a watch stream. Other streams
+    # have one.
     stack_bytes = STREAM_STACK_BYTES[is_new] // 3
     each_bytes = GARBAGE_FACTOR * HTTP_STREAM_BYTES[is_new] + stack_bytes
     peaks = []
@@ -117,7 +131,7 @@ def peak_growth(
         growth[GoComponent.REQUESTS] = max(
             growth[GoComponent.REQUESTS], burst.heap_bytes
         )
-        # A read maps the pages of all values that it loads.
+        # A read makes the pages of all values that it loads resident.
         pages_bytes = max([mapped_bytes, *(read.loaded_bytes for read in burst.reads)])
         call_count = max(counts.calls_in_flight - start.calls_in_flight, 0)
         stream_bytes = each_bytes * min(call_count, stream_count)

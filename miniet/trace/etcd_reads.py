@@ -1,7 +1,7 @@
-"""`EtcdReads`: what etcd would load for a read, where miniet loads less.
+"""`EtcdReads`: estimate the bytes that etcd would load where miniet loads less.
 
-The sizes come from a count and a small sample, which is read without mapping the
-backend's pages.
+Each estimate is extrapolated from a count and a small sample of records. The sample is
+read without making the backend's pages resident.
 """
 
 from bisect import bisect_left
@@ -22,7 +22,7 @@ _SAMPLED_KEYS, _SAMPLED_REVISIONS = 48, 16
 
 
 class EtcdReads:
-    """Estimates the reads of one member."""
+    """Estimates the bytes that etcd would load for one member's reads."""
 
     def __init__(self, member: BuiltMember) -> None:
         self._store, self._backend = member.engine.store, member.backend
@@ -30,7 +30,10 @@ class EtcdReads:
         self._history = range(0)
 
     def range_bytes(self, query: RangeQuery, at: int) -> int:
-        """Return what etcd reads before it filters and limits; 0 if it returns all."""
+        """Return the bytes that etcd would load before it filters and limits a range.
+
+        Returns 0 if etcd would return everything that it loads.
+        """
         release = self._release
         exceeds_limit = query.limit > 0 and ignores_limit(query, release)
         discards = query.keys_only or query.has_filter or exceeds_limit
@@ -38,7 +41,7 @@ class EtcdReads:
         return self._loaded_bytes(query, at) if is_wasteful else 0
 
     def compared_bytes(self, compare: Compare) -> int:
-        """Return what etcd reads to compare a range of keys: all of their values."""
+        """Return the bytes that etcd would load to compare a range: all its values."""
         query = RangeQuery(compare.key, compare.range_end)
         return self._loaded_bytes(query, self._store.current_revision)
 
@@ -55,7 +58,11 @@ class EtcdReads:
         return min(loaded_bytes, self._stored_bytes())
 
     def history_bytes(self, first: int, last: int) -> int:
-        """Return the size of all keys' history; 0 for the rest of the last history."""
+        """Estimate the bytes of all records from revision `first` to `last`.
+
+        Returns 0 if `first` is within the range of the previous estimate, which already
+        covers it.
+        """
         if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
             return 0
         self._history = range(max(first, 0), last + 1)
@@ -65,13 +72,16 @@ class EtcdReads:
         return min(total, self._stored_bytes())
 
     def _sample(self, items: range, count: int) -> list[tuple[int, int]]:
-        """Split `items` evenly; return a random item and the length of each part."""
+        """Split `items` into even parts; return each part's random item and length."""
         length = len(items) // count + 1
         parts = (items[n : n + length] for n in range(0, len(items), length))
         return [(self._random.choice(part), len(part)) for part in parts]
 
     def _txn_bytes(self, extents: Extents, main: int) -> int:
-        """Count the records of a main revision by bisection, and measure one."""
+        """Estimate the bytes of revision `main` from one of its records.
+
+        The records are counted by bisection.
+        """
         end = 1
         while self._size(extents, main, end):
             end *= 2
@@ -84,7 +94,7 @@ class EtcdReads:
         return count * self._size(extents, main, self._random.randrange(count))
 
     def _size(self, extents: Extents, main: int, sub: int) -> int:
-        """Return the size of a put or a tombstone; 0 if there is none."""
+        """Return the record size of a revision's put or tombstone; 0 if it has none."""
         key, backend = revision_key(main, sub), self._backend
         put_bytes = record_size(backend, extents, key)
         return put_bytes or record_size(backend, extents, key + TOMBSTONE_MARK)

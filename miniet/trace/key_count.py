@@ -7,9 +7,9 @@ _POINTS_MAX, _INTERVAL_COUNT = 600, 100
 
 
 class KeyCount:
-    """Follows the growth of the live keys since the trace began, in bounded memory.
+    """Tracks the net change in live keys since the trace began, in bounded memory.
 
-    points: the time of each change and the new count, oldest first.
+    points: (time in seconds, net change) after each change, oldest first.
     """
 
     def __init__(self) -> None:
@@ -17,11 +17,11 @@ class KeyCount:
 
     @property
     def final(self) -> int:
-        """The latest count."""
+        """The latest net change in live keys."""
         return self.points[-1][1]
 
     def add(self, time_s: float, count: int) -> None:
-        """Note the count after any change, such as the expiry of a lease."""
+        """Record the count after any change, such as the expiry of a lease."""
         if count != self.final:
             self.points.append((time_s, count))
             if len(self.points) > _POINTS_MAX:

@@ -1,7 +1,9 @@
 """Choose a few keys and prefixes as the rows of a table, and divide amounts among them.
 
-From the root of the `key_tree`, follow the largest child that stands out from its
-siblings. The name where that ends gets a row. Then repeat on what is left.
+Start at the root of the `key_tree`, and repeatedly descend to the largest child that
+stands out from its siblings. The key or prefix where the descent ends gets a row. Then
+remove it from the tree, and repeat.
+
 The root's children need not stand out if they all fit into the table.
 """
 
@@ -18,22 +20,27 @@ from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
 Amounts = list[tuple[Name, int]]
 _Column = Sequence[tuple[Name, float]]
 _BYTES, _KEYS, _MEAN_KEYS = slice(-2), -2, -1
-"""The positions of the columns."""
+"""Indexes into a list of column sums: the byte columns, the final key count and the
+mean key count."""
 
 KEYS_MIN = 5
-"""Fewer new keys earn neither a row nor a shape."""
+"""Minimum number of new keys that gets a row, or a sparkline."""
 NOTICED_BYTES = 2 * MIB
-"""This much matters, however large the rest is."""
+"""A size that is always reported, however large the other sizes are."""
 _ROWS_MAX = 6
-"""This includes the row for all that has no name."""
+"""Maximum number of rows, including the row `other`."""
 _ROW_SHARE = 0.1
-"""A row needs this share of any column."""
+"""Fraction of a column's total that a key or prefix needs, in any column, to get a
+row."""
 _MANY_SIBLINGS, _MEDIAN_FACTOR = 4, 3
-"""Among this many siblings, one stands out with this multiple of their median."""
+"""With at least `_MANY_SIBLINGS` siblings, a node stands out if it has `_MEDIAN_FACTOR`
+times their median."""
 _FEW_SIBLINGS_SHARE = 0.4
-"""Among fewer, it needs this share of their sum."""
+"""With fewer than `_MANY_SIBLINGS` siblings, a node stands out if it has this fraction
+of their sum."""
 _ALL_KEYS: Name = b"", Kind.PREFIX
-"""A request for the whole key space. Its row takes nothing from single keys."""
+"""The name of a request for the whole key space. Unlike other prefixes, its row does
+not include the amounts of the keys that it covers."""
 
 
 @dataclass(slots=True)
@@ -42,7 +49,7 @@ class Cell:
 
     amounts: Amounts = field(default_factory=list)
     is_uncertain: bool = False
-    """Whether merged keys may have counted for the wrong row."""
+    """Whether keys that were merged into a prefix may be counted in the wrong row."""
 
     @property
     def total(self) -> int:
@@ -53,7 +60,11 @@ class Cell:
 def table_names(
     sizes: Sequence[_Column], key_counts: _Column, mean_counts: _Column
 ) -> list[Name]:
-    """Return `choose_names`, and fill the free rows by splitting the shared prefix."""
+    """Choose the rows of the table of keys.
+
+    These are the result of `choose_names`. Any free rows are filled by splitting the
+    prefix that all keys share.
+    """
     names = choose_names(sizes, key_counts, mean_counts)
     finer = choose_names(sizes, key_counts, mean_counts, splits_shared_prefix=True)
     counted = (
@@ -70,19 +81,21 @@ def choose_names(
     *,
     splits_shared_prefix: bool = False,
 ) -> list[Name]:
-    """Return up to `_ROWS_MAX` keys or prefixes that deserve a row.
+    """Return up to `_ROWS_MAX` keys or prefixes that are large enough for a row.
 
     Args:
-        sizes: the columns of bytes.
+        sizes: the columns that hold bytes.
         key_counts, mean_counts: the number of keys at the end, and its mean over time.
-        splits_shared_prefix: treat the prefix that all keys share as a root too.
+        splits_shared_prefix: also treat the prefix that all keys share as a root, whose
+            children need not stand out.
     """
     columns = [*sizes, key_counts, mean_counts]
     entries = [(name, c, n) for c, each in enumerate(columns) for name, n in each if n]
     root = key_tree([entry for entry in entries if entry[0] != _ALL_KEYS])
     root.children.append(Node(_ALL_KEYS, [e for e in entries if e[0] == _ALL_KEYS]))
     *totals, key_count, _ = _sums(entries, len(columns))
-    # A large share of a nearly empty column must not earn a row.
+    # Give each column a minimum scale, so that a large share of a nearly empty column
+    # does not get a row.
     least_bytes = min(max(totals) / 10, NOTICED_BYTES) or 1
     scales = [max(total, least_bytes) for total in totals]
     roots = {root.name}
@@ -90,7 +103,8 @@ def choose_names(
         roots.add(_shared_prefix(root, [*scales, KEYS_MIN / _ROW_SHARE, inf]))
     names: list[Name] = []
     while len(names) < _ROWS_MAX:
-        # Half of the remaining keys earn a row, so a bulk load hides no small leak.
+        # Half of the remaining keys is also enough for a row, so that a bulk load does
+        # not hide a small leak.
         keys_left = _sums(root.entries(), len(columns))[_KEYS]
         needed = max(min(_ROW_SHARE * key_count, keys_left / 2), KEYS_MIN)
         if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf], roots)):
@@ -100,7 +114,7 @@ def choose_names(
 
 
 def divide(names: Sequence[Name], amounts: Amounts) -> dict[Name | None, Cell]:
-    """Give each amount to the longest name that matches, or else to None."""
+    """Assign each amount to the longest row name that covers it, or else to None."""
     cells = {name: Cell() for name in (*names, None)}
     by_length = sorted(names, key=lambda name: (-len(name[0]), name))
     for name, amount in amounts:
@@ -114,13 +128,13 @@ def divide(names: Sequence[Name], amounts: Amounts) -> dict[Name | None, Cell]:
 
 
 def covers(row: Name, name: Name) -> bool:
-    """Return whether a name can count for a row."""
+    """Return whether the key or prefix `row` includes `name`."""
     is_prefix = row[1] != Kind.KEY and row != _ALL_KEYS
     return name[0].startswith(row[0]) if is_prefix else name == row
 
 
 def _shared_prefix(node: Node, scales: list[float]) -> Name:
-    """Return the longest prefix of all keys, ignoring strays that cannot earn a row."""
+    """Return the longest prefix of all keys, ignoring outliers too small for a row."""
     parts = [_sums(child.entries(), len(scales)) for child in node.children]
     totals = [*map(sum, zip(*parts, strict=True))]
     for child, sums in zip(node.children, parts, strict=True):
@@ -130,7 +144,10 @@ def _shared_prefix(node: Node, scales: list[float]) -> Name:
 
 
 def _take(root: Node, scales: list[float], roots: set[Name]) -> Name | None:
-    """Empty the next row's node; a share is an amount over its column's scale."""
+    """Choose the next row, remove its amounts from the tree, and return its name.
+
+    A node's share of a column is its amount divided by that column's entry in `scales`.
+    """
     path = [root]
     while child := _largest_child(path[-1], scales, roots):
         path.append(child)
@@ -144,11 +161,12 @@ def _take(root: Node, scales: list[float], roots: set[Name]) -> Name | None:
 
 
 def _largest_child(node: Node, scales: list[float], roots: set[Name]) -> Node | None:
-    """Return the child with the largest share, of those that deserve a row."""
+    """Return the child with the largest share, among those that qualify for a row."""
     children = [child for child in node.children if child.entries()]
     siblings = [_sums(child.entries(), len(scales)) for child in children]
     shares = [max(map(truediv, sums, scales)) for sums in siblings]
-    # A single row for a root would only repeat the totals.
+    # A root's children need not stand out if they all fit, because a single row for the
+    # root would only repeat the totals.
     all_fit = node.name in roots and len(children) <= _ROWS_MAX
     for n in sorted(range(len(children)), key=lambda n: -shares[n]):
         if shares[n] >= _ROW_SHARE and (all_fit or _stands_out(siblings[n], siblings)):
@@ -157,11 +175,12 @@ def _largest_child(node: Node, scales: list[float], roots: set[Name]) -> Node | 
 
 
 def _stands_out(sums: list[float], siblings: list[list[float]]) -> bool:
-    """Compare the bytes of all columns together, and the number of keys.
+    """Return whether a node's `sums` are much larger than those of its siblings.
 
-    A single column would favor whichever sibling came last, such as a tenant that wrote
-    after the last compaction, or the newest batch of a queue. So if most siblings end
-    without keys, only their mean number over time counts.
+    It compares the bytes of all columns together, and the number of keys. A single
+    column would favor whichever sibling came last, such as a tenant that wrote after
+    the last compaction, or the newest batch of a queue. For the same reason, if most
+    siblings end without keys, only their mean number of keys over time is compared.
     """
 
     def needed(amounts: list[float]) -> float:
@@ -184,7 +203,7 @@ def _sums(entries: Iterable[Entry], width: int) -> list[float]:
 
 
 def _repeats(parent: Node, child: Node) -> bool:
-    """Return whether a child, such as `/pods/pod-`, is just its parent `/pods/`."""
+    """Return whether a child such as `/pods/pod-` only repeats its parent `/pods/`."""
     (prefix, _), (name, kind) = parent.name, child.name
     is_directory = len(prefix) > 1 and prefix[-1] in SEPARATORS
     return (

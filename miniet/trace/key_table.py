@@ -18,33 +18,37 @@ COLUMNS = ("Writes", *SIZES, "Live keys", NEW_KEYS)
 _COSTS = "Written: to the raft log. Sent: to clients. Live and History: in the backend."
 _NET = "Net subtracts deleted older keys: at net 0, the new keys only replaced them."
 _WRITTEN_SHARE_MIN = 0.8
-"""A row with less `Written` than this share of its stored bytes has lost writes."""
+"""If a row's `Written` is below this fraction of its stored bytes, some of its writes
+were counted in another row."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
 
 
 @dataclass(frozen=True, slots=True)
 class KeyRow:
-    """A key or a prefix, without what a longer name has."""
+    """A table row for a key or prefix, excluding keys that a longer prefix covers."""
 
     label: str
     figures: dict[str, str]
-    """The text in each of `COLUMNS`."""
+    """The formatted value for each of `COLUMNS`."""
     points: Points
-    """Its live keys that were created during the trace; empty if too few remain."""
+    """Number of the row's live new keys over time; empty if too few remain at the
+    end."""
     deleted_count: int
-    """The number of its keys from before the trace that were deleted."""
+    """Number of the row's keys that existed before the trace and were deleted."""
     is_named: bool
-    """False for `other`."""
+    """Whether the row is a key or prefix; False for the row `other`."""
     new_count: int
     new_bytes: int
-    """The part of `Live` in new keys, assuming that all its keys have the same size."""
+    """The bytes of `Live` that belong to new keys, assuming that all of the row's keys
+    have the same size."""
 
     @property
     def late_count(self) -> int:
-        """How far it ends above its highest count in the first half of its life.
+        """The number of keys that the row gained in the second half of its lifetime.
 
-        This is 0 for a row that has stopped rising, or that only replaces older keys.
+        This is its final count minus its highest count in the first half. It is 0 for a
+        row that has stopped growing, or whose new keys only replace older ones.
         """
         if not any(count for _, count in self.points):
             return 0
@@ -104,10 +108,12 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
     writes, written = cells["Writes"], cells["Written"]
     live, history = cells["Live"].total, cells["History"].total
     rough = {column for column in SIZES if cells[column].is_uncertain}
-    # Even a 0 is an estimate, if the sample has missed the row's live keys.
+    # Even a size of 0 is an estimate if the row has new keys, because the sample may
+    # have missed them.
     if stored.is_estimate and (live or cells["created"].total):
         rough.add("Live")
-    # The sizes of older values include metadata.
+    # The sizes of values from before the trace include metadata, so they are
+    # approximate too.
     if history and (stored.is_estimate or stored.older_bytes):
         rough.add("History")
     figures = {"Writes": _count(writes.total, writes.is_uncertain)}
@@ -115,7 +121,7 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
         total = cells[column].total
         figures[column] = f"~ {rough_size(total)}" if column in rough else size(total)
     if written.is_uncertain and written.total < _WRITTEN_SHARE_MIN * max(live, history):
-        figures.update(Writes="?", Written="?")  # merged into a shorter prefix
+        figures.update(Writes="?", Written="?")  # counted under a shorter prefix
     return figures
 
 
@@ -135,12 +141,12 @@ def _count(count: int, is_rough: bool) -> str:
 
 
 def signed_count(count: int) -> str:
-    """Return a change of the number of keys: `+1,000`, `0`."""
+    """Format a change in the number of keys, such as `+1,000` or `0`."""
     return f"{count:+,}" if count else "0"
 
 
 def labels(names: Sequence[Name]) -> dict[Name | None, str]:
-    """Return the text for each name, and for None; a long one stays distinct."""
+    """Return a label for each name and for None; shortened labels stay distinct."""
     texts = [*map(_text, names)]
     shortened = [_shorten(text, texts) for text in texts]
     found: dict[Name | None, str] = {}
@@ -156,12 +162,16 @@ def _text(name: Name) -> str:
     text = key_text(key).replace("*", r"\x2a")
     if kind != Kind.KEY:
         return f"{text}*" if key else "all keys"
-    # Bare words would read as part of a sentence, or as the row `other`.
+    # Quote a bare word, which would read as part of a sentence or as the row `other`.
     return f'"{text}"' if text.isalnum() or " " in text or '"' in text else text
 
 
 def _shorten(text: str, others: Sequence[str]) -> str:
-    """Keep both ends, and the place where the most similar text first differs."""
+    """Shorten a long label.
+
+    It keeps both ends, and the part where it first differs from the most similar of
+    `others`.
+    """
     if len(text) <= _LABEL_LENGTH:
         return text
     shared = (sum(takewhile(bool, map(eq, text, o))) for o in others if o != text)

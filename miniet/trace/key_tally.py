@@ -17,23 +17,24 @@ _Item = TypeVar("_Item")
 
 
 class Kind(IntEnum):
-    """What the bytes of a `Name` stand for."""
+    """Whether a `Name` is a single key, a requested prefix, or merged keys."""
 
     KEY = 0
     PREFIX = 1
-    """All keys with this prefix, as one request has selected them."""
+    """All keys with this prefix, as selected by one request."""
     MERGED = 2
-    """Some keys with this prefix, which are not listed by name."""
+    """Some keys with this prefix, which were merged and are no longer known
+    individually."""
 
 
 Name = tuple[bytes, Kind]
 
 
 class KeyTally:
-    """Counts single keys. When it is full, it merges similar ones into their prefix."""
+    """Sums amounts by key. When full, it merges similar keys into their prefix."""
 
     def __init__(self) -> None:
-        # The amount and the count of each name, before and since the last merge.
+        # (amount, number of uses) by name, from before and from after the last merge.
         self._older: dict[Name, tuple[int, int]] = {}
         self._recent: dict[Name, tuple[int, int]] = {}
 
@@ -43,11 +44,11 @@ class KeyTally:
         return sum(amount for _, amount in self.amounts())
 
     def amounts(self) -> list[tuple[Name, int]]:
-        """Return the amounts. A name can appear twice."""
+        """Return (name, amount) pairs. A name can appear twice."""
         return [(name, amount) for name, (amount, _) in self._items()]
 
     def counts(self) -> list[tuple[Name, int]]:
-        """Like `amounts`, for the number of uses."""
+        """Return (name, number of uses) pairs. A name can appear twice."""
         return [(name, count) for name, (_, count) in self._items()]
 
     def add(self, name: Name, amount: int = 1, count: int = 1) -> None:
@@ -63,13 +64,14 @@ class KeyTally:
     def _merge(self) -> None:
         names = sorted(self._older | self._recent)
         keys = [key for key, _ in names]
-        # Recent uses are weighed apart, or a key that becomes hot late would be merged.
+        # Weigh recent and older uses separately. Otherwise a key that only recently
+        # became hot would be merged.
         older = [self._older.get(name, (0, 0)) for name in names]
         recent = [self._recent.get(name, (0, 0)) for name in names]
         weights = [[row[n] for row in rows] for n in (0, 1) for rows in (older, recent)]
         self._older, self._recent = {}, {}
         for group in similar_keys(keys, weights, _GROUP_COUNT):
-            # A key and a range over it stay apart.
+            # Do not merge a key with a prefix that has the same bytes.
             is_one_key = keys[group[0]] == keys[group[-1]]
             for places in [[n] for n in group] if is_one_key else [group]:
                 name = common_name(names[places[0]], names[places[-1]])
@@ -83,13 +85,15 @@ class KeyTally:
 def similar_keys(
     keys: Sequence[bytes], weights: Iterable[Sequence[int]], count: int
 ) -> Iterator[Sequence[int]]:
-    """Divide sorted keys into about `count` groups; yield the positions of each.
+    """Divide sorted keys into about `count` groups; yield each group's indexes.
 
     The branches of a prefix get equal numbers of groups, whatever their size, so a rare
-    prefix stays apart from a busy one. The groups run out where keys branch widely, as
-    IDs do. A branch with a large share of any of the `weights` always stays apart.
+    prefix stays separate from a busy one. Where keys branch more widely than there are
+    groups left, as IDs do, the branches share one group. A branch with a large share of
+    any of the `weights` always stays separate.
     """
-    # Allocations are slow under tracemalloc, so sum slices and build no prefix sums.
+    # Allocations are slow under tracemalloc, so sum slices instead of building prefix
+    # sums.
     limits = [(each, _HEAVY_SHARE * sum(each)) for each in weights]
 
     def is_heavy(part: range) -> bool:
@@ -114,7 +118,8 @@ def similar_keys(
             if light:
                 yield sorted(light)
             continue
-        while parts:  # the smallest first, so that the others get what it does not need
+        # Take the smallest branch first, so that its unused groups go to the others.
+        while parts:
             share = min(count // len(parts), len(parts[-1]))
             pending.append((parts.pop(), share))
             count -= share
@@ -122,7 +127,7 @@ def similar_keys(
 
 def items_at(items: list[_Item], places: Sequence[int]) -> list[_Item]:
     """Return the items of one group of `similar_keys`."""
-    if isinstance(places, range):  # a slice allocates no integer for each place
+    if isinstance(places, range):  # slicing avoids allocating an int per index
         return items[places.start : places.stop]
     return [items[place] for place in places]
 
@@ -140,7 +145,7 @@ def branches(keys: Sequence[bytes], whole: range) -> Iterator[range]:
 
 
 def shared_prefix(first: bytes, second: bytes) -> bytes:
-    """Return the longest prefix of both keys."""
+    """Return the longest common prefix of two keys."""
     return first[: sum(takewhile(bool, map(eq, first, second)))]
 
 
@@ -150,12 +155,15 @@ def common_name(first: Name, last: Name) -> Name:
 
 
 def own_copy(key: bytes) -> bytes:
-    """Copy a key; keeping the server's object would count for one of its components."""
+    """Copy a key, so that the trace does not keep the server's object alive.
+
+    That object would count toward one of the server's components.
+    """
     return b"".join((key, b""))
 
 
 def range_name(key: bytes, range_end: bytes = b"") -> Name:
-    """Return the name of a key or range; a later page of a prefix has the same name."""
+    """Return the `Name` of a key or range. All pages of a prefix get the same name."""
     start = own_copy(key[:PREFIX_BYTES_MAX])
     if not range_end or range_end == key + b"\0":
         return start, Kind.KEY if len(key) <= PREFIX_BYTES_MAX else Kind.PREFIX

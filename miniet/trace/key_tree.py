@@ -1,7 +1,7 @@
 """Arrange keys in a tree of the prefixes that they share.
 
 Keys need no separators. A prefix that ends inside an ID, like `/jobs/1` of `/jobs/17`
-and `/jobs/18`, would tell a reader nothing, so it gets no node.
+and `/jobs/18`, is meaningless, so it gets no node.
 """
 
 import re
@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 from miniet.trace.key_tally import Kind, Name, branches, shared_prefix
 
 _ID_BRANCHES = 8
-"""Keys that branch this widely continue with an ID."""
+"""A prefix with at least this many branches is assumed to be followed by an ID."""
 _WORD_BYTES, _ID_BYTES = 3, 6
-"""Keys rarely share this many more letters, or bytes of an ID, by chance."""
+"""Minimum lengths at which a shared word, or a shared part of an ID, is unlikely to be
+a coincidence."""
 SEPARATORS = b"/:.|#_-=@ "
 _PARTIAL_ID = re.compile(
     rb"""(?sx)(?:
@@ -25,28 +26,29 @@ _PARTIAL_ID = re.compile(
     )\Z"""
 )
 _TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
-"""Branches without digits or random bytes: a type of key each, and not an ID."""
+"""Matches branch bytes that have no digits or random bytes. Each such branch is a type
+of key, not an ID."""
 
 Entry = tuple[Name, int, float]
-"""A name, a column, and an amount."""
+"""(key or prefix, column index, amount)"""
 
 
 @dataclass(slots=True)
 class Node:
-    """A key or a prefix."""
+    """A node of the key tree: a key or a prefix, with its amounts and children."""
 
     name: Name
     own: list[Entry] = field(default_factory=list)
     children: "list[Node]" = field(default_factory=list)
 
     def entries(self) -> list[Entry]:
-        """Return its own entries, and those of all descendants."""
+        """Return the entries of this node and of all its descendants."""
         return self.own + [each for child in self.children for each in child.entries()]
 
 
 @dataclass(frozen=True, slots=True)
 class _Fork:
-    """The position at which keys with a shared prefix differ, and their bytes there."""
+    """The offset at which keys with a shared prefix differ, and their bytes there."""
 
     position: int = 0
     next_bytes: bytes = b""
@@ -54,7 +56,7 @@ class _Fork:
 
 
 def key_tree(entries: list[Entry]) -> Node:
-    """Return the root, whose prefix is empty."""
+    """Build the prefix tree of `entries`; return its root, whose prefix is empty."""
     entries = sorted(entries)
     keys = [key for (key, _), _, _ in entries]
     root = Node((b"", Kind.PREFIX))
@@ -69,7 +71,7 @@ def key_tree(entries: list[Entry]) -> Node:
         is_wide = len(parts) >= _ID_BRANCHES or Kind.MERGED in kinds
         name = b""
         if Kind.PREFIX in kinds:
-            name = prefix  # a client has used it
+            name = prefix  # a client requested this prefix
         elif parts or Kind.MERGED in kinds:
             begins_id = is_wide or next_bytes.isdigit()
             name = _tidy(prefix, node.name[0], fork, begins_id)
@@ -87,18 +89,18 @@ def key_tree(entries: list[Entry]) -> Node:
 
 
 def _tidy(prefix: bytes, parent: bytes, fork: _Fork, begins_id: bool) -> bytes:
-    """Cut a shared prefix back to a word or a separator; b"" if it is no name.
+    """Trim a shared prefix to a word or a separator; b"" if it is not meaningful.
 
     Args:
-        begins_id: whether the keys continue like IDs after `prefix`.
+        begins_id: whether the bytes after `prefix` look like IDs.
     """
     name = _PARTIAL_ID.sub(b"", prefix)
     begins_id |= name != prefix
-    with suppress(UnicodeError):  # do not cut text inside a character
+    with suppress(UnicodeError):  # do not split a UTF-8 character
         name = name[: utf_8_decode(name, "strict", False)[1]] or name
     shared_bytes = len(prefix) - fork.position
     if len(name) <= fork.position or name == b"/":
-        # A whole ID can tell these keys from their siblings.
+        # Keep a whole ID, because it distinguishes these keys from their siblings.
         return prefix if shared_bytes >= _ID_BYTES and len(fork.next_bytes) > 1 else b""
     cut = max(map(name.rfind, SEPARATORS)) + 1
     word = name[max(cut, len(parent)) :]

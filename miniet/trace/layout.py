@@ -1,4 +1,4 @@
-"""The text of a trace: each row's shape over time, and the marks below the shapes."""
+"""Lays out a trace as text: a sparkline for each row, with the marks below them."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -28,7 +28,7 @@ class Row:
     growth: str
     maximum: str
     sizes: Sequence[int] = ()
-    """Its size in each sample."""
+    """The row's size in bytes in each sample."""
 
 
 def component_lines(
@@ -54,7 +54,7 @@ def _legend(marks: Sequence[Mark]) -> list[str]:
 
 
 def key_lines(rows: Sequence[KeyRow]) -> list[str]:
-    """Return the table of keys, with blanks for zeros. A long name has its own line."""
+    """Return the table of keys, with zeros blank. A long name gets its own line."""
     columns = (*SIZES, NEW_KEYS)
     names = ["Keys", *(_printable(row.label) for row in rows)]
     table, shapes = [[*columns]], [""]
@@ -80,9 +80,10 @@ def key_lines(rows: Sequence[KeyRow]) -> list[str]:
 def wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
     """Yield printable lines of at most 80 columns."""
     for text in map(_printable, paragraphs):
-        # textwrap counts characters, so a filler stands for a wide one's second column.
+        # textwrap counts characters, not columns, so add a filler after each wide
+        # character.
         filled = "".join(char.ljust(cell_len(char), _FILLER) for char in text)
-        width = _WIDTH - (filled != text)  # a break can cut off the last filler
+        width = _WIDTH - (filled != text)  # a line break can drop the last filler
         for line in wrap(filled, width, subsequent_indent="  ", break_on_hyphens=False):
             yield line.replace(_FILLER, "")
 
@@ -93,7 +94,7 @@ def _printable(text: str) -> str:
 
 
 def _needs_ascii() -> bool:
-    """Return whether printing the bars would fail."""
+    """Return whether stdout's encoding lacks the sparkline characters."""
     try:
         _BARS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
     except (UnicodeError, LookupError):
@@ -102,7 +103,7 @@ def _needs_ascii() -> bool:
 
 
 def _places(times_s: Sequence[float], width: int) -> Iterator[int]:
-    """Yield the column of each sample; the last column shows only the end."""
+    """Yield each sample's sparkline column. The last column is only for the end."""
     end_s = times_s[-1] or 1.0
     for time_s in times_s[:-1]:
         yield min(int((width - 1) * time_s / end_s), width - 2)
@@ -112,7 +113,10 @@ def _places(times_s: Sequence[float], width: int) -> Iterator[int]:
 def _shape(
     times_s: Sequence[float], sizes: Sequence[int], width: int = _SHAPE_WIDTH
 ) -> str:
-    """Draw each column's largest move, from the row's lowest size to its highest."""
+    """Draw a sparkline, scaled from the lowest of `sizes` to the highest.
+
+    A column with several samples shows the one that is furthest from the previous size.
+    """
     if not sizes:
         return ""
     bars = _ASCII_BARS if _needs_ascii() else _BARS
@@ -129,7 +133,10 @@ def _shape(
 
 
 def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
-    """Number the server's marks, and give capitals to the user's, or to every n-th."""
+    """Assign symbols: digits to the server's marks, and capitals to the user's.
+
+    If the user has many marks, only every n-th gets a symbol.
+    """
     servers = [mark for mark in marks if not mark.is_own]
     own = [mark for mark in marks if mark.is_own]
     own = own[:: len(own) // (_OWN_MARKS_MAX + 1) + 1]
@@ -139,7 +146,10 @@ def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
 
 
 def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
-    """Put the symbols in order, near their columns; only repeats may be left out."""
+    """Return the line of mark symbols, in order and near their sparkline columns.
+
+    Every symbol appears at least once. Repeats are left out if there is no room.
+    """
     symbols = _symbols(marks)
     places = _places([point.time_s for point in points], _SHAPE_WIDTH)
     wanted = dict.fromkeys(
@@ -154,5 +164,5 @@ def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
         if symbol in missing or (has_room and len(line) <= place + 2):
             line = line.ljust(place) + symbol
             missing.discard(symbol)
-    # Marks that crowd at the end move left, into the nearest gaps.
+    # If the line is too long, remove its last spaces to shift the final marks left.
     return "".join(line.rsplit(" ", max(len(line) - _SHAPE_WIDTH, 0)))

@@ -1,7 +1,8 @@
-"""`LoggedWrites`: which keys' writes the raft log holds, as it is truncated.
+"""`LoggedWrites`: track which keys' writes are still in the raft log.
 
-It divides the writes into short runs, and keeps one name for each: that of a randomly
-chosen byte. The number of runs grows with the logarithm of the log's size.
+It divides the writes into short runs. Each run is attributed to one key, chosen at
+random in proportion to the size of its write. The number of runs grows with the
+logarithm of the log's size.
 """
 
 from collections import deque
@@ -11,22 +12,23 @@ from miniet.raft import MemoryStorage
 from miniet.trace.key_tally import Kind, Name
 
 _RUN_SHARE = 1 / 128
-"""A run ends when it has this share of the log's bytes or entries."""
+"""A run ends when it reaches this fraction of the log's bytes or entries."""
 _PEAK_STEP = 1.05
 
 
 class LoggedWrites:
-    """Follows the raft log of one member.
+    """Tracks the writes in one member's raft log, as the log is truncated.
 
-    at_peak: what `held` returned before the truncation of the largest log.
+    at_peak: the result of `held` when the log was largest, just before a truncation.
     """
 
     def __init__(self, log: MemoryStorage) -> None:
         self._log, self._random = log, Random(0)
-        self._runs = deque[tuple[int, Name, int]]()  # last index, name, bytes
+        self._runs = deque[tuple[int, Name, int]]()  # (last raft index, name, bytes)
         self._held_bytes = self._peak_bytes = 0
         self.at_peak: list[tuple[Name, int]] = []
-        # The entry that is being applied, and the run that is not yet complete.
+        # The index of the entry that is being applied, and the state of the current
+        # run.
         self._index = self._run_index = self._run_bytes = 0
         self._run_name: Name = b"", Kind.MERGED
         self._run_bytes_max = 0.0
@@ -39,7 +41,7 @@ class LoggedWrites:
         self._index, self._run_bytes_max = index, _RUN_SHARE * self._log.payload_bytes
 
     def add(self, name: Name, size_bytes: int) -> None:
-        """Note a write of the current entry."""
+        """Record a write of the current entry."""
         self._run_bytes += size_bytes
         if self._random.random() * self._run_bytes < size_bytes:
             self._run_name = name
@@ -47,7 +49,7 @@ class LoggedWrites:
             self._end_run()
 
     def held(self) -> list[tuple[Name, int]]:
-        """Return the bytes by name that are in the log now."""
+        """Return (name, bytes) for the writes that are still in the log."""
         self._end_run()
         self._drop_truncated()
         return self._amounts()

@@ -1,4 +1,4 @@
-"""`Mark`: an event of the server, or a point that the user has named, in a trace."""
+"""`Mark`: a server event or a user-labeled point in a trace."""
 
 from dataclasses import dataclass, field
 
@@ -31,13 +31,13 @@ _COMPONENTS = {
 
 @dataclass(slots=True, eq=False)
 class Mark:
-    """All occurrences of one event, or of one label of the user."""
+    """All occurrences of one server event, or of one user label."""
 
     name: str
     is_own: bool = False
     count: int = 0
     changes: dict[str, int] = field(default_factory=dict)
-    """The bytes by which it changed each row, where the server counts them."""
+    """Bytes by which the events changed each row, if the server counts that effect."""
     note: str = ""
 
     @property
@@ -47,8 +47,9 @@ class Mark:
 
     @property
     def title(self) -> str:
-        """The name and the count."""
-        # These two describe the backlog of all watchers, so they count no watchers.
+        """The mark's name, followed by its count if it occurred more than once."""
+        # `BEHIND` and `CAUGHT_UP` describe the combined backlog of all watchers. Omit
+        # their count, which is not a number of watchers.
         is_counted = self.is_own or self.name not in (BEHIND, CAUGHT_UP)
         return self.name + (f" x{self.count:,}" * (is_counted and self.count > 1))
 

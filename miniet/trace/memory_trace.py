@@ -18,14 +18,14 @@ from miniet.trace.samples import BACKEND_ROWS, HEAP
 from miniet.trace.table import text_of
 
 _OTHER_NAMES = {
-    "key index": Component.MVCC,  # the label of earlier releases
+    "key index": Component.MVCC,  # its label in earlier miniet releases
     "lease heap": Component.LEASE,
 }
 
 
 @dataclass
 class Handle:
-    """Connects a trace with its block, which may run in another process.
+    """Connects a `MemoryTrace` to its `Block`, which may be in another process.
 
     The callables are methods of the `Block`. They are None once the block has ended.
     """
@@ -37,7 +37,7 @@ class Handle:
     result: Result | None = None
 
     def close(self) -> None:
-        """Release the block and its server."""
+        """Drop the references to the `Block`, and so to its server."""
         self.mark = self.settle_and_mark = self.settle_end = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -83,7 +83,8 @@ class MemoryTrace:
     def estimated(self) -> frozenset[Component]:
         """The components whose growth in `by_component` is partly estimated.
 
-        They freed memory from before the trace, which tracemalloc cannot see.
+        These components freed memory that was allocated before the trace, and
+        tracemalloc cannot see such frees.
         """
         return result_of(self).estimated
 
@@ -175,7 +176,7 @@ class MemoryTrace:
 
 
 def result_of(trace: MemoryTrace) -> Result:
-    """Return what a trace has recorded."""
+    """Return a trace's `Result`; raise RuntimeError if the trace is incomplete."""
     if trace._handle.result is None:
         raise RuntimeError(
             "the trace is incomplete: its with block is still running, or the "

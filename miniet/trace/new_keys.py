@@ -1,11 +1,13 @@
 """`NewKeys`: count the keys that were created during a trace, by name and over time.
 
-Each creation adds 1 to a name in the current interval, and each deletion subtracts 1.
-Nothing is sampled. To bound the memory, similar names are merged into their prefix,
-and the intervals double as the trace grows.
+A name is a key or a prefix. Each creation adds 1 to its name in the current time
+interval, and each deletion subtracts 1. Nothing is sampled. To bound the memory,
+similar names are merged into their prefix, and the intervals double in length as the
+trace goes on.
 
-Under tracemalloc, each allocation is slow: a `_Group` for every key would add 40% to a
-bulk load. Keys therefore wait in `_pending` and `_ended`, and are grouped in batches.
+Under tracemalloc, each allocation is slow: creating a `_Group` for every key would make
+a bulk load take 40% longer. Keys therefore wait in `_pending` and `_ended`, and are
+grouped in batches.
 """
 
 from collections import Counter, defaultdict
@@ -30,34 +32,38 @@ from miniet.trace.key_tally import (
 
 _PENDING_MAX = 2500
 _GROUP_COUNT, _GROUPS_MAX = 128, 512
-"""About how many names a batch or a merge leaves, and how many more cause a merge."""
+"""The approximate number of groups that a batch or a merge produces, and the number of
+additional groups that triggers the next merge."""
 _LARGE_BYTES = 4 * KIB
-"""A larger record skips the batch, so that its size can keep its prefix apart."""
+"""A key whose record is at least this large is grouped immediately, so that its size
+can keep its prefix from being merged."""
 _BATCH_GROUP_COUNT = 16
-"""Older keys that are deleted together are counted under about this many names."""
+"""Approximate number of groups for keys from before the trace that are deleted
+together."""
 _INTERVALS_MAX = 80
 _FIRST_INTERVAL_S = 0.002
 _JITTER = 0.8
-"""Intervals vary by this share. With equal ones, a periodic load can look like a leak,
-because each reading falls a little later in its period."""
+"""Interval lengths vary randomly by up to this fraction. With equal intervals, a
+periodic load can look like a leak, because each reading falls a little later in the
+load's period."""
 
 _NEVER = -1
 
 Points = list[tuple[float, int]]
-"""Times in ascending order, and the number of keys from each time on."""
+"""(time in seconds, number of keys from then on), in time order."""
 
 
 @dataclass(slots=True)
 class _Group:
-    """The new keys of one name."""
+    """Counts of the new keys under one name, which is a key or a prefix."""
 
     live_count: int = 0
     large_bytes: int = 0
-    """The total size of the creating puts that had at least `_LARGE_BYTES`."""
+    """Total size of the puts of at least `_LARGE_BYTES` that created these keys."""
     recent_count: int = 0
-    """The keys that were created; each merge halves this."""
+    """Number of keys created, halved at each merge to favor recent keys."""
     changes: dict[int, int] = field(default_factory=dict)
-    """The change of `live_count`, by the number of the interval."""
+    """The change of `live_count` in each time interval, by interval number."""
 
     def change(self, interval: int, count: int) -> None:
         self.live_count += count
@@ -73,22 +79,26 @@ class _Group:
 class NewKeys:
     """The `KeyObserver` of a traced store. Call `advance` before each request.
 
-    older_deleted: the keys from before the trace that were deleted.
+    older_deleted: a tally of the deleted keys that existed before the trace.
     """
 
     def __init__(self) -> None:
         self.older_deleted = KeyTally()
-        # The interval that created each live key; these are the keyIndex's own objects.
+        # Live new keys that are not yet grouped, each with the interval of its
+        # creation. The keys are the keyIndex's own objects, not copies.
         self._pending: dict[bytes, int] = {}
-        # Copies of keys that were deleted while pending, with both intervals.
+        # (copy of the key, creation interval, deletion interval) for keys that were
+        # deleted while pending.
         self._ended: list[tuple[bytes, int, int]] = []
         self._groups = defaultdict[Name, _Group](_Group)
         self._count_max = _GROUPS_MAX
-        self._prefix_lengths: list[int] = []  # of the merged names, longest first
-        self._first_revision = 0  # of the first creation; 0 until then
+        # Lengths of the merged prefixes, longest first.
+        self._prefix_lengths: list[int] = []
+        self._first_revision = 0  # revision of the first creation; 0 until then
         self._interval_s, self._random = _FIRST_INTERVAL_S, Random(0)
         self._interval, self._interval_end_s = 0, _FIRST_INTERVAL_S
-        self._times_s = {0: 0.0}  # of the last request in each interval that has one
+        # Time of the last request in each interval that has a request.
+        self._times_s = {0: 0.0}
 
     def advance(self, time_s: float) -> None:
         """Set the time of the changes that follow."""
@@ -132,7 +142,7 @@ class NewKeys:
                 self.older_deleted.add(_name_of(older, places), len(places))
 
     def on_clear(self) -> None:
-        """Count from zero again; the keys of a leader's snapshot are older keys."""
+        """Reset the counts to zero. Keys from a leader's snapshot are not new keys."""
         self._first_revision = 0
         self._group_pending(_GROUP_COUNT)
         for group in self._groups.values():
@@ -141,7 +151,8 @@ class NewKeys:
     def finish(self) -> None:
         """Count the pending keys; call this before `counts` and `points`."""
         if self._prefix_lengths:
-            # Merge the newest keys like the others, or a rare prefix would rise late.
+            # Merge the newest keys like all earlier ones. Otherwise a rare prefix would
+            # appear to grow only at the end.
             self._group_pending(_GROUP_COUNT)
             self._merge()
         else:
@@ -152,7 +163,7 @@ class NewKeys:
         return [(name, group.live_count) for name, group in self._groups.items()]
 
     def mean_counts(self) -> list[tuple[Name, float]]:
-        """Like `counts`, as the mean of the intervals that had a request."""
+        """Return each name's mean live keys, over the intervals that had a request."""
         count = len(self._times_s)
         lasting = {interval: 1 - n / count for n, interval in enumerate(self._times_s)}
         return [

@@ -1,4 +1,4 @@
-"""Build the report of a trace: its timeline, above the flame graphs of its diff."""
+"""Build a trace's HTML report: its timeline, above the flame graphs of its growth."""
 
 import sys
 from collections.abc import Collection, Sequence
@@ -31,10 +31,11 @@ from miniet.trace.table import notes_of, rows_of
 
 
 def page_of(result: Result, command: str | None = None) -> Page:
-    """Return a trace's page.
+    """Return a trace's report page.
 
     Args:
-        command: under `miniet trace`, the name of the command, or "" without one.
+        command: the name of the command that `miniet trace` ran, or "" if it ran none.
+            None for a trace from Python.
     """
     after = result.end.capture
     diff = diff_page(result.start.capture, after, _peak_flame(result.peak))
@@ -101,7 +102,10 @@ def _track(result: Result) -> Track:
 
 
 def _key_lines(result: Result) -> list[KeyLine]:
-    """Return the rows' new keys, after all live keys unless one row has them all."""
+    """Return the chart lines for all live keys and for each row's new keys.
+
+    The line for all live keys is omitted if it would repeat the only row.
+    """
     rows = [row for row in result.key_rows if row.points]
     rows.sort(key=lambda row: -row.points[-1][1])
     lines = [
@@ -127,7 +131,10 @@ def _peak_flame(peak: Peak) -> Flame:
 
 
 def _by_effect(samples: Samples, marks: Sequence[Mark]) -> list[Mark]:
-    """Sort the marks; the effect of a user's is the growth since the one before."""
+    """Sort the marks by their effect on memory, largest first.
+
+    The effect of a user's mark is the growth since the user's previous mark.
+    """
     effects = dict.fromkeys(marks, 0)
     for mark in marks:
         if mark.changes:

@@ -1,4 +1,4 @@
-"""The notes that only a trace's page has: further counts, and how it has measured."""
+"""Notes that only a trace's HTML page has: further counts, and the methods used."""
 
 from collections.abc import Iterator
 
@@ -9,9 +9,9 @@ from miniet.trace.table import is_near_zero
 
 
 def count_notes(result: Result) -> Iterator[str]:
-    """Yield the counts that are in no table."""
+    """Yield sentences with the counts that no table shows."""
     most = dict(result.highest)
-    # A read also counts while its response waits to be sent.
+    # A read also counts as a request while its response waits to be sent.
     most["requests"] = max(most["requests"], result.usage.reads.reads.total())
     nouns = "connection", "watcher", "lease", "request", "key", "revision"
     yield f"At most: {', '.join(counted(most[f'{n}s'], n) for n in nouns)} at once."

@@ -1,7 +1,7 @@
-"""`Peak`: what is known about the highest size of each component, and of their sum.
+"""`Peak`: bounds on the maximum size of each component, and of their sum.
 
 tracemalloc's own peak is one number for the whole process. It includes the caller's
-copy of a response, and does not show who held the memory.
+copy of a response, and does not show which component held the memory.
 """
 
 from collections.abc import Mapping
@@ -14,22 +14,24 @@ from miniet.memory.stacks import Lines
 from miniet.trace.samples import HEAP, Sample
 
 Bounds = Mapping[str, tuple[int, int]]
-"""The least and the most bytes of each row of the heap."""
+"""The lower and upper bound in bytes of each heap row, by row name."""
 Tolerance = tuple[float, int]
-"""A share of a row's rise, or a number of bytes if that is more."""
+"""Allowed uncertainty, as (fraction of a row's rise, bytes). The larger of the two
+applies."""
 
 REQUIRED: Tolerance = 0.06, 64 * KIB
-"""A maximum that is less certain than this is an estimate."""
+"""A maximum whose uncertainty exceeds this tolerance is reported as an estimate."""
 DESIRED: Tolerance = 0.03, 16 * KIB
 _EXCESS_BYTES = 256 * KIB
-"""Measured lines may always be scaled up by this much."""
+"""A component's measured source lines may always be scaled up by this many bytes."""
 
 
 class Peak:
-    """Each row's true maximum lies between its `least` and its `most`.
+    """Tracks each row's maximum, which lies between `least[row]` and `most[row]`.
 
     sample: the sample with the largest heap.
-    unattributed_bytes: the largest rise that has made a maximum an estimate.
+    unattributed_bytes: the largest unattributed rise in traced memory that turned a
+        maximum into an estimate.
     """
 
     def __init__(self, start: Sample, lines: Lines) -> None:
@@ -37,7 +39,8 @@ class Peak:
         self.least, self.most = dict(start.sizes), dict(start.sizes)
         self.unattributed_bytes = 0
         self._start_lines = self._lines = lines
-        # For each component, its largest measured size and the lines of that moment.
+        # For each component, its largest measured size and its source lines at that
+        # time.
         self._largest = {c: (start.sizes[c.label], lines[c]) for c in Component}
 
     def is_in_doubt(self, bounds: Bounds, tolerance: Tolerance) -> bool:
@@ -49,7 +52,7 @@ class Peak:
         )
 
     def has_outgrown_lines(self, sample: Sample) -> bool:
-        """Return whether a component is too large to scale its measured lines to."""
+        """Return whether a component is too large to scale up its measured lines."""
         return any(self._is_outgrown(c, sample) for c in self._largest)
 
     def is_estimate(self, row: str) -> bool:
@@ -57,11 +60,11 @@ class Peak:
         return self._is_wide(row, self.least[row], self.most[row], REQUIRED)
 
     def rise_bytes(self, row: str) -> int:
-        """Return by how much a row has certainly exceeded its size at the start."""
+        """Return a lower bound on how far a row has risen above its starting size."""
         return self.least[row] - self._start.sizes[row]
 
     def add(self, sample: Sample, bounds: Bounds, lines: Lines) -> None:
-        """Note a sample; `lines` is empty unless it was measured."""
+        """Record a sample; `lines` is empty unless tracemalloc measured the sample."""
         for row, (least, most) in bounds.items():
             if least > self.least[row]:
                 self.least[row] = least
@@ -85,9 +88,11 @@ class Peak:
         return not self._lines
 
     def lines(self) -> Lines:
-        """Return the growth of each line at the peak, or scaled to the peak.
+        """Return the growth of each source line at the peak.
 
-        It leaves out a component that was never measured near that size.
+        If the peak fell between measurements, the lines of each component's largest
+        measurement are scaled to it. A component that was never measured near its peak
+        size is left out.
         """
         if not self.is_scaled:
             return {

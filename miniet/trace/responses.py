@@ -1,7 +1,7 @@
-"""`Responses`: count what is sent to readers and watchers, and how much of it at once.
+"""`Responses`: count the bytes sent to readers and watchers, in total and concurrently.
 
-Reads use the store's number of ranges as their clock. A read is in progress from its
-arrival until its response has left the server.
+A read is in progress from its arrival until its response has left the server. These
+times are measured by the store's count of range requests, not by a clock.
 """
 
 from collections import Counter
@@ -32,7 +32,8 @@ from miniet.watch.outbox import QueuedEvents
 _ENDED_MIN, _REVISIONS_MAX = 64, 16
 _POLLS_PER_READ = 256
 _FOLLOWED_BYTES = KIB
-"""A smaller response counts as sent at once. A lock's call outlasts its small reads."""
+"""A response below this size counts as sent immediately. Otherwise the small reads of a
+Lock call would count as in progress for as long as the call lasts."""
 _STREAM_RESPONSES = 3
 """etcd holds about this many responses of one stream at a time."""
 
@@ -54,9 +55,10 @@ class Responses:
         self._open: list[tuple[_Span, Callable[[], object]]] = []
         self._ended: list[_Span] = []
         self._kept_count, self._unpolled_count = _ENDED_MIN, 0
-        # For recent revisions, the responses and how many each stream got.
+        # For each recent revision, its watch responses and their number per stream.
         self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
-        # The history that is being read, and the names of its watchers.
+        # The catch-up in progress: the bytes of history being read, whether a watcher
+        # requested an old revision, and the watchers' keys.
         self._history_bytes, self._is_asked = 0, False
         self._replaying = Counter[Name]()
         self._middle_revision = 0
@@ -64,7 +66,7 @@ class Responses:
     def on_result(
         self, request: TxnOp, result: OpResult, range_total: int, call: object
     ) -> None:
-        """Count a request, if it has read anything."""
+        """Record a finished request, if it read any keys."""
         if not (parts := [*self._reads(request, result)]):
             return
         read = parts[0] if len(parts) == 1 else _combined(parts)
@@ -77,13 +79,15 @@ class Responses:
         self._unpolled_count += 1
         if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
             self._poll()
-        # Adding 0 copies a number, which would otherwise count for the keyIndex.
+        # Adding 0 copies the int. Keeping the store's own object would count toward the
+        # keyIndex.
         now = self._engine.store.range_total + 0
         span = _Span(read, range_total + 0, now, self._counts)
         if read.sent_bytes >= _FOLLOWED_BYTES and isinstance(call, UnaryCall):
             self._open.append((span, partial(call.client.is_answering, call.stream_id)))
         elif read.sent_bytes >= _FOLLOWED_BYTES and read.is_json:
-            self._open.append((span, ref(call)))  # freed when its JSON is complete
+            # The call is freed once its JSON is complete.
+            self._open.append((span, ref(call)))
         else:
             self._ended.append(span)
         self._kept_count = max(
@@ -103,7 +107,7 @@ class Responses:
         self._usage.sent.add(name, size_bytes)
         if size_bytes < _FOLLOWED_BYTES:
             return
-        # Watchers share an event, but each loads the previous value.
+        # Watchers share an event, but each one loads its own previous value.
         loaded_bytes = max(size_bytes - batch.byte_count, 0) * prev_kv
         kind = "prev_kv watcher" if prev_kv else "watcher"
         read = Read(name, loaded_bytes, size_bytes, kind, isinstance(call, LocalStream))
@@ -141,12 +145,12 @@ class Responses:
             self._note_replay(Read((b"", Kind.MERGED), 0, 0))
 
     def on_counts(self, counts: Counts) -> None:
-        """Note the counts of a sample, and release the connections that have closed."""
+        """Record a sample's counts, and drop the references to closed connections."""
         self._counts = counts
         self._poll()
 
     def find_peak(self) -> None:
-        """Find the costliest moment of the recent reads, and forget most of them."""
+        """Find the costliest overlap among recent reads, then discard most of them."""
         spans = [*self._ended, *(span for span, _ in self._open)]
         changes = Counter({0: 0})
         for span in spans:
@@ -158,7 +162,8 @@ class Responses:
             peak = [span for span in spans if span.begin <= at < span.end]
             reads = Counter(span.read for span in peak)
             self._usage.reads = Burst(peak[-1].counts, reads, most)
-        # A read that has no result yet can still overlap the largest and the newest.
+        # Keep the largest and the newest finished reads, because a read that is still
+        # running may overlap them.
         count = self._kept_count
         older = sorted(self._ended[:-count], key=lambda span: span.read.heap_bytes)
         self._ended[:-count] = older[-count:]
@@ -175,7 +180,10 @@ class Responses:
                 self._ended.append(span)
 
     def _note_replay(self, response: Read) -> None:
-        """etcd loads the history once, and encodes a response for each watcher."""
+        """Record the current catch-up, if it would cost etcd the most so far.
+
+        etcd loads the history once, and encodes a response for each watcher.
+        """
         size_bytes = self._history_bytes + self._replaying.total() * response.heap_bytes
         if self._replaying and size_bytes > self._usage.replay.heap_bytes:
             kind = FROM_OLD_REVISION if self._is_asked else "fell behind"
@@ -212,7 +220,7 @@ class Responses:
 
 
 def _combined(parts: list[Read]) -> Read:
-    """Return the reads of a txn as one, named after all but the smallest."""
+    """Combine a txn's reads into one, named after all but the smallest of them."""
     loaded_bytes = sum(part.loaded_bytes for part in parts)
     names = {p.name for p in parts if 4 * len(parts) * p.loaded_bytes >= loaded_bytes}
     name = common_name(min(names), max(names))
@@ -220,7 +228,10 @@ def _combined(parts: list[Read]) -> Read:
 
 
 def _is_in_key_order(request: TxnOp) -> bool:
-    """Distinguish a `RangeStream` from `Observe`, which sorts by creation."""
+    """Return whether a range is in key order, as in `RangeStream` but not `Observe`.
+
+    `Observe` sorts by create revision.
+    """
     return isinstance(request, RangeQuery) and request.sort_target == SortTarget.KEY
 
 

@@ -25,15 +25,17 @@ class Result:
     peak: Peak
     marks: Sequence[Mark]
     lagged_at: Sequence[str]
-    """The measurements at which the member still had work to do."""
+    """Names of the measurements at which the member still had pending work."""
     first: Mapping[str, int]
     highest: Mapping[str, int]
-    """Each level of `Counters` at the start, and its maximum."""
+    """Maximum of each level (gauge) of `Counters`. `first` has their values at the
+    start."""
     usage: Usage
     truncation: Truncation
     log_bytes_max: int = 0
     kept_tombstone_count: int = 0
-    """The tombstones that the last compaction kept, at its own revision."""
+    """Number of tombstones that the last compaction kept, because they are at its
+    revision."""
 
     @cached_property
     def key_rows(self) -> list[KeyRow]:
@@ -42,12 +44,12 @@ class Result:
 
     @cached_property
     def rises(self) -> dict[str, int]:
-        """The maximum of each row, relative to the start."""
+        """The maximum of each row in bytes, relative to the start."""
         return {row: self.samples.rise_bytes(row) for row in self.peak.least}
 
     @cached_property
     def growth(self) -> Growth:
-        """The difference between the two ends."""
+        """The difference between the captures at the start and the end."""
         return compare(self.start.sizes, self.end.sizes)
 
     @property
@@ -57,15 +59,15 @@ class Result:
 
     @property
     def estimated(self) -> frozenset[Component]:
-        """Components that freed memory older than the trace."""
+        """Components that freed memory that was allocated before the trace."""
         return frozenset(c.component for c in self.growth.components if c.is_estimated)
 
     def is_estimated_maximum(self, row: str) -> bool:
-        """Return whether the maximum of a row needs `~`."""
+        """Return whether a row's maximum is an estimate, which is printed with `~`."""
         return self.peak.is_estimate(row) or self.has_estimate(row, self.rises[row])
 
     def has_estimate(self, row: str, size_bytes: int) -> bool:
-        """Return whether estimated frees can have changed a figure of this size."""
+        """Return whether a row's estimated frees exceed 2% of `size_bytes`."""
         parts = (c for c in self.growth.components if row in (HEAP, c.component.label))
         return sum(each.untraced_freed_bytes for each in parts) > abs(size_bytes) // 50
 
@@ -83,7 +85,7 @@ class Result:
         return dict(zip(BACKEND_ROWS, sizes, strict=True))
 
     def old_revisions(self) -> tuple[int, int]:
-        """Return how many revisions were no current value at the start and the end."""
+        """Return the number of old revisions at the start and at the end."""
         before, after = (end.sizes.counts for end in (self.start, self.end))
         return (
             before.index_revision_count - before.key_count,

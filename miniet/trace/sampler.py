@@ -1,16 +1,17 @@
-"""`Sampler`: follow the size of each component of a server while it is traced.
+"""`Sampler`: track the size of each component of a server while it is traced.
 
-It takes a sample at each tick, and at a `steps.checkpoint` after an event or if the
-process's traced size allows a new maximum.
+It takes a sample at each tick. It also takes one at a `steps.checkpoint`, if a server
+event has occurred or the process's traced size could mean a new maximum.
 
-A *walk* attributes every traced block, at one or two microseconds each. Most samples
-instead add the change of the server's counts to the last walk. That leaves two doubts:
-the size of the counted objects, and any rise of the traced size that no count explains.
-If the doubts could affect a maximum, the sampler walks again. If its budget does not
-allow that, `Peak` keeps the doubts, and the maximum is printed as an estimate.
+A *walk* attributes every traced block to a component, at one or two microseconds per
+block. Most samples are cheaper: they add the change in the server's counts to the last
+walk. Such a sample has two sources of error: the assumed size of the counted objects,
+and any rise in the traced size that no count explains. If the error could affect a
+maximum, the sampler walks again. If its CPU budget does not allow a walk, `Peak`
+records the error bounds, and the maximum is printed as an estimate.
 
 Each allocation is slow under tracemalloc, and `min` and `max` allocate. So loops that
-run for each sample compare instead, here and in `Peak`.
+run for each sample use comparisons instead, here and in `Peak`.
 """
 
 import tracemalloc
@@ -34,26 +35,31 @@ from miniet.trace.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
 
 TICK_S = 0.1
 _STEP_SHARE, _STEP_BYTES = 0.02, 32 * KIB
-"""A size may exceed its highest sample by this much."""
+"""A row may exceed its highest sample by this fraction of its rise, plus this many
+bytes, before a new sample is taken."""
 _SPIKE_BYTES = 4 * MIB
-"""A move of this size gets a sample even if it cannot be a maximum."""
+"""A change this large in the traced size triggers a sample, even if it cannot be a
+maximum."""
 _VIEW_BYTES_MAX = 1300 * KIB
-"""A scan of the backend holds at most two batches of 1,024 pairs of views."""
+"""Maximum memory of a backend scan: two batches of 1,024 key and value memoryviews."""
 _BUDGET_S, _BUDGET_SHARE = 0.05, 0.03
-"""Walks may take this much CPU time, plus this share of the server's own."""
+"""The CPU budget for walks: this many seconds, plus this fraction of the server's own
+CPU time."""
 _OVERDRAFT = 12
-"""A walk that prevents an estimate may exceed the budget by this factor."""
+"""Multiple of the CPU budget that walks may use to keep a maximum from becoming an
+estimate."""
 _MAPPED_PAUSE_FACTOR = 50
-"""After reading the resident size, wait this many times as long as that took."""
+"""After reading the backend's resident size, wait this many times as long as the read
+took before reading it again."""
 
 _SERVER, _WATCH = Component.SERVER, Component.WATCH
 _TEMPORARY = (Component.BACKEND, Component.ENGINE, Component.WAL, _SERVER, _WATCH)
-"""The components with temporary objects, beginning with the most short-lived."""
+"""The components that hold temporary objects, the shortest-lived first."""
 _ROWS = {component: component.label for component in Component}
 
 
 class Sampled(Protocol):
-    """The server of a `Sampler`; see `counters.Counters`."""
+    """What a `Sampler` needs from the server; `counters.Counters` implements it."""
 
     has_own_process: bool
     events: Mapping[str, int]
@@ -72,10 +78,12 @@ class Sampled(Protocol):
 
 
 class Sampler:
-    """Create and use it on the server's thread; only `check` may run on others.
+    """Samples the size of each component over time.
+
+    Create and use it on the server's thread. Only `check` may run on other threads.
 
     Args:
-        start: a traced capture of this moment.
+        start: a traced capture that was just taken.
     """
 
     def __init__(self, server: Sampled, start: Capture) -> None:
@@ -88,7 +96,8 @@ class Sampler:
         self._paused_s = self._spent_s = self._mapped_due_s = 0.0
         self._mapped_bytes = start.process.mapped_bytes if start.process else None
         self._events = server.events
-        # Until the next tick, further events of these kinds cause no sample.
+        # Events that were sampled since the last tick. Repeats of them trigger no
+        # sample until the next tick.
         self._recent: set[str] = set()
         self._idle_offsets: Mapping[Component, int] = {}
         first = self._measure(start.counts, start.traced.lines)
@@ -104,8 +113,9 @@ class Sampler:
         return get_ident() == self._thread
 
     def check(self) -> None:
-        """Take a sample if one is due; this observes the checkpoints."""
-        # Never wait: a finalizer may reach a checkpoint in the middle of a sample.
+        """Take a sample if one is needed. This is called at every checkpoint."""
+        # Never wait for the lock: a finalizer may reach a checkpoint in the middle of a
+        # sample.
         if not (self.is_own_thread and self._sampling.acquire(False)):
             return
         try:
@@ -115,7 +125,10 @@ class Sampler:
             self._sampling.release()
 
     def tick(self, label: str = "") -> dict[str, int]:
-        """Take a sample, and return its sizes. With a label, measure and mark it."""
+        """Take a sample, and return its sizes.
+
+        A label forces a walk and adds a mark.
+        """
         with self._sampling:
             self._server.poll()
             self._sample(is_tick=True, label=label)
@@ -123,7 +136,7 @@ class Sampler:
         return dict(self.samples.all[-1].sizes)
 
     def end(self, capture: Capture, time_s: float) -> None:
-        """Add the last sample."""
+        """Add the final sample, from the capture at the end of the trace."""
         assert capture.traced is not None
         self._mapped_bytes = capture.process.mapped_bytes if capture.process else None
         sample = self._measure(capture.counts, capture.traced.lines)
@@ -146,10 +159,13 @@ class Sampler:
             if abs(moved_bytes) > _STEP_BYTES:
                 if server.state() != self._idle_state:
                     return True
-                # The server is as in the last sample, so the calling code has changed.
+                # The server has not changed since the last sample, so the calling code
+                # caused the change.
                 self._other_bytes += moved_bytes
                 self._set_thresholds()
-        if traced_bytes < self._ebb_bytes:  # a free must not hide the next rise
+        # Lower the threshold after a free, so that the free does not hide the next
+        # rise.
+        if traced_bytes < self._ebb_bytes:
             self._high_bytes -= self._ebb_bytes - traced_bytes
             self._ebb_bytes = traced_bytes
         return not self._low_bytes < traced_bytes < self._high_bytes
@@ -168,7 +184,7 @@ class Sampler:
         counts, events = self._server.counts(), self._new_events()
         if label or DEFRAGMENTATION in events or monotonic() >= self._mapped_due_s:
             self._read_mapped()
-        if DEFRAGMENTATION in events:  # the next sample has the new file
+        if DEFRAGMENTATION in events:  # read it again when the new file is mapped
             self._mapped_due_s = 0.0
         sample, bounds, rise_bytes = self._continue(counts)
         lines: stacks.Lines = {}
@@ -203,14 +219,15 @@ class Sampler:
         return lines
 
     def _measure(self, counts: Counts, lines: stacks.Lines) -> Sample:
-        """Return the sample of a walk, which the next samples continue."""
+        """Return the sample for a walk's `lines`, and base later samples on it."""
         server, older, estimate = self._server, self._older, estimated_bytes(counts)
         traced = {c: sum(line.bytes for line in lines[c]) for c in _ROWS}
         freed = untraced_frees(self._start, counts, traced)
         sizes = {c: traced[c] + older[c] - freed[c] for c in _ROWS}
-        # What each component holds besides its counted items.
+        # Bytes that each component holds beyond the estimate from its counts.
         self._offsets = {c: sizes[c] - estimate[c] for c in _ROWS}
-        # The rest of the process: the calling code, libraries and this trace.
+        # Traced bytes of the rest of the process: the calling code, libraries and this
+        # trace.
         self._other_bytes = _traced_bytes() - sum(sizes.values())
         self._walked, self._streamed_total = counts, server.streamed_total()
         self._copied_total, self._idle_rise_bytes = server.copied_bytes_total(), 0
@@ -226,7 +243,11 @@ class Sampler:
         return sample
 
     def _continue(self, counts: Counts) -> tuple[Sample, Bounds, int]:
-        """Return a sample from the counts, its bounds, and the unattributed rise."""
+        """Estimate a sample from the counts, without a walk.
+
+        Returns:
+            The sample, its bounds, and the rise in traced bytes that is not attributed.
+        """
         server, estimate = self._server, estimated_bytes(counts)
         errors = error_bytes_max(self._walked, counts)
         rise_bytes = self._rise_bytes(
@@ -238,11 +259,13 @@ class Sampler:
         hidden_bytes = self._hidden_bytes()
         unseen[_SERVER] += hidden_bytes
         if _WATCH in holders and Component.BACKEND in holders:
-            # Freed events can hide a new batch of views, so assume the most.
+            # Freed watch events can mask the memoryviews of a new backend scan, so
+            # assume their maximum size.
             unseen[Component.BACKEND] = max(
                 _VIEW_BYTES_MAX - sizes[Component.BACKEND], 0
             )
-        # A lasting rise can also be a hash table that has been resized.
+        # A rise that persists while the server is idle can also be a resized hash table
+        # in the keyIndex or the leases.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
             if errors[c] and c not in holders:
@@ -253,25 +276,29 @@ class Sampler:
         }
         total, error = sum(sizes.values()), sum(errors.values())
         bounds[HEAP] = total - error, total + error + rise_bytes + hidden_bytes
-        if server.has_own_process:  # otherwise, the rise may be the calling code's
+        if server.has_own_process:  # in a shared process, it may be the caller's
             sizes[holders[0]] += rise_bytes
         return self._sample_of(counts, sizes), bounds, rise_bytes
 
     def _hidden_bytes(self) -> int:
-        """Return the rise that the calling code can hide by freeing sent requests."""
+        """Return the bytes of server growth that the calling code may be masking.
+
+        In a shared process, the client frees the requests that it has sent, which
+        offsets the server's allocations in the traced size.
+        """
         if self._server.is_idle or self._server.has_own_process:
             self._overlapped_bytes = self._server.overlapped_bytes
         sent_bytes = self._server.overlapped_bytes - self._overlapped_bytes
         return min(sent_bytes, max(self._other_bytes + self._idle_rise_bytes, 0))
 
     def _rise_bytes(self, counts: Counts, counted_bytes: int, error_bytes: int) -> int:
-        """Fit the offsets to the traced size, and return what remains unattributed."""
+        """Fit `_offsets` to the traced size; return the bytes left unattributed."""
         server, offsets = self._server, self._offsets
         kept = dict.fromkeys(_TEMPORARY, 0)
         if counts.stream_count and offsets[_SERVER] > 4 * _STEP_BYTES:
             unsent_bytes = server.unsent_bytes() - counts.response_in_flight_bytes
             kept[_SERVER] = max(unsent_bytes, 0)
-        if server.is_idle:  # the temporary objects of all requests are gone
+        if server.is_idle:  # all requests have freed their temporary objects
             for c in _TEMPORARY:
                 offsets[c] = min(offsets[c], self._idle_offsets[c] + kept[c])
         known_bytes = counted_bytes + sum(offsets.values()) + self._other_bytes
@@ -289,8 +316,8 @@ class Sampler:
             gone_bytes = max(min(-rise_bytes, offsets[c] - kept[c]), 0)
             offsets[c] -= gone_bytes
             rise_bytes += gone_bytes
-        # What remains while the server is idle is an error of the estimates, or belongs
-        # to the calling code, unless it can be in the buffers of connections.
+        # A rise that remains while the server is idle is an estimation error or belongs
+        # to the calling code, unless it could be in the buffers of connections.
         idle_bytes = rise_bytes if server.is_idle else min(rise_bytes, 0)
         if (
             server.has_own_process
@@ -304,7 +331,8 @@ class Sampler:
     def _sample_of(self, counts: Counts, sizes: Mapping[Component, int]) -> Sample:
         rows = {row: sizes[c] if sizes[c] > 0 else 0 for c, row in _ROWS.items()}
         rows[HEAP] = sum(rows.values())
-        # Adding 0 copies a number, which would otherwise count for the backend.
+        # Adding 0 copies the int. Keeping the backend's own object would count toward
+        # the backend.
         rows[FILE] = counts.backend_size_bytes + 0
         rows[IN_USE] = counts.backend_in_use_bytes + 0
         if self._mapped_bytes is not None:
@@ -331,7 +359,7 @@ class Sampler:
         sample.marks[mark] += count
 
     def _set_thresholds(self) -> None:
-        """Choose the traced sizes between which no sample is due."""
+        """Set the range of traced sizes within which no sample is needed."""
         peak, traced_bytes, requests = self.peak, _traced_bytes(), _ROWS[_SERVER]
         rows = [HEAP, *map(_ROWS.__getitem__, self._server.holders())]
         room_bytes = min(

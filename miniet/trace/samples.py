@@ -1,7 +1,7 @@
 """`Samples`: the sizes of a trace over time, in bounded memory.
 
-`Timeline` keeps evenly spaced captures. A trace must also keep each peak and each mark,
-and cannot afford a capture for every point.
+`Timeline` is not used, because it keeps evenly spaced captures. A trace must also keep
+each peak and each mark, and cannot afford a capture for every point.
 """
 
 from collections import Counter
@@ -14,7 +14,7 @@ from miniet.trace.marks import Mark
 
 FILE, IN_USE, MAPPED = "backend size", "backend size in use", "mapped backend"
 BACKEND_ROWS = (FILE, IN_USE, MAPPED)
-"""The sizes that are not on the heap. Diffs of captures use the same names."""
+"""The rows for sizes that are not on the heap. Diffs of captures use the same names."""
 HEAP = "Python heap"
 HEAP_ROWS = tuple(component.label for component in Component)
 
@@ -32,11 +32,12 @@ class Sample:
     sizes: dict[str, int]
     """Bytes by row. `MAPPED` is missing if the operating system does not report it."""
     is_measured: bool
-    """Whether tracemalloc alone gave the sizes of the heap's rows."""
+    """Whether the heap sizes come from tracemalloc alone, without estimates."""
     marks: Counter[Mark] = field(default_factory=Counter)
-    """What happened since the sample before, and how often."""
+    """The marks since the previous sample, and how often each occurred."""
     is_walked: bool = False
-    """Whether it measured all but the memory that is older than the tracing."""
+    """Whether tracemalloc measured this sample. Memory from before tracing began may
+    still be estimated."""
 
 
 class Samples:
@@ -46,7 +47,7 @@ class Samples:
         self.all: list[Sample] = []
 
     def add(self, sample: Sample) -> None:
-        """Append a sample. Of a constant stretch, only the two ends are kept."""
+        """Append a sample. Only the first and last of a run of equal sizes are kept."""
         last = self.all[-2:]
         if (
             len(last) == 2
@@ -79,7 +80,10 @@ class Samples:
         }
 
     def _thin(self, *, merges_all: bool) -> None:
-        """Keep each row's maximum, the user's marks and each interval's outline."""
+        """Drop samples, keeping each row's maximum and the user's marks.
+
+        Each time interval also keeps its lowest, highest and last sample.
+        """
         samples, places = self.all, range(len(self.all))
         kept = {max(places, key=self.series(r).__getitem__) for r in samples[0].sizes}
         named = [n for n in places if any(mark.is_own for mark in samples[n].marks)]
@@ -92,11 +96,14 @@ class Samples:
             kept |= {by_size[0], by_size[-1], inside[-1]}
             marked = [n for n in inside if samples[n].marks and n not in named]
             for place in self._merge_marks(marked, merges_all):
-                kept |= {max(place - 1, 0), place}  # both ends of the turn
+                kept |= {max(place - 1, 0), place}  # the samples before and at the mark
         self.all = [samples[place] for place in sorted(kept)]
 
     def _merge_marks(self, places: list[int], merges_all: bool) -> list[int]:
-        """Move repeated marks, or all, to the first; return who still has marks."""
+        """Move repeated marks to their first sample; return the indexes with marks.
+
+        With `merges_all`, all marks move to the first sample in `places`.
+        """
         firsts: dict[Mark | None, Sample] = {}
         for place in places:
             sample = self.all[place]

@@ -9,9 +9,9 @@ A value from before the trace becomes history when its key is overwritten or del
 Its size is unknown until it is read from the backend at the end of the trace. Deleted
 keys are therefore sampled with equal weights.
 
-A sampled size can be off twofold. The error of the `History` column can be larger if
-that column is far smaller than `Live`, or if many older keys were deleted and only a
-few of them had large values.
+A sampled size can be off by a factor of two. The error of the `History` column can be
+larger if that column is far smaller than `Live`, or if many older keys were deleted and
+only a few of them had large values.
 """
 
 from bisect import bisect_right
@@ -40,12 +40,14 @@ _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
 """A sampled put represents at most 1/128 of all bytes, and 1/128 of all puts."""
 _SAMPLED_DELETES_MIN = 16
-"""Of the older keys that are deleted together, at least this many are sampled."""
+"""Minimum number of keys to sample when keys from before the trace are deleted
+together."""
 
 _Put = tuple[Name, int, bytes, int, int, int]
 """A put's name, revision, key, size, weight and count.
 
-The name, the weight in bytes and the count cover all puts that this one stands for.
+After sampling, one put represents several. The name, the weight in bytes and the count
+cover all of them.
 """
 _NAME, _REVISION, _KEY, _SIZE, _WEIGHT, _COUNT = map(itemgetter, range(6))
 
@@ -57,8 +59,10 @@ class StoredPuts:
         self._store, self._backend = member.engine.store, member.backend
         self._start_revision, self._random = self._store.current_revision, Random(0)
         self._puts: list[_Put] = []
-        self._replaced: list[_Put] = []  # known to be history, and not in `_puts`
-        self._older_deleted: list[_Put] = []  # each key has a size of 1
+        self._replaced: list[_Put] = []  # puts known to be history; not in `_puts`
+        # Sampled deletes of keys from before the trace. Each has a placeholder size of
+        # 1.
+        self._older_deleted: list[_Put] = []
         self._older_deleted_total = 0
         self._count_max = _RECENT_MAX
         self._is_estimate = self._are_keys_sampled = False
@@ -67,11 +71,12 @@ class StoredPuts:
         self._put_total = self._store.put_total
 
     def add(self, name: Name, key: bytes, size_bytes: int) -> None:
-        """Note a put of the request that is about to be applied; size 0 is unknown."""
+        """Record a put that is about to be applied; `size_bytes` is 0 if unknown."""
         key = name[0] if name[0] == key else own_copy(key)
         put = name, self._revision, key, size_bytes, size_bytes, 1
         if self._unconfirmed.setdefault(key, put) != put:
-            # Both branches of a txn put this key, and only one of them will run.
+            # Both branches of a txn put this key. Only one will run, so the size is
+            # unknown.
             self._unconfirmed[key] = name, self._revision, key, 0, 0, 1
 
     def on_delete(self, entries: Sequence[KeyIndex]) -> None:
@@ -95,7 +100,8 @@ class StoredPuts:
         Call this before each request.
         """
         store, puts = self._store, self._unconfirmed
-        # A request can fail, and a txn takes only one branch.
+        # Some puts may not have been stored, because a request can fail and a txn takes
+        # only one branch.
         has_all = store.put_total - self._put_total == len(puts)
         for name, revision, key, size_bytes, _, _ in puts.values():
             if has_all or self._has(key, revision):
@@ -136,7 +142,7 @@ class StoredPuts:
     def _sizes_at_start(self, puts: list[_Put]) -> Iterator[tuple[Name, int]]:
         """Yield the sizes of these keys' values at the trace's start, if still stored.
 
-        Each size covers all keys that the sampled one stands for.
+        Each size is scaled up to cover all keys that the sampled key represents.
         """
         for name, _, key, size_bytes, weight, _ in puts:
             if old_bytes := self._record_bytes(key, self._start_revision):
@@ -148,7 +154,10 @@ class StoredPuts:
         return 0 if entry is None else entry.created_main
 
     def _record_bytes(self, key: bytes, at: int) -> int:
-        """Return the size of a key, its value and some metadata; 0 if missing."""
+        """Return the size of a key's record at revision `at`; 0 if it has none.
+
+        The size includes the key, the value and some metadata.
+        """
         if not (found := self._store.index.get(key, at)):
             return 0
         extents = self._backend.extents(KEY_BUCKET)
@@ -199,7 +208,7 @@ class StoredPuts:
         A run of several puts stays within `weight_max` and `count_max`. Its
         representative is chosen at random, in proportion to its weight.
         """
-        puts.sort(key=_REVISION)  # compaction treats puts of the same age alike
+        puts.sort(key=_REVISION)  # puts of similar age are compacted together
         totals = [0, *accumulate(map(_WEIGHT, puts))]
         counts = [0, *accumulate(map(_COUNT, puts))]
         start = 0

@@ -1,6 +1,7 @@
-"""The summary of a trace: what frees its memory, and what that would cost etcd.
+"""The summary of a trace: what frees its memory, and how much etcd would grow.
 
-It blames a component's growth on a cause only if that cause accounts for at least half.
+A component's growth is attributed to a cause only if that cause accounts for at least
+half of it.
 """
 
 from collections.abc import Iterator
@@ -17,9 +18,10 @@ from miniet.trace.samples import FILE, IN_USE, MAPPED
 
 _SMALL_BYTES = 10 * MIB
 _RECORD_BYTES = 50
-"""About what the backend needs for a revision, besides its key and value."""
+"""Approximate backend overhead per revision, excluding its key and value."""
 _STORE_SHARE, _STORE_BYTES_MIN = 0.25, 64 * KIB
-"""A part of the backend is mentioned from this share of its growth, and this size."""
+"""The summary mentions a part of the backend if it has at least this fraction of the
+backend's growth, and at least this size."""
 _TOMBSTONES_MIN = 100
 _LEADS = {
     "ranges": Causes.ranges,
@@ -28,11 +30,15 @@ _LEADS = {
     OPEN_STREAMS: Causes.open_calls,
 }
 _DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
-"""The order of magnitude on etcd 3.4 to 3.7; it only decides whether they matter."""
+"""Rough memory per deleted key and per waiting lock or election call, on etcd 3.4 to
+3.7. It only decides whether the estimate mentions leaving them out."""
 
 
 def summarize(result: Result) -> list[str]:
-    """Return the paragraphs: largest first, but the store's first if it is full."""
+    """Return the summary's paragraphs, largest cause first.
+
+    After a NOSPACE alarm, the paragraphs on the store come first.
+    """
     estimate, costliest = _estimate(result)
     heap, store = [*_heap(result, costliest)], _ranked_store(result)
     if result.event_count(NOSPACE):
@@ -41,17 +47,18 @@ def summarize(result: Result) -> list[str]:
 
 
 def _by_size(paragraphs: list[tuple[int, str]]) -> list[str]:
-    # One cause can explain two rows, as events move from a watcher to its connection.
+    # Remove duplicates. One cause can explain two rows, because events move from a
+    # watcher to its connection.
     return [*dict.fromkeys(text for _, text in sorted(paragraphs, reverse=True))]
 
 
 def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
-    """Yield the bytes and the cause of each row that grew, and other notable causes."""
+    """Yield (bytes, text) for each component that grew, and other notable causes."""
     causes, rises = Causes(result), result.rises
     found = causes.all()
     for component in Component:
         row = component.label
-        # The sentences on the store cover the keyIndex.
+        # Skip the keyIndex, which the paragraphs on the store cover.
         if rises[row] >= NOTICED_BYTES and component is not Component.MVCC:
             cause = max(found, key=lambda cause: cause.rows.get(row, 0))
             is_explained = 2 * cause.rows.get(row, 0) >= rises[row]
@@ -63,9 +70,11 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
 
 
 def _ranked_store(result: Result) -> list[tuple[int, str]]:
-    """Scale the store's parts, so that the main one ranks as the backend's growth.
+    """Return the store's paragraphs, with their sizes scaled up for ranking.
 
-    The parts count payload, while the rows that they are ranked against have overhead.
+    Their sizes count only payload, while the components that they are ranked against
+    include overhead. So they are scaled until the main one matches the backend's
+    growth.
     """
     parts, growth = [*_store(result)], result.backend_growth()
     grown_bytes = max(growth[FILE] or 0, growth[IN_USE] or 0, 1)
@@ -75,7 +84,7 @@ def _ranked_store(result: Result) -> list[tuple[int, str]]:
 
 
 def _store(result: Result) -> Iterator[tuple[int, str]]:
-    """Yield the bytes of each large part of the store, and its description."""
+    """Yield (bytes, text) for each large part of the store."""
     stored, end = result.usage.stored, result.end.sizes.counts
     share_bytes = _STORE_SHARE * result.rises[FILE]
     least_bytes = min(max(share_bytes, _STORE_BYTES_MIN), NOTICED_BYTES)
@@ -86,7 +95,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     key_growth = result.usage.key_count.final
     if rows and (new_bytes >= least_bytes or key_growth >= KEYS_MIN):
         size_bytes = new_bytes + _RECORD_BYTES * max(key_growth, 0)
-        # Small rows that have stopped rising must not open the summary.
+        # Rank small rows that have stopped growing last, so that they do not open the
+        # summary.
         is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
         yield size_bytes if is_notable else 0, _new_keys(rows)
 
@@ -94,7 +104,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     history_bytes = sum(n for _, n in stored.history)
     history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
     compactions = result.event_count(COMPACTION)
-    # The size of older history is unknown, but it may be what fills the quota.
+    # The size of the history from before the trace is unknown, but it may be what fills
+    # the quota.
     is_suspect = result.event_count(NOSPACE) and before and revisions
     if history_bytes >= least_bytes or is_suspect:
         yield history_bytes, _history(revisions, compactions)
@@ -110,7 +121,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 
 
 def _notable(rows: list[KeyRow]) -> list[KeyRow]:
-    """Return the first two rows that still rise or are large, and the largest one."""
+    """Return the top two rows that are still growing or large, plus the largest row."""
 
     def size_of(row: KeyRow, count: int) -> float:
         return count * (row.new_bytes / row.new_count + _RECORD_BYTES)
@@ -168,14 +179,15 @@ def _nospace(result: Result) -> str:
     stored = result.usage.stored
     live_bytes = start.backend_in_use_bytes + sum(n for _, n in stored.live)
     free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
-    # Otherwise, compaction and defragmentation free enough.
+    # Mention deleting keys only if live data is a large part. Otherwise, compaction and
+    # defragmentation free enough space.
     if 2 * live_bytes >= free_bytes + sum(n for _, n in stored.history):
         text += " A key takes space until it is deleted and compacted."
     return text
 
 
 def _estimate(result: Result) -> tuple[str, str]:
-    """Return the sentence on etcd, and the kind of work that causes most of that."""
+    """Return the sentence on etcd's estimated growth, and that growth's main cause."""
     usage, release = result.usage, result.end.sizes.profile
     grown_bytes, kind = peak_growth(
         release,
@@ -204,7 +216,7 @@ def _estimate(result: Result) -> tuple[str, str]:
 
 
 def _left_out(result: Result, least_bytes: int) -> Iterator[str]:
-    """Yield the work that the model lacks, if it can cost etcd at least this much."""
+    """Yield work that the estimate omits, if it may cost etcd `least_bytes` or more."""
     deleted_count = result.usage.deleted_count_max
     if deleted_count * _DELETED_KEY_BYTES >= least_bytes:
         yield f"the deletion of {deleted_count:,} keys by one request or lease"

@@ -1,4 +1,4 @@
-"""The table of a trace's components, and the whole text around it."""
+"""The text of a trace: the table of its components, and the notes and summary."""
 
 from dataclasses import replace
 
@@ -31,14 +31,16 @@ _COUNTS = {
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
 _UNCERTAIN_BYTES = 32 * KIB
-"""Older objects that the server replaces can look like this much growth."""
+"""Error of the heap's estimated growth. When the server replaces objects from before
+the trace, that can look like this much growth."""
 _ROW_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
 
 
 def text_of(result: Result) -> str:
     """Return what `print(trace)` shows."""
-    # The backend's Python objects are easily mistaken for its file.
+    # Hide the `backend` row if it is small, because its Python objects are easily
+    # mistaken for the backend's file.
     rows = rows_of(result, backend_bytes_min=NOTICED_BYTES)
     lines = layout.component_lines(rows, result.samples, result.marks)
     summary = summarize(result)
@@ -50,7 +52,10 @@ def text_of(result: Result) -> str:
 
 
 def rows_of(result: Result, backend_bytes_min: int = 0) -> list[Row]:
-    """Return the rows; a `backend` below this size counts as `smaller parts`."""
+    """Return the table's rows.
+
+    A `backend` row below `backend_bytes_min` is added to `smaller parts`.
+    """
     grown, samples = result.by_component, result.samples
 
     def series(group: list[Component]) -> list[int]:
@@ -107,7 +112,7 @@ def is_near_zero(result: Result) -> bool:
 
 
 def notes_of(result: Result) -> list[str]:
-    """Return the lines below the table, without those of the marks."""
+    """Return the notes below the table, excluding the legend of the marks."""
     contents = ", ".join(filter(None, (_contents(result, c) for c in Component)))
     notes = [f"Contents: {contents}."] if contents else []
     return notes + [
@@ -118,7 +123,7 @@ def notes_of(result: Result) -> list[str]:
 
 
 def _highest_note(result: Result, summary: list[str]) -> list[str]:
-    """Return the line of highest counts that `Contents` and the summary do not show."""
+    """Return a line with the peak counts that `Contents` and the summary omit."""
     counts = []
     for noun, cause in Causes(result).by_level().items():
         first, most = result.first[f"{noun}s"], result.highest[f"{noun}s"]
@@ -129,7 +134,7 @@ def _highest_note(result: Result, summary: list[str]) -> list[str]:
 
 
 def _estimate_note(result: Result, rows: list[Row]) -> list[str]:
-    """Return the line that explains each `~` of the text, if there is one."""
+    """Return the line that explains why values are marked `~`, if any are."""
     sizes = "".join(row.growth + row.maximum for row in rows)
     keys = "".join(r.figures[c] for r in result.key_rows for c in (*SIZES, NEW_KEYS))
     reasons = []

@@ -11,52 +11,60 @@ from miniet.trace.new_keys import NewKeys
 
 @dataclass(slots=True)
 class Stored:
-    """What the puts have left in the backend; `live` and `history` are in bytes."""
+    """The data that the traced puts left in the backend.
+
+    `live` and `history` are lists of (key or prefix, bytes).
+    """
 
     live: list[tuple[Name, int]] = field(default_factory=list)
     history: list[tuple[Name, int]] = field(default_factory=list)
     is_estimate: bool = False
     older_keys: list[tuple[Name, int]] = field(default_factory=list)
-    """The number of keys in `live` that were created before the trace."""
+    """For each name in `live`, the number of its keys that were created before the
+    trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
-    """The part of `history` that was live before the trace."""
+    """The bytes of `history` that were live values before the trace."""
 
 
 @dataclass(slots=True)
 class Usage:
-    """Counts by key. Sizes are in bytes, and no value is kept."""
+    """Client activity during a trace, by key. Sizes are bytes; no values are kept."""
 
     records: dict[str, Counts]
-    """For some fields of `Counts`, the sample in which they were highest."""
+    """For selected fields of `Counts`, the counts of the sample in which that field
+    peaked."""
     written: KeyTally = field(default_factory=KeyTally)
-    """Each put, delete and compared value in the raft log, even of a failed txn."""
+    """Bytes of each put, delete and compared value in the raft log, including those of
+    failed txns."""
     logged: list[tuple[Name, int]] = field(default_factory=list)
     logged_at_peak: list[tuple[Name, int]] = field(default_factory=list)
-    """Samples of the raft log: at the end, and at its largest before a truncation."""
+    """Sampled raft log bytes by key when the log was largest, just before a truncation.
+    `logged` has those at the end of the trace."""
     compared_bytes: int = 0
     put_bytes: int = 0
     put_squares: int = 0
-    """The sum of large puts' squared sizes, for a mean that is weighted by bytes."""
+    """Sum of the squared sizes of large puts, for a mean put size weighted by bytes."""
     keyless_count: int = 0
-    """Requests in the raft log that write no key."""
+    """Number of requests in the raft log that write no key."""
     deleted_count_max: int = 0
-    """The most keys that one request, or the end of one lease, has deleted."""
+    """The largest number of keys that one request or one ending lease has deleted."""
     leased: KeyTally = field(default_factory=KeyTally)
     stored: Stored = field(default_factory=Stored)
     key_count: KeyCount = field(default_factory=KeyCount)
     new_keys: NewKeys = field(default_factory=NewKeys)
     watched: KeyTally = field(default_factory=KeyTally)
-    """A sample of the watchers, from about when there were the most."""
+    """A sample of the watchers' keys, taken near the peak number of watchers."""
     unread: KeyTally = field(default_factory=KeyTally)
-    """The events that waited for each watcher, from about when most did."""
+    """Bytes of queued events by watched key, taken near the peak of the backlog."""
     sent: KeyTally = field(default_factory=KeyTally)
-    """Each response to a read or a watcher."""
+    """Bytes of the responses to reads and watchers, by key."""
     reads: Burst = field(default_factory=Burst)
-    """The reads in progress together that would cost etcd most."""
+    """The set of concurrent reads that would cost etcd the most memory."""
     events: Burst = field(default_factory=Burst)
-    """The watch responses of the revision whose fan-out would cost etcd most."""
+    """The watch responses of the revision whose fan-out would cost etcd the most
+    memory."""
     replay: Burst = field(default_factory=Burst)
-    """The replay of old events to watchers that would cost etcd most."""
+    """The replay of old events to watchers that would cost etcd the most memory."""
     defragmentation: Burst = field(default_factory=Burst)
-    """The defragmentation that would cost etcd most."""
+    """The defragmentation that would cost etcd the most memory."""
