@@ -33,7 +33,7 @@ def limit_size(entries: list[Entry], bytes_max: int) -> list[Entry]:
     itself, not a copy.
     """
     if payload_bytes(entries) + len(entries) * _HEAD_BYTES_MAX <= bytes_max:
-        return entries  # nearly always; cheaper than to add up the exact sizes
+        return entries  # nearly always; cheaper than adding up the exact sizes
     total = 0
     for position, entry in enumerate(entries):
         total += entry_size(entry)

@@ -2,6 +2,14 @@
 
 Keys need no separators. A prefix that ends inside an ID, like `/jobs/1` of `/jobs/17`
 and `/jobs/18`, is meaningless, so it gets no node.
+
+For example, five keys give this tree, with no node for `/jobs/1` or `user10`:
+
+    (root) ─┬─ /jobs/ ─┬─ /jobs/17
+            │          ├─ /jobs/18
+            │          └─ /jobs/25
+            └─ user ───┬─ user100
+                       └─ user101
 """
 
 import re

@@ -3,6 +3,16 @@
 It divides the writes into short runs. Each run is attributed to one key, chosen at
 random in proportion to the size of its write. The number of runs grows with the
 logarithm of the log's size.
+
+For example, if the log holds 128,000 bytes, a run ends once it exceeds 1,000 bytes:
+
+    entry  write           run
+    10001  /a    600 B  ┐
+    10002  /b    200 B  ├  1,100 B of /a (probability 9/11) or of /b (2/11)
+    10003  /a    300 B  ┘
+    10004  /c  1,200 B  ─  1,200 B of /c
+
+Once the log is truncated past entry 10003, `held` returns only the run of /c.
 """
 
 from collections import deque

@@ -69,7 +69,7 @@ class Undelivered:
             self.pending_event_count += len(batch.events)
             self.pending_event_bytes += batch.byte_count
             batch.holder_count += 1
-            if batch.holder_count == 1:  # of many that watch one key, the first
+            if batch.holder_count == 1:  # count a shared batch only once
                 self._hold(batch)
 
     def leave_queue(self, batches: list[EventBatch | None], *, sent: bool) -> None:
@@ -95,7 +95,7 @@ class Undelivered:
         self.victim_event_count += len(batch.events)
         self.victim_event_bytes += batch.byte_count
         batch.holder_count += 1
-        if batch.holder_count == 1:  # of many that watch one key, the first
+        if batch.holder_count == 1:  # count a shared batch only once
             self._hold(batch)
 
     def leave_victims(self, batch: EventBatch) -> None:

@@ -655,7 +655,7 @@ def _in_agreement(
     needed: MemoryLimit,
     sizings: Sequence[Sizing],
 ) -> list[Finding]:
-    """Make the findings advise a higher limit if and only if `needed` exceeds it."""
+    """Advise a higher limit if and only if `needed` exceeds the current limit."""
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         too_low = limit_too_low(case, needed)
         if too_low and not _rests_on_forecast(case, findings, sizings):

@@ -1,4 +1,16 @@
-"""`Run`: the samples of one process, each of which the rules can read as a `Case`."""
+"""`Run`: the samples of one process, each of which the rules can read as a `Case`.
+
+One scrape cannot show which `OPEN_ENDED` part has grown, but the traffic between two
+scrapes can. `explained` then moves the growth of all those parts to the cause.
+
+For example, if large ranges caused a rise (sizes in MiB):
+
+                     before   at the peak   after `explained`
+    keyIndex             20            25         25   a metric shows its size
+    raft log             50           150         50
+    unexplained          10           110         10
+    range responses       0             0        200
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

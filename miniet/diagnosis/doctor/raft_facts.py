@@ -13,6 +13,16 @@ Three things are counted, and they are not interchangeable:
 `applied_count` is the number of entries since startup. `log_count` is the number in
 memory, which includes those that the startup replayed from the WAL. No metric counts
 writes, so `write_count_min` and `write_count_max` bound those since startup.
+
+For example, on a new etcd 3.6 member:
+
+                               entries   writes   keys
+    startup                          4
+    100 puts                       100      100    100
+    10 txns of 5 puts               10       10     50
+    20 txns that fail to match      20
+    30 lease grants                 30
+    total                          164      110    150
 """
 
 from collections.abc import Iterator, Sequence

@@ -7,6 +7,15 @@ A part without a link, such as a heap profile or a kernel log, is assigned to th
 member that it can belong to, or else to the member whose files are nearest. A note
 records that assumption. If several members remain, the part is reported as skipped, or
 raises an error if the user passed that file.
+
+For example, a folder with these five files gives the members m1 and m2:
+
+    file          identifies        result
+    a/etcd.log    name m1, ID a1    m1
+    b/etcd.log    name m2, ID a2    m2
+    metrics.txt   ID a2             m2, linked by the ID
+    a/heap.txt    nothing           m1, whose log is nearest; with a note
+    heap.txt      nothing           skipped, because m1 and m2 are equally near
 """
 
 from collections import defaultdict

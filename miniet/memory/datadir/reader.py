@@ -85,7 +85,7 @@ def read(
         BackendDamagedError: the database's meta pages are damaged, or a member that
             needs its database has lost it. Other damage is listed in the capture's
             `files.damages`.
-    Memory: 30 MiB, and 7 bytes per key. Cost: 5 us per revision.
+    Memory: see the limits in the package's docstring. Cost: 5 us per revision.
     """
     place = find_place(path, wal_dir)
     try:

@@ -4,6 +4,16 @@ Go's memory depends on the number of items and on the order in which they were a
 removed: slices keep their capacity, and buffers keep old key-value pairs. Call
 `History.see` with each set of counts of a process, in order. After a single call, it
 assumes the simplest history that leads to the counts: one load and one compaction.
+
+For example, `KeyArray` follows the Go slice that holds one key's revisions:
+
+                    length   capacity   slots allocated
+    5 puts               5          8         8
+    compaction           1          4         8   only the slice's start moves
+    3 more puts          4          4         8
+    1 more put           5          8         8   a new array replaces the old one
+
+After the compaction, the counts show one revision, but etcd still holds eight slots.
 """
 
 from miniet.memory.counts import Counts
