@@ -1,6 +1,6 @@
 """The command line: one module per command, imported only when the command runs.
 
-So `miniet serve` starts without the libraries that the reports need.
+This lets `miniet serve` start without loading the libraries that the reports need.
 """
 
 import os
@@ -12,7 +12,7 @@ from miniet.common.compiled import restart_interpreted
 from miniet.compat.deprecated import keep_old_names
 
 INHERITED_VARIABLES = frozenset(os.environ)
-"""The names in the environment before miniet adds its settings for grpcio."""
+"""The names of the environment variables, before miniet adds its grpcio settings."""
 _TRACING_COMMANDS = {"demo", "explore", "lab", "trace"}
 
 

@@ -1,4 +1,4 @@
-"""What the commands that serve a page have in common."""
+"""Options and helpers for the commands that serve a web page."""
 
 import threading
 import webbrowser
@@ -32,5 +32,6 @@ def announce(url: str, *, opens: bool) -> None:
     """Print the page's URL on stdout, and open it if the user asked for that."""
     click.echo("Open this URL in a browser. Press Ctrl-C to stop.", err=True)
     click.echo(url)
-    if opens:  # some browsers return only when they are closed
+    # In a thread, because some browsers block the call until they are closed.
+    if opens:
         threading.Thread(target=webbrowser.open, args=[url], daemon=True).start()

@@ -124,7 +124,10 @@ def _run(
     limit_s: int | None,
     replay: Path | None,
 ) -> bool:
-    """Return False if the search was cut short; its results still count."""
+    """Run the search or the replay; return False if Ctrl-C or an error ended it.
+
+    The results up to that point are still valid.
+    """
     saved = read_counterexamples(replay) if replay else None
     try:
         with exit_on_signals(), _progress(limit_s) as show:
@@ -143,7 +146,7 @@ def _run(
 
 @contextmanager
 def _progress(limit_s: int | None) -> Iterator[Callable[[str], None]]:
-    """Show one line on a terminal, or log a line now and then."""
+    """Show progress in one line on a terminal; otherwise log it periodically."""
     begun_s = logged_s = monotonic()
     is_terminal = sys.stderr.isatty()
 
@@ -214,7 +217,8 @@ def _notes(search: Search, finding: Finding) -> list[str]:
     if finding.is_confirmed is False:
         notes.append("It did not occur again on a new server; it may depend on timing.")
     elif failed := finding.failed_replays:
-        # The time limit or Ctrl-C may have ended a round after this history.
+        # `replay_count` can be below `failed`, if the time limit or Ctrl-C ended a
+        # round of replays after this history.
         notes.append(
             f"It failed in {failed} of {max(failed, search.replay_count)} replays."
         )

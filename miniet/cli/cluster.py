@@ -18,7 +18,7 @@ from miniet.embedded.cluster.member import Member
 from miniet.errors import MinietError
 
 _LOOK_PERIOD_S = 0.25
-_MEMBERS_MAX = 6  # with the ports below, a seventh port would be above 65535
+_MEMBERS_MAX = 6  # a seventh member's ports would exceed 65535; see `_address`
 _ACTIONS = {
     "stop": Member.stop,
     "start": Member.start,
@@ -84,7 +84,7 @@ def command(
 
 
 def _address(number: int) -> Address:
-    """Return the ports of etcd's Procfile: 2379, 22379, 32379 for clients."""
+    """Return a member's name and ports, as in etcd's Procfile; `number` is from 0."""
     client = 12379 + 10_000 * number if number else 2379
     return Address(f"infra{number + 1}", client, 12380 + 10_000 * number)
 
@@ -95,7 +95,7 @@ def _table(cluster: Cluster) -> Iterable[str]:
 
 
 def _follow(cluster: Cluster) -> None:
-    """Print events and carry out typed lines until an exception ends it."""
+    """Print cluster events and run commands from stdin, until an exception occurs."""
     lines: queue.SimpleQueue[str] = queue.SimpleQueue()
     threading.Thread(target=_read_lines, args=(lines,), daemon=True).start()
     events = Events()
@@ -117,7 +117,7 @@ def _read_lines(lines: "queue.SimpleQueue[str]") -> None:
 
 
 def _act(cluster: Cluster, line: str) -> None:
-    """Carry out `stop infra1` and the like; say what is possible if it is not that."""
+    """Run a typed command such as `stop infra1`; print the usage if it is invalid."""
     words = line.split()
     members = {member.name: member for member in cluster.members}
     match words:

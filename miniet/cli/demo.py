@@ -64,7 +64,7 @@ def command(
         give_up(error)
 
 
-main = command  # its name in earlier releases
+main = command  # the command's name in earlier releases
 
 if __name__ == "__main__":
     restart_interpreted()

@@ -1,4 +1,4 @@
-"""`miniet demo` without a structure: the case study, its fix, and the table."""
+"""`miniet demo` with no argument: the case study, its fix, and the five structures."""
 
 import shutil
 import sys
@@ -29,7 +29,7 @@ _PUTTING = "overwriting one key of 1 MiB"
 
 
 def run(scale: float | None, html_path: Path | None) -> None:
-    """Print the cause as soon as it is measured, and then the rest."""
+    """Run the demo, and print the case study's cause as soon as it is measured."""
     scale = scale or _largest_scale()
     with progress_line(is_brief=True) as progress:
         default, steps = _run_default(scale, progress, has_chart=bool(html_path))
@@ -93,7 +93,7 @@ def _trace_case_study(lab: Lab, subject: Subject) -> page.Steps:
 
 
 def _program() -> str:
-    """Return how the user's shell can run this installation."""
+    """Return the command that runs this installation of miniet in the user's shell."""
     script = Path(sys.executable).with_name("miniet")
     if not script.exists() or shutil.which("miniet") == str(script):
         return "miniet"

@@ -31,7 +31,8 @@ from miniet.diagnosis.report.html.diagnosis import diagnosis_page
 
 def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -> None:
     if is_set and not context.resilient_parsing:
-        click.echo(collector_script().encode(), nl=False)  # bytes keep the line ends
+        # Bytes, so that line endings are not translated.
+        click.echo(collector_script().encode(), nl=False)
         context.exit()
 
 

@@ -26,7 +26,7 @@ def run(
     """Run a program, and return its exit status as a shell reports it.
 
     Ctrl-C on the terminal is left to the program, and two in a row kill it. After any
-    other signal, it has a few seconds to end.
+    other signal, the program has a few seconds to exit before it is killed.
     """
     settings = terminal_settings()
     with recording_signals() as received:
@@ -37,7 +37,8 @@ def run(
             _wait_while(lambda: program.send(signal.SIGKILL))
         code = program.process.wait()
     if code < 0 and settings and terminal_settings():
-        # A shell does the same after a signal: the program may have turned echo off.
+        # A program killed by a signal may have left echo off. Restore the terminal, as
+        # a shell does.
         restore_terminal(settings)
     return code if code >= 0 else 128 - code
 
@@ -48,7 +49,7 @@ def _supervise(
     """Return when the program has ended, or must be killed."""
 
     def wait(timeout_s: float) -> bool:
-        """Wait for the program's end or a signal; return whether it still runs."""
+        """Wait for exit, a signal or the timeout; return whether to keep running."""
         _wait_while(
             lambda: program.is_running() and may_go_on() and not received, timeout_s
         )
@@ -56,7 +57,8 @@ def _supervise(
 
     has_explained = False
     while wait(inf) and received.pop(0) == signal.SIGINT:
-        if terminal_settings() is None:  # the terminal has not sent it to the program
+        # Without a terminal, the program has not received this SIGINT.
+        if terminal_settings() is None:
             program.send(signal.SIGINT)
             wait(_GRACE_S)
             break
@@ -83,11 +85,11 @@ class _Program:
     def __init__(self, words: Sequence[str], environment: Mapping[str, str]) -> None:
         adopt_orphans()
         self._others = _children(os.getpid())
-        # Descriptors from the shell stay open, such as that of `<(...)`.
+        # Keep the file descriptors inherited from the shell open, as for `<(...)`.
         self.process = subprocess.Popen(words, env=environment, close_fds=False)
 
     def is_running(self) -> bool:
-        """Return whether the first process runs; reap the orphans that have ended."""
+        """Return whether the direct child is running, and reap exited orphans."""
         for pid in _children(os.getpid()) - self._others - {self.process.pid}:
             os.waitpid(pid, os.WNOHANG)
         return self.process.poll() is None
@@ -101,7 +103,7 @@ class _Program:
         return pids
 
     def send(self, number: int) -> bool:
-        """Send a signal to each process; return whether there was one."""
+        """Send a signal to each remaining process; return whether there were any."""
         pids = self.pids()
         for pid in pids:
             with suppress(OSError):

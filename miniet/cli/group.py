@@ -1,4 +1,4 @@
-"""`main`: the group of all commands, as click runs it."""
+"""`main`: the click group that contains all commands."""
 
 import os
 import sys
@@ -26,9 +26,11 @@ COMMANDS = {
     "check": "Run property-based tests on miniet or another etcd.",
     "observe": "Join a cluster as a learner to count its keys and writes.",
 }
-"""Modules of this package, each with a `command`, and the commands' short help.
+"""The short help of each command, by name.
 
-The text is kept here so that `miniet --help` imports no command."""
+Each name is a module of this package that defines `command`. The text is kept here so
+that `miniet --help` imports none of them.
+"""
 
 _GROUPS = {
     "Main commands": ("demo", "trace", "explore", "serve", "doctor"),
@@ -45,7 +47,8 @@ class _Commands(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Imply `serve` before a server flag, so miniet can replace the etcd binary."""
         own = {"--", *(name for param in self.get_params(ctx) for name in param.opts)}
-        if os.path.basename(sys.argv[0]) == "etcd":  # scripts parse etcd's version line
+        # Run as `etcd`, pass --version to `serve`: scripts parse etcd's version line.
+        if os.path.basename(sys.argv[0]) == "etcd":
             own.remove("--version")
         if args and args[0].startswith("-") and args[0] not in own:
             args = ["serve", *args]

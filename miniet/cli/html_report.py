@@ -18,7 +18,7 @@ def _protect_other_files(
     context: click.Context, option: click.Parameter, path: Path | None
 ) -> Path | None:
     """Keep `doctor --html backup.db etcd.log` from overwriting the backup."""
-    if path and path.is_dir():  # click lets an empty name pass
+    if path and path.is_dir():  # click accepts an empty name, which becomes "."
         raise click.BadParameter("the file name is empty.")
     if path and path.is_file() and path.suffix.lower() not in (".html", ".htm"):
         with path.open("rb") as file:

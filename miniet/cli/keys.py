@@ -41,12 +41,12 @@ from miniet.releases import release_of
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6
 _PAGE_S = 0.003
-"""Seconds that a scan takes per key and per page; most of it is pauses."""
+"""Seconds that a scan takes per key and per page, mostly in rate-limiting pauses."""
 
 
 @dataclass(slots=True)
 class _Answer:
-    """What was read, and notes on it."""
+    """A target's capture, with its unavailable and estimated fields, and notes."""
 
     capture: Capture
     unseen: Sequence[str] = ()
@@ -187,7 +187,8 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
     release = release_of(capture.profile)
     total = counts.backend_in_use_bytes or counts.backend_size_bytes
     at_once = LOADED_VALUES_MAX * pair_bytes_max(server.settings.values)
-    if is_small := 0 < 2 * total <= at_once:  # decoded and encoded
+    # The server holds the data twice: decoded and encoded.
+    if is_small := 0 < 2 * total <= at_once:
         at_once = 2 * total
     _say(_cost(capture, page_keys_max(release, is_small), at_once, total))
     started = time.monotonic()
@@ -214,7 +215,7 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
 
 
 def _cost(capture: Capture, page_keys: int, at_once: int, total: int) -> str:
-    """Describe the most that the scan can cost the server, and the cheaper way."""
+    """Describe the scan's worst-case cost to the server, and a cheaper alternative."""
     count = capture.counts.key_count
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
@@ -242,7 +243,7 @@ def _reading_notes(reading: KeyReading, took_s: float) -> Iterator[str]:
 
 
 def _note_on_exact(capture: Capture) -> str:
-    """Say how to get exact figures, and those of the raft log."""
+    """Return a note on how to get exact sizes and the raft log's usage."""
     held = size(capture.counts.backend_size_bytes)
     return (
         f"For exact sizes, use --exact, which downloads {held}. To include the raft "

@@ -39,8 +39,8 @@ _WIDTH = 80
 class ProgressLine:
     """Shows the progress of a run in one line of the terminal.
 
-    Elsewhere, for example in the log of a job, each piece of work gets a line; if
-    `is_brief`, only those with many steps.
+    Without a terminal, as in a CI log, each task is printed on its own line. With
+    `is_brief`, only the tasks that have a step count are printed.
     """
 
     def __init__(self, bars: Bars, *, is_brief: bool = False) -> None:
@@ -217,7 +217,7 @@ def run_one(
 
 @contextmanager
 def _directory(path: Path) -> Iterator[None]:
-    """Make the report's directory first; remove a new directory if the run fails."""
+    """Create the report's directory; if it is new and the run fails, remove it."""
     is_new = not path.exists()
     path.mkdir(parents=True, exist_ok=True)
     try:
@@ -237,7 +237,7 @@ def _write_report(run: Run, directory: Path) -> None:
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:
-    """Say what the experiment does to a running server, and ask if it disturbs it."""
+    """Describe the effects on a running server; ask to confirm any that are global."""
     click.echo(
         f"The experiment writes to {endpoint} under the prefix miniet-lab/ and "
         "deletes its keys at the end.",

@@ -1,4 +1,4 @@
-"""`miniet memory`: show what a server holds, once, repeatedly, or compared."""
+"""`miniet memory`: report a server's memory usage, watch it, or compare captures."""
 
 import json
 import time
@@ -139,7 +139,7 @@ def show(
         if html_path:
             save_report(memory_page(*reading, reader.ledger), html_path)
         return
-    first = page(*reader.read(), reader.ledger)  # exits if the server does not answer
+    first = page(*reader.read(), reader.ledger)  # exits if the server does not respond
     try:
         if as_json:
             _repeat(reader, first, watch)

@@ -40,16 +40,16 @@ from miniet.tools.observer.observer import NAME
 
 _PERIOD_S = 2.0
 _LEDGER_PERIOD_S = 15.0
-"""Longer than `_PERIOD_S`, because each ledger costs the member a scrape."""
+"""Longer than `_PERIOD_S`, because each ledger scrapes the member's metrics."""
 _KEYS_SHARE = 0.05
-"""Share of the time in which the files are read to count keys by prefix."""
+"""The largest fraction of time spent reading the files to count keys by prefix."""
 
 _PEER_FILES = {
     "peer-cert-file": "Peer certificate, required if the members use TLS.",
     "peer-key-file": "Private key of the peer certificate.",
     "peer-trusted-ca-file": "CA certificate that signed the peer certificates.",
 }
-"""Flags of `miniet serve`, with the same meaning."""
+"""Help text by flag. The flags mean the same as in `miniet serve`."""
 
 
 def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -117,7 +117,7 @@ def command(
         raise click.UsageError(
             f"{endpoint!r} is a path. Pass HOST:PORT, or read it with `miniet doctor`."
         )
-    # On a terminal, the log would run into the page.
+    # On a terminal, log lines would get mixed into the report.
     log = logging.getLogger("miniet")
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
@@ -137,7 +137,7 @@ def command(
         with exit_on_signals(), _joined(observer, plan, etcdctl, force):
             _show(_Readings(observer, plan, endpoint, credentials), for_s, as_json)
     except KeyboardInterrupt:
-        pass  # the normal end
+        pass  # Ctrl-C is the normal way to exit
     except (MinietError, OSError) as error:
         give_up(error)
 
@@ -263,7 +263,7 @@ class _Readings:
         self._ledger_due_s = 0.0
 
     def text(self) -> str:
-        """Return the next page."""
+        """Take a reading, and return it as a text report."""
         capture, prediction = self._read()
         first = self._first = self._first or capture
         page = observed_page(
@@ -277,7 +277,7 @@ class _Readings:
         return text.write(page)
 
     def json(self) -> str:
-        """Return the next line."""
+        """Take a reading, and return it as one line of JSON."""
         capture, prediction = self._read()
         document = {**capture.to_json(), "prediction": to_json(prediction)}
         document |= {"keys": to_json(self._keys), "ledger": to_json(self._ledger)}
@@ -312,7 +312,7 @@ def _show(readings: _Readings, for_s: float | None, as_json: bool) -> None:
     ends_s = float("inf") if for_s is None else time.monotonic() + for_s
 
     def pause() -> bool:
-        """Wait for the next reading; return whether there is one."""
+        """Sleep until the next reading; return False if the time limit has passed."""
         left_s = ends_s - time.monotonic()
         time.sleep(max(0.0, min(_PERIOD_S, left_s)))
         return left_s > 0

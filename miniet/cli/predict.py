@@ -60,7 +60,7 @@ _ONE_SOURCE = (
     "--puts; with --limit, the raft log's flags apply to any of them"
 )
 _LOG_FLAGS = {"snapshot_count": SNAPSHOT_COUNT, "catch_up": CATCH_UP}
-"""etcd's flags, by the field of a workload."""
+"""The etcd flag that corresponds to each raft log field of `Workload`."""
 _HELP = {
     "puts": "Number of puts, spread evenly over the keys.",
     "keys": "Number of distinct keys. [default: 1]",
@@ -247,7 +247,7 @@ def command(
     given = {name: value for name, value in settings.items() if value is not None}
     flags = _flags(gogc, madvdontneed)
     peers = None if members is None else members - 1
-    if given.get("catch_up") == 0:  # as in etcd
+    if given.get("catch_up") == 0:  # 0 selects the default, as in etcd
         given["catch_up"] = CATCHUP_ENTRIES
     if wants_limit and (counts_file or server or path):
         for name in sorted(_LOG_FLAGS.keys() & given):
@@ -258,7 +258,7 @@ def command(
             raise ValueError(_ONE_SOURCE)
         subject: _Load | _Captured
         if source := drop_userinfo(server) if server else path:
-            # For a limit, read what `miniet doctor` reads.
+            # With --limit, also read the keys, as `miniet doctor` does.
             evidence = read_member(
                 source if server or source == "-" else Path(source),
                 credentials=credentials,
@@ -310,7 +310,7 @@ def _show(
     *,
     as_json: bool,
 ) -> None:
-    """Print a result, with what is known about its source."""
+    """Print a result as text or JSON, with notes about its source."""
     name = subject.profile.name
     document |= {"release": name, "is_measured": subject.profile.is_measured}
     if notes := list(_notes(subject)):
@@ -348,18 +348,18 @@ def _flags(gogc: int | None, madvdontneed: int | None) -> dict[str, str]:
 
 
 def _write_rate(per_s: int | None, counts: Counts) -> WriteRate | None:
-    """Return a given rate, for writes of the size of those in the raft log."""
+    """Return a `WriteRate` of `per_s` writes of the raft log's mean entry size."""
     each = counts.raft_payload_bytes / max(1, counts.raft_entry_count)
     return None if per_s is None else WriteRate(per_s, per_s * each)
 
 
 _Limits = tuple[MemoryLimit, MemoryLimit | None]
-"""The limits for the worst case and, of a running server, for its workload so far."""
+"""The worst-case limit and, for a running server, the limit for its observed load."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Load:
-    """A prediction from the description of a load."""
+    """A prediction from a workload description."""
 
     workload: Workload
     profile: Profile
@@ -418,11 +418,11 @@ class _Captured:
 
     evidence: Evidence
     capture: Capture
-    """That of the evidence, with the release and the variables of the options."""
+    """The evidence's capture, with the options' release and variables applied."""
     variables: Mapping[str, str]
     source: str
     peer_count: int | None
-    """None: the number in the capture."""
+    """The number of other members; None to use the number in the capture."""
 
     @classmethod
     def of(
@@ -468,14 +468,15 @@ class _Captured:
         # Without any raft log, the page already calls the limit a lower bound.
         is_measured = self.capture.product and case.knows("raft_entry_count")
         unknown = unmeasured_load(case) if is_measured else None
-        if unknown and unknown.asks_for_source:  # this command takes only one
+        # Suggest the doctor, because this command takes only one source.
+        if unknown and unknown.asks_for_source:
             unknown = replace(unknown, text=f"{unknown.text} to `miniet doctor`")
         return withheld_note(unknown) if unknown else ""
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         evidence, capture = self.evidence, self.capture
         rate = _write_rate(write_rate, capture.counts)
-        if not capture.product:  # bare counts, of which nothing was measured
+        if not capture.product:  # only counts, with no measurements
             limit = limit_of(
                 capture,
                 listing_clients=listing_clients,
@@ -527,7 +528,7 @@ def _read_counts(
 
 
 def _implied_by_keys(counts: Counts, given: Container[str]) -> dict[str, int]:
-    """Return the omitted counts that cannot be 0 with these keys and leases."""
+    """Return defaults for omitted counts that the keys and leases make nonzero."""
     keys = counts.index_key_count or counts.key_count
     least = {
         "index_key_count": keys,

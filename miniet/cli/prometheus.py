@@ -112,7 +112,7 @@ def _header(text: str) -> tuple[str, str]:
 
 
 def _time(text: str) -> float:
-    """Parse a date, in UTC unless it has a zone; seconds since 1970; or an age."""
+    """Parse a date (UTC by default), a Unix time or an age, into a Unix time."""
     with suppress(ValueError):
         return float(text)
     with suppress(ValueError):

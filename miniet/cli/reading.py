@@ -50,7 +50,7 @@ _CREDENTIALS: dict[str, dict[str, Any]] = {
 
 
 def credentials_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the flags for TLS and users; the command gets them as `credentials`."""
+    """Add the TLS and login flags, which the command receives as `credentials`."""
 
     @wraps(command)
     def run(
@@ -83,10 +83,10 @@ def credentials_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Forecast:
-    """Predicts a Go etcd's memory from the captures of one member, one after another.
+    """Predicts a Go etcd's memory from successive captures of one member.
 
     Args:
-        peer_count: other members of its cluster; None for those that captures name.
+        peer_count: the number of other members; None to take it from the captures.
     """
 
     def __init__(self, *, peer_count: int | None = None) -> None:
@@ -95,7 +95,7 @@ class Forecast:
         self._before: Capture | None = None
 
     def step(self, capture: Capture) -> Prediction:
-        """Predict the memory at the next capture; earlier ones count, too."""
+        """Predict the memory at this capture, taking earlier ones into account."""
         before, self._before = self._before, capture
         if self._model is None or before is None or _is_another(capture, before):
             self._model = model_of(capture, peer_count=self._peer_count)
@@ -123,7 +123,7 @@ class Reader:
         except MinietError as error:
             give_up(error)
         self.target = min(self._sources, key=is_path)
-        """The endpoint, or else the first file."""
+        """The first endpoint among the sources, or else the first file."""
         self._pid = pid
         self._credentials = credentials
         self._forecast = Forecast()
@@ -157,7 +157,7 @@ class Reader:
         """Take a capture.
 
         Raises:
-            ClientError: the server does not answer.
+            ClientError: the server does not respond.
             NoDataError, BackendDamagedError: the files are missing or cannot be read.
         """
         capture = self._capture(label)
@@ -231,7 +231,7 @@ def require_counts(capture: Capture, source: str) -> None:
 
 
 def _is_another(capture: Capture, before: Capture) -> bool:
-    """Tell whether the server was restarted or replaced, judging by its counts."""
+    """Return whether the server was restarted or replaced between two captures."""
     return (
         capture.product != before.product
         or capture.counts.put_total < before.counts.put_total

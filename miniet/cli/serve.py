@@ -101,7 +101,7 @@ def _report(message: str) -> None:
 
 
 def _give_up(error: ConfigError) -> NoReturn:
-    """Print the error and exit as etcd does: 2 for wrong usage, 1 for a setting."""
+    """Print the error; exit as etcd does, with 2 for bad usage and 1 otherwise."""
     _report(f"{error}. See 'miniet serve --help'.")
     raise SystemExit(2 if isinstance(error, UsageError) else 1)
 

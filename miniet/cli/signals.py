@@ -17,25 +17,28 @@ _RESEND_S = 0.05
 
 @contextmanager
 def exit_on_signals() -> Iterator[None]:
-    """Turn SIGTERM and similar signals into SystemExit, so that `with` blocks end.
+    """Turn SIGTERM and similar signals into SystemExit, so that cleanup code runs.
 
-    By default these signals end Python at once, and child processes and temporary files
-    would stay. Only Ctrl-C raises an exception by itself.
+    By default these signals end Python immediately, which would leave child processes
+    and temporary files behind. Only Ctrl-C raises an exception by default.
     """
 
     received: list[int] = []
 
     def leave(number: int, frame: FrameType | None) -> None:
         if any(each.f_code is resend.__code__ for each, _ in walk_stack(frame)):
-            send_later(number)  # Python would discard the exception here too
+            # Inside the unraisable hook, Python would discard the SystemExit again.
+            send_later(number)
             return
         received.append(number)
         for other in before:
-            signal.signal(other, signal.SIG_IGN)  # a second signal must not interrupt
+            # A second signal must not interrupt the cleanup.
+            signal.signal(other, signal.SIG_IGN)
         raise SystemExit(128 + number)
 
     def resend(lost: "sys.UnraisableHookArgs") -> None:
-        # Python discards what a finalizer raises, and every import runs one.
+        # Python discards an exception raised in a finalizer, and every import runs a
+        # finalizer. If our SystemExit was lost that way, send the signal again.
         if not (received and isinstance(lost.exc_value, SystemExit)):
             hook(lost)
             return
@@ -58,7 +61,7 @@ def exit_on_signals() -> Iterator[None]:
 
 @contextmanager
 def recording_signals() -> Iterator[list[int]]:
-    """Append Ctrl-C, SIGTERM and similar signals to a list, so that none interrupts."""
+    """Record Ctrl-C, SIGTERM and similar signals in a list, and keep running."""
     received: list[int] = []
     before = _set_handler(("SIGINT", *_FATAL), lambda n, _: received.append(n))
     try:
@@ -71,7 +74,10 @@ def recording_signals() -> Iterator[list[int]]:
 def _set_handler(
     names: Iterable[str], handler: Callable[[int, FrameType | None], None]
 ) -> dict[int, Any]:
-    """Return the earlier handlers. Ignored signals stay ignored, as under `nohup`."""
+    """Install `handler` for the named signals, and return the previous handlers.
+
+    Ignored signals stay ignored, as under `nohup`.
+    """
     if threading.current_thread() is not threading.main_thread():
         return {}
     numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]

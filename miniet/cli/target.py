@@ -1,4 +1,4 @@
-"""What a command reads: endpoints and files, as users name them."""
+"""Parse and read the targets of a command: endpoints and files."""
 
 import os
 import sys
@@ -43,8 +43,8 @@ def targets(
     """Add a positional argument that `--endpoints` or ETCDCTL_ENDPOINTS can replace.
 
     Args:
-        many: accept several, and pass them as a tuple.
-        from_environment: use the variable if nothing is named.
+        many: accept several targets, and pass them as a tuple.
+        from_environment: fall back to ETCDCTL_ENDPOINTS if no target is given.
     """
     metavar = "TARGET..." if many else name.upper()
 
@@ -79,7 +79,7 @@ def targets(
 
 
 def drop_userinfo(target: str) -> str:
-    """Remove credentials from endpoint URLs, with a warning, so no output has them."""
+    """Remove credentials from endpoint URLs, so they are never printed, and warn."""
     bare = target if is_path(target) else without_userinfo(target)
     if bare != target:
         click.echo(
@@ -91,7 +91,9 @@ def drop_userinfo(target: str) -> str:
 
 
 def choose_endpoint(target: str, credentials: Credentials) -> str:
-    """Return the first endpoint of a list that responds; any other target unchanged.
+    """Return the first endpoint that responds, if `target` is a list of endpoints.
+
+    A path or a single endpoint is returned unchanged.
 
     Raises:
         ClientError: no endpoint of the list responds.

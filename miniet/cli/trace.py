@@ -48,7 +48,7 @@ _TLS_VARIABLES = {
         "INSECURE_TRANSPORT",
     )
 }
-"""These make etcdctl use TLS, so they are kept only if the server does."""
+"""Variables that make etcdctl use TLS. They are kept only if the server uses TLS."""
 _DEFAULT_URLS = {
     f"http://{host}:{DEFAULT_PORT}"
     for host in ("localhost", "127.0.0.1", "0.0.0.0", "[::]")
@@ -59,7 +59,7 @@ class _Command(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Keep the words after `--` apart from the server's flags."""
         end = args.index("--") if "--" in args else len(args)
-        # click would read a flag with one dash, as Go allows it, as short options.
+        # Go allows long flags with one dash, which click would read as short options.
         flags = (re.sub(r"^-(?=[a-z]{2})", "--", word) for word in args[:end])
         rest = super().parse_args(ctx, [*flags])
         ctx.params["program"] = args[end + 1 :]
@@ -91,7 +91,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     }
     if environment.get(INTERPRETED_VARIABLE) == SET_BY_RESTART:
         del environment[INTERPRETED_VARIABLE]
-    # A script's background jobs start with SIGINT ignored.
+    # Restore the SIGINT handler: a script's background jobs start with it ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         config = _config(flags, has_program=bool(program))
@@ -114,7 +114,8 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     try:
         click.echo(text)
     except OSError as error:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes again at exit
+        # Redirect stdout to /dev/null, because Python flushes it again at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         if not isinstance(error, BrokenPipeError):
             give_up(error)
         with suppress(OSError):  # Ctrl-C also ends a pipe's reader, such as tee
@@ -129,7 +130,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
 
 
 def _redirect_etcdctl(environment: dict[str, str], etcd: Server) -> None:
-    """Make etcdctl's variables fit the traced server, and report each change."""
+    """Point etcdctl's variables at the traced server, and report each change."""
     kept = _KEPT_VARIABLES | (_TLS_VARIABLES if etcd.config.https_urls else set())
     names = {name for name in environment if name.startswith("ETCDCTL_")}
     if removed := sorted(names - kept):
@@ -147,12 +148,13 @@ def _redirect_etcdctl(environment: dict[str, str], etcd: Server) -> None:
 def _trace(
     etcd: Server, program: list[str], environment: dict[str, str]
 ) -> tuple[Result, int]:
-    """Return the trace and the exit status, also after a signal."""
+    """Return the trace and the exit status, even if a signal ends the trace."""
     trace, status = None, None if program else 0
     try:
         with etcd.trace_memory() as trace:
             if status := _run(etcd, program, environment):
-                raise SystemExit(status)  # a failed block ends without a long wait
+                # With an exception, the trace ends without its long final wait.
+                raise SystemExit(status)
             if etcd.statistics().store.compaction_count:
                 _report("waiting for the compaction; Ctrl-C ends the trace now")
     except (KeyboardInterrupt, SystemExit):
@@ -204,7 +206,10 @@ def _config(flags: Sequence[str], *, has_program: bool) -> Config:
 
 
 def _read_with_file(pairs: list[tuple[str, str]]) -> tuple[Config, list[str]]:
-    """Take directories only from flags: the file may name those of a real member."""
+    """Read --config-file, but take the data and WAL directories only from flags.
+
+    The file may name the directories of a real member.
+    """
     given = dict(pairs)
     data_dir, wal_dir = given.pop("data-dir", ""), given.pop("wal-dir", "")
     config, warnings = read_config([*given.items()], {})
@@ -234,7 +239,8 @@ def _check_before_run(config: Config, program: list[str], report: Path | None) -
                 report.resolve().unlink()
         except OSError as error:
             raise StartError(f"cannot write {report}: {error.strerror}") from None
-    # The server also starts without IPv6, but a client may resolve localhost to ::1.
+    # Fail if the port is in use on ::1. The server would start without IPv6, but a
+    # client may resolve localhost to ::1 and reach the other process.
     for url in map(urlsplit, config.listen_client_urls):
         try:
             socket.create_server(("::1", url.port or 0), family=socket.AF_INET6).close()

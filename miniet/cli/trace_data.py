@@ -1,4 +1,4 @@
-"""Keeps `miniet trace` away from a real etcd's files, and from any stored peers."""
+"""Keeps `miniet trace` from changing a real etcd's files or contacting its peers."""
 
 import os
 import shutil
@@ -39,7 +39,7 @@ _USE_SNAPSHOT = f"run `etcdctl snapshot save FILE` and {_RESTORE}"
 def isolated(
     config: Config, report: Callable[[str], None], *, has_program: bool
 ) -> Iterator[Config]:
-    """Yield the settings to trace with; they name a copy unless the data is miniet's.
+    """Yield the config for the traced server; a real etcd's data is copied first.
 
     Raises:
         ConfigError: the copy or the program would reach other members, an etcd is
@@ -51,7 +51,7 @@ def isolated(
         if os.path.isfile(data_dir):
             raise ConfigError(f"{data_dir} is a file; for a snapshot, run {_RESTORE}")
     if data_dir is None or not has_log(config, data_dir):
-        if config.wal_dir:  # the server would create it
+        if config.wal_dir:  # the server would create the WAL directory
             _check_outside_member(Path(config.wal_dir))
         yield config
         return
@@ -83,7 +83,7 @@ def isolated(
 
 
 def _check_outside_member(path: Path) -> None:
-    """Refuse a path in a `member` or WAL directory, also through a link."""
+    """Reject a path in a `member` or WAL directory, even through a symlink."""
     for full in (Path(os.path.abspath(path)), path.resolve()):
         for part in (*reversed(full.parents), full):
             if part.name == "member" and (
@@ -100,7 +100,7 @@ def _check_outside_member(path: Path) -> None:
 
 
 def _check_release(config: Config, database: Path) -> None:
-    """Refuse a newer release's data; the startup reports any unreadable data."""
+    """Reject a newer release's data. Unreadable data is reported later, at startup."""
     try:
         with closing(open_tree_file(database)) as file:
             version = dict(file.pairs(CLUSTER_BUCKET))[CLUSTER_VERSION_KEY]
@@ -115,7 +115,7 @@ def _check_release(config: Config, database: Path) -> None:
 
 
 def _miniet_members(database: Path) -> set[int] | None:
-    """Return the members in a backend; None unless miniet has written the file."""
+    """Return the member IDs in a backend, or None unless miniet wrote the file."""
     if is_bolt_file(database):
         return None
     try:
@@ -126,7 +126,7 @@ def _miniet_members(database: Path) -> set[int] | None:
 
 
 def _read_log(wal: Path, snapshots: Path) -> MemoryStorage:
-    """Load the raft log as a startup does, but repair and lock nothing."""
+    """Load the raft log as at startup, but without repairing or locking files."""
     log, start = MemoryStorage(), WalSnapshot()
     for each in reversed(valid_snapshots(wal)):
         path = snapshots / snapshot_name(each.term, each.index)
@@ -141,7 +141,7 @@ def _read_log(wal: Path, snapshots: Path) -> MemoryStorage:
 
 
 def _check_alone(config: Config, log: MemoryStorage, stored: set[int]) -> None:
-    """Refuse other members, even if their addition or removal is not committed."""
+    """Reject data with other members, even if a membership change is uncommitted."""
     state, _ = log.initial_state()
     members = stored | members_of_log(log, log.last_index())
     members |= members_of_log(log, min(state.commit, log.last_index()))
@@ -153,7 +153,7 @@ def _check_alone(config: Config, log: MemoryStorage, stored: set[int]) -> None:
 
 
 def _copy_files(source: Path, target: Path) -> None:
-    """Copy only contents: a link or a read-only mode must not carry over."""
+    """Copy the data files' contents, without preserving symlinks or read-only modes."""
     target.mkdir(parents=True)
     for path in source.glob("*"):
         if path.name.endswith(("db", ".snap", ".wal")):

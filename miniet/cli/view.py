@@ -116,7 +116,7 @@ def command(
 
 
 def _urls(sources: Sequence[str], credentials: Credentials) -> list[str]:
-    """Return each valid endpoint once, as the evidence spells it."""
+    """Return the valid endpoints without duplicates, as URLs like `Evidence`'s."""
     urls = []
     for text in (each for source in sources for each in split_endpoints(source)):
         with suppress(ClientError):
@@ -139,6 +139,7 @@ def _read_again(
     options |= {"credentials": credentials, "keys": keys, "interval_s": 0}
     endpoints = ",".join(target.urls)
     if pid:
-        with suppress(ClientError):  # after a restart, the member is another process
+        # After the member restarts, the PID is stale; retry without it.
+        with suppress(ClientError):
             return collect_members(endpoints, pid=pid, **options)[0]
     return collect_members(endpoints, **options)[0]
