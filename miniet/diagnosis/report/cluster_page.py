@@ -29,7 +29,7 @@ _OUTLIER_BYTES = 64 * MIB
 _OF_CLUSTER = (
     "no-space", "corrupt", "members-away", "member-behind", "abandoned-observer"
 )  # fmt: skip
-"""Findings about the cluster, and not about the member that reports them."""
+"""IDs of findings about the whole cluster, rather than the member reporting them."""
 _SOURCES_SHOWN = 3
 
 
@@ -106,7 +106,10 @@ def cluster_page(
 def cluster_verdict(
     members: Sequence[MemberReport], groups: Sequence[FindingGroup]
 ) -> str:
-    """Return the headline of the most serious finding's member, or of the largest."""
+    """Return the headline of the member with the most serious finding.
+
+    Without findings, use the member with the most memory.
+    """
     largest = max(members, key=lambda member: member.diagnosis.ledger.total_bytes)
     member = groups[0][0][0] if groups else largest
     text = headline(member.evidence.capture, member.diagnosis)
@@ -121,7 +124,11 @@ def cluster_verdict(
 
 
 def clusters_of(members: Sequence[MemberReport]) -> list[list[MemberReport]]:
-    """Group members by cluster. If leaders contradict a group, each stands alone."""
+    """Group members by cluster ID.
+
+    A group with several leaders may not be one cluster, so it is split into single
+    members.
+    """
     ids = _cluster_ids(members)
     by_id: dict[int | None, list[MemberReport]] = {}
     for member in members:
@@ -176,7 +183,10 @@ def differences(members: Sequence[MemberReport]) -> Iterator[str]:
 
 
 def _limits_to_raise(members: Sequence[MemberReport]) -> Iterator[str]:
-    """Yield each member's need, because a finding shows only one member's steps."""
+    """Yield the advice to raise the memory limit, for each member that needs it.
+
+    The findings do not cover this, because each shows only one member's steps.
+    """
     names: dict[str, list[str]] = {}
     for member in members:
         for step in (s for finding in member.diagnosis.findings for s in finding.steps):
@@ -259,7 +269,7 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
 
 
 def _highest_sample(member: MemberReport) -> int | None:
-    """Return the highest RSS of a period, which includes earlier processes."""
+    """Return the highest RSS in the timeline, even from before a restart."""
     points = member.diagnosis.timeline.points
     if len(points) < 2:
         return None
@@ -282,7 +292,7 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
 
 
 def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
-    """Yield one limit for each cluster: its highest, because leadership can move."""
+    """Yield each cluster's highest member limit, because leadership can move."""
     for cluster in clusters_of(members):
         limits = [
             one_limit(m.evidence.capture, _with_highest_traffic(m, cluster))
@@ -313,10 +323,10 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
 def _with_highest_traffic(
     member: MemberReport, cluster: Sequence[MemberReport]
 ) -> Diagnosis:
-    """Return a member's diagnosis with the cluster's highest limit for its traffic."""
+    """Return a member's diagnosis with the cluster's highest `same_traffic_limit`."""
     limits = [m.diagnosis.same_traffic_limit for m in cluster if m.diagnosis.limits]
     highest = max(filter(None, limits), key=lambda n: n.limit_bytes, default=None)
-    if None in limits:  # that member may need more
+    if None in limits:  # a member without this limit may need more
         highest = None
     return replace(member.diagnosis, same_traffic_limit=highest)
 

@@ -21,7 +21,8 @@ _BAND = (
     Column(name="high", group="etcd, predicted"),
 )
 _Row = tuple[str, int | None, int | None, Band | None]
-"""Name; then sizes: Python, traced; Go, measured; Go, predicted."""
+"""A name and three sizes in bytes: traced in Python, measured in Go, predicted for
+Go."""
 
 
 def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
@@ -64,7 +65,7 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
 
 
 def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
-    """Return the predicted memory of a Go process, and the measured if it is known."""
+    """Return a table of a Go process's memory: predicted and, if known, measured."""
     go, process = capture.go, capture.process if capture.go else None
     rows: list[_Row] = [
         ("live heap", None, capture.live_heap_bytes, prediction.live_heap),
@@ -107,9 +108,9 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
 
 
 def error_text(measured: int | None, band: Band | None) -> str:
-    """Return the difference between likely and measured figure: `+3 %`.
+    """Return the likely prediction's error against the measurement, such as `+3 %`.
 
-    Below 1 MiB a percentage would say nothing, so the text is `-`.
+    Below 1 MiB a percentage is meaningless, so the text is `-`.
     """
     if measured is None or measured < MIB or band is None:
         return "-"

@@ -1,8 +1,8 @@
 """Write a run as JSON, and read it back.
 
-The JSON has every figure of the run. Sizes and bands are in bytes, times in seconds
-since 1970. The name of a field ends in its unit if it has one. Within a version, fields
-may be added, but existing fields keep their names and meanings.
+The JSON has every value of the run. Sizes and bands are in bytes, times in seconds
+since 1970. The name of a field ends in its unit if it has one. Within a format version,
+fields may be added, but existing fields keep their names and meanings.
 """
 
 import json
@@ -18,15 +18,16 @@ VERSION = 1
 
 
 def to_json(run: Run) -> dict[str, Any]:
-    """Return a run for `json.dumps`."""
+    """Convert a run to a dict for `json.dumps`."""
     return {"format": FORMAT, "version": VERSION, **records.to_json(run)}
 
 
 def from_json(document: Any) -> Run:
-    """Make a run from what `to_json` returned.
+    """Build a run from the output of `to_json`.
 
     Raises:
-        ValueError: the document is no run, has another version or is damaged; one line.
+        ValueError: the document is not a run, has another version or is corrupt.
+            The message is one line.
     """
     if not isinstance(document, dict) or document.get("format") != FORMAT:
         raise ValueError("this is not a run.json file from `miniet lab run`")
@@ -52,7 +53,7 @@ def load(path: str | os.PathLike[str]) -> Run:
     """Read a file that `save` wrote.
 
     Raises:
-        ValueError: the file is no run, or is damaged; one line.
+        ValueError: the file is not a run, or is corrupt. The message is one line.
         OSError: the file cannot be read.
     """
     try:

@@ -32,15 +32,15 @@ from miniet.memory.predict.limit import MemoryLimit, Term
 from miniet.memory.predict.prediction import Prediction
 
 WHOLE_COUNT = 3
-"""Findings that a brief page shows in full; the others get one line each."""
+"""The number of findings that a brief page shows in full. Others get one line each."""
 _SMALL_SHARE = 0.01
 _WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
-"""Smaller parts of the ledger share one bar."""
+"""On a brief page, ledger parts below this share of the total are merged in one bar."""
 _LOWER_SHARE = 0.9
 """Two limits are both worth printing if one is below this share of the other."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
-"""Findings that only the container's usage shows."""
+"""Kinds of findings that show only in the container's memory usage."""
 _DIAGNOSE_AGAIN = (
     "After the fixes, run `miniet doctor` again under the usual load before you lower "
     "the limit."
@@ -90,8 +90,8 @@ def doctor_page(
 
     Args:
         prediction: ignored; the ledger has replaced it.
-        where: the sources, as the user gave them.
-        needs: blocks to show instead of those about the memory limit.
+        where: the sources, as the user named them.
+        needs: blocks to show instead of the memory limit section.
         is_brief: show only the causes, the ledger, the steps and one limit.
     """
     ledger, findings = diagnosis.ledger, folded(diagnosis.findings)
@@ -167,7 +167,10 @@ def verdict(
 
 
 def folded(findings: Sequence[Finding]) -> list[Finding]:
-    """Fold the candidates for unexplained memory into that finding, at their rank."""
+    """Merge the possible causes of unexplained memory into the `unexplained` finding.
+
+    The merged finding takes the position of the highest-ranked of them.
+    """
     rest = next((each for each in findings if each.kind == "unexplained"), None)
     if rest is None:
         return list(findings)
@@ -179,7 +182,7 @@ def folded(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
-    """Return the ledger as bars: live parts, then overhead, then the unexplained."""
+    """Return the ledger as bars: live parts, then overhead, then unexplained memory."""
     title = f"Live heap {size(ledger.total_bytes)} (RSS is unknown)"
     if ledger.resident_bytes is not None:
         title = f"RSS {size(ledger.resident_bytes)}"
@@ -247,11 +250,11 @@ def _wholes(capture: Capture | None) -> Iterator[int]:
 
 
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
-    """Return the limit to act on, with its sentences; (0, "") if none can be given.
+    """Return the recommended limit in bytes and its text; (0, "") if there is none.
 
-    That is the limit for the load so far and the fixes, or else the worst case. A
-    stopped member gets the limit for its startup, unless the worst case costs little
-    more.
+    It is the limit for the load so far and the fixes, or else for the worst case. A
+    stopped member gets the limit that it needs to start, unless the worst-case limit is
+    only a little higher.
     """
     startup = diagnosis.startup_limit_bytes
     if not diagnosis.limits:
@@ -297,7 +300,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
 
 
 def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
-    """Name the raft log flags of a limit that stands beside a forecast for the log."""
+    """State which raft log flags a limit assumes, if the page forecasts the log."""
     if not diagnosis.has_log_forecast:
         return ""
     has_new_flags = any(each.flags for each in diagnosis.findings)
@@ -388,13 +391,13 @@ def _worst_case_basis(diagnosis: Diagnosis) -> str:
 
 
 def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
-    """Return whether the entries between the writes make a lower limit suffice."""
+    """Return whether small entries between the writes allow a lower limit."""
     limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
     return bool(same and _is_lower(same, limit))
 
 
 def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
-    """Give the limit for the same traffic, or else explain a very high `first`."""
+    """Describe `same_traffic_limit`, or else explain why `first` is very high."""
     same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
     has_new_flags = any(each.flags for each in diagnosis.findings)
     if not observed or (has_new_flags and first is diagnosis.limit_during_fixes):
@@ -416,7 +419,7 @@ def _is_lower(limit: MemoryLimit, other: MemoryLimit) -> bool:
 
 
 def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
-    """Return whether a tenth of a limit is for raft entries that do not exist yet."""
+    """Return whether over a tenth of `limit` is for raft entries not yet written."""
     log = limit.terms.get(Term.RAFT_LOG, 0)
     added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
     return 10 * added > limit.limit_bytes
@@ -455,7 +458,7 @@ def _during_fixes(diagnosis: Diagnosis) -> str:
 
 
 def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
-    """Say whether to act on a present limit that is below the advised one."""
+    """Advise whether to raise the current limit, if it is below the advised one."""
     present, observed = diagnosis.ledger.limit_bytes, diagnosis.observed_limit
     if not present or not observed or present >= advised.limit_bytes:
         return ""
@@ -483,7 +486,7 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
 
 
 def diagnose_again(diagnosis: Diagnosis) -> str:
-    """Return the way to a lower limit; empty if there is none."""
+    """Return advice on how to get a lower limit; empty if there is none."""
     if any(each.flags and each.at_stake_bytes for each in diagnosis.findings):
         return f"{_DIAGNOSE_AGAIN} {_SECOND_RESTART}"
     if diagnosis.may_cover_old_wal:

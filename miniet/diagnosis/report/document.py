@@ -1,4 +1,4 @@
-"""`Document`: the blocks of a report in order; `text` and `html` write them."""
+"""`Document`: a report's blocks in order, which `text` and `html` render."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -61,7 +61,8 @@ class BarChart:
     title: str
     bars: Sequence[Bar]
     is_comparison: bool = False
-    """The bars do not add up: scale them to the largest, and omit percentages."""
+    """True if the bars are not parts of a whole: scale to the largest, omit
+    percentages."""
 
     def share(self, bar: Bar) -> float:
         """Return a bar's share of the whole, from 0 to 1."""

@@ -14,26 +14,26 @@ from miniet.memory.predict.raft_log import LogLength
 from miniet.releases import release_of
 
 SMALL_SHARE = 0.01
-"""Components below this share of the live heap at every stage are summed up."""
+"""Components below this share of the live heap at every stage are shown as "other"."""
 _SERVER = (GoComponent.WAL, GoComponent.FIXED)
 """Components that are the same in every etcd; the page shows their sum."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Forecast:
-    """One stage of a load, and the predicted memory after it."""
+    """One stage of a workload, and the predicted memory after it."""
 
     name: str
     counts: Counts
     prediction: Prediction
     needed_flags: Mapping[str, int] = field(default_factory=dict)
-    """Flags that the load needs: etcd would refuse some requests without them."""
+    """Flags that the workload needs: etcd would reject some requests without them."""
 
 
 def forecast_page(
     title: str, forecasts: Sequence[Forecast], flags: Mapping[str, str] | None = None
 ) -> Document:
-    """Return a page with tables, and advice on the largest component at the end."""
+    """Return a page of tables, followed by advice on the largest component."""
     last = forecasts[-1]
     blocks: list[Block] = [
         _components(forecasts),
@@ -47,7 +47,7 @@ def forecast_page(
 
 
 def refusal(forecasts: Sequence[Forecast]) -> str:
-    """Name the flags without which etcd refuses part of the load; empty if none."""
+    """Name the flags that etcd needs to accept the whole workload; empty if none."""
     needed: dict[str, int] = {}
     for forecast in forecasts:
         for name, value in forecast.needed_flags.items():
@@ -59,7 +59,7 @@ def refusal(forecasts: Sequence[Forecast]) -> str:
 
 
 def dominant(forecast: Forecast, flags: Mapping[str, str] | None = None) -> str:
-    """Say which component holds most memory, why, and what reduces it."""
+    """Describe the largest component of the live heap, its cause and its fix."""
     parts = forecast.prediction.components
     ranked = sorted(GoComponent, key=lambda key: -parts[key].likely)
     key = ranked[0]
@@ -72,7 +72,7 @@ def dominant(forecast: Forecast, flags: Mapping[str, str] | None = None) -> str:
 
 
 def remainder(forecast: Forecast) -> str:
-    """Say which parts of RSS are live heap, mapped pages, and the rest."""
+    """Describe how RSS divides into live heap, mapped backend and overhead."""
     prediction = forecast.prediction
     resident, live = prediction.resident, prediction.live_heap
     garbage = resident.likely - live.likely - prediction.mapped.likely

@@ -13,8 +13,10 @@ from miniet.memory.go_memory import GoMemory
 
 LINES_MAX = 10
 LINE_BYTES_MIN = KIB
-"""Source lines to show per component, and the least growth of such a line. The other
-lines are summed up."""
+"""The most source lines to show per component, and the minimum growth of a shown line.
+
+The remaining lines are summed in one row.
+"""
 
 
 def growth_sheets(before: Capture, after: Capture, growth: Growth) -> Iterator[Sheet]:

@@ -1,4 +1,4 @@
-"""Write a capture's counts in words, component by component."""
+"""Describe a capture's counts in words, component by component."""
 
 from collections.abc import Callable, Mapping
 
@@ -139,7 +139,8 @@ _MAIN = {
     Component.RAFT: "raft_entry_count",
     Component.MVCC: "index_revision_count",
 }
-"""The main count of a row: if it was estimated, the row says "about"."""
+"""The main count of each component. If it was estimated, the row starts with
+"about"."""
 
 _HELD: Mapping[Component, Callable[[Counts], str]] = {
     Component.RAFT: _raft,

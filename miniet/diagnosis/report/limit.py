@@ -36,9 +36,13 @@ _SMALLER_TERM = {
     Term.PINNED: "keep the data directory on disk, without --memory-mlock",
 }
 _REDUCIBLE_SHARE = 0.2
-"""The fixed terms dominate a small limit, and no change is worth naming."""
+"""The smallest share of the limit for which the report suggests reducing a term.
+
+Fixed terms dominate a small limit, so no change is worth suggesting there.
+"""
 _PEAK_SHARE = 0.15
-"""A situation that adds less to the normal load is not what decides the limit."""
+"""The report names the peak situation only if its extra memory is at least this share
+of its live memory."""
 _NO_WRITE_RATE = (
     "The limit does not cover a snapshot send to a follower, because the write rate "
     "is unknown. Add 35 seconds of writes to it."
@@ -72,7 +76,7 @@ def limit_page(
 def terms_sheet(
     limit: MemoryLimit, observed: MemoryLimit | None = None, name: str = "observed"
 ) -> Sheet:
-    """Return a table of the terms that add up to a limit; `name` labels `observed`."""
+    """Return a table of a limit's terms; `name` heads the column for `observed`."""
     columns = {"limit": limit}
     if observed and observed.limit_bytes < limit.limit_bytes:
         columns = {name: observed, "worst case": limit}
@@ -97,11 +101,11 @@ def terms_sheet(
 
 
 def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
-    """Name the largest term that a change reduces, and that change; may be empty.
+    """Describe the largest reducible term and how to reduce it; may be empty.
 
     Args:
-        fixed_by: the raft log flags, or their place in the report. With it, the text
-            has no lower limit.
+        fixed_by: the raft log flags, or a reference to the finding that has them.
+            If given, the text does not state the reduced limit.
     """
     reducible = (*_SMALLER_TERM, Term.OPERATION)
     term = max(reducible, key=lambda each: limit.terms.get(each, 0))
@@ -145,7 +149,7 @@ def missing_terms(limit: MemoryLimit) -> Iterator[str]:
 
 
 def _scale(sizes: Iterable[int]) -> Scale:
-    """Write numbers as the text and the settings have them: 1216, not 1,216."""
+    """Return a scale without thousands separators, to match the text and settings."""
     return replace(Scale.of(sizes), separator="")
 
 
@@ -156,9 +160,10 @@ def _term_label(limit: MemoryLimit, term: Term) -> str:
 
 
 def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
-    """Return the limit after a saving, with the GOMEMLIMIT that must fall with it.
+    """Format the limit after a saving, with the correspondingly lower GOMEMLIMIT.
 
-    A rounded saving can be off by more than the whole limit that remains.
+    The report prints this instead of the saving, because the rounding error of a large
+    saving can exceed the remaining limit.
     """
     least = "no less than " if limit.unknown or limit.lacks_write_rate else ""
     go_limit = limit.go_limit_bytes and limit.go_limit_bytes - saved_bytes
@@ -194,7 +199,7 @@ def limit_verdict(
     observed: MemoryLimit | None = None,
     is_worst_case: bool = False,
 ) -> str:
-    """Say which limit the member needs, and which situation decides it."""
+    """State the limit that the member needs, and when its usage peaks."""
     peak = f" Usage peaks {_name(limit.largest.situation, listing_clients)}."
     if limit.terms.get(Term.OPERATION, 0) < _PEAK_SHARE * limit.largest.live_bytes:
         peak = ""

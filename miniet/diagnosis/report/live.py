@@ -10,11 +10,11 @@ from rich.text import Text
 
 @contextmanager
 def view(console: Console | None = None) -> Iterator[Callable[[str], None]]:
-    """Yield a function that replaces the page on the terminal by a new one.
+    """Yield a function that replaces the page on the terminal with a new one.
 
-    On a terminal the page takes the whole screen. At the end the earlier screen comes
-    back, with the last page below it. If the output is no terminal, only the last page
-    is written.
+    On a terminal, the page fills the screen. On exit, the previous screen is restored
+    and the last page is printed below it. If the output is not a terminal, only the
+    last page is written.
     """
     console = console or Console(highlight=False, emoji=False)
     shown = ""

@@ -1,4 +1,4 @@
-"""The page of `miniet observe`: a member's ledger, then what the learner counted."""
+"""The page of `miniet observe`: a member's ledger, then the learner's counts."""
 
 from dataclasses import replace
 
@@ -31,8 +31,8 @@ def observed_page(
         prediction: ignored; the ledger has replaced it.
         keys: usage by key prefix; None if not counted yet.
         where: the endpoint, as the user gave it.
-        ledger: of the member at `where`; None if it could not be read. The learner
-            cannot stand in for it: it has neither clients nor the older raft entries.
+        ledger: the ledger of the member at `where`; None if it could not be read. The
+            learner's is no substitute, because it lacks clients and older raft entries.
     """
     blocks: list[Block] = [Paragraph(_headline(ledger))]
     if ledger is not None and ledger.entries:

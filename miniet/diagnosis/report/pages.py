@@ -28,17 +28,17 @@ from miniet.memory.predict.prediction import Prediction
 
 
 def run_page(run: Run, figures: Sequence[Figure] = ()) -> Document:
-    """Return a run's report: the question, the answer in words, and the figures."""
+    """Return a run's report: the question, the answer in words, and the plots."""
     return Document(f"{run.scenario}: {run.question}", tuple(_run(run, figures)))
 
 
 def capture_page(
     capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
 ) -> Document:
-    """Return a page about a capture: its counts, its bytes, and the process.
+    """Return a page about a capture: its counts, heap usage and process memory.
 
     Args:
-        ledger: that of the capture's evidence; by default, of the capture alone.
+        ledger: the ledger of all the evidence; by default, built from the capture.
     """
     ledger = ledger or ledger_of(Evidence(capture=capture))
     blocks: list[Block] = [
@@ -137,7 +137,7 @@ def _titled(capture: Capture) -> str:
 
 
 def _doubts(capture: Capture) -> Iterator[str]:
-    """Say which figures of a capture are estimated, and which are missing."""
+    """Yield notes on which values of a capture are estimated or unavailable."""
     by_basis: dict[str, list[str]] = {}
     for name, basis in capture.estimated.items():
         by_basis.setdefault(basis, []).append(field_label(name))

@@ -29,8 +29,11 @@ COLOURS = {
     Part.MAPPED_FILE: "#CDB994",
     Part.UNEXPLAINED: "#E8E8E8",
 }
-"""In stacking order. The seven most common live parts have the colour-blind-safe
-palette of Okabe and Ito; overhead has muted tones that differ in lightness."""
+"""Colours in stacking order.
+
+The seven most common live parts use the colour-blind-safe palette of Okabe and Ito.
+Overhead uses muted tones that differ in lightness.
+"""
 
 PART_OF = {
     Component.RAFT: Part.RAFT_LOG,
@@ -42,11 +45,11 @@ PART_OF = {
     Component.ENGINE: Part.V2_STORE,
     Component.SERVER: Part.CONNECTIONS,
 }
-"""Each component borrows the colour of a part of the ledger."""
+"""The ledger part whose colour each component uses."""
 
 LINE_STYLES = {
     "backend size": ("#737F91", "solid"),
     "backend size in use": ("#E0529F", "dash"),
     "mapped backend": (COLOURS[Part.MAPPED_FILE], "area"),
 }
-"""How a trace draws the backend's three sizes."""
+"""The colour and line style of the backend's three sizes in a trace."""

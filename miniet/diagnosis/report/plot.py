@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
 _LESS = "#009E73"
 _WIDTH_IN = 8.0
-DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
+DPI = 150  # 1,200 pixels wide, so a plot stays sharp when shown at 800
 VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
 _SHARED_RATIO = 10
@@ -54,7 +54,7 @@ STYLE: Any = {
 
 
 class PlotsMissingError(MinietError):
-    """matplotlib is not installed; the message says how to install it."""
+    """matplotlib is not installed; the message explains how to install it."""
 
     def __init__(self) -> None:
         super().__init__("plots need matplotlib: pip install matplotlib")
@@ -76,7 +76,7 @@ def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
 
 
 def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
-    """Yield the name and the drawing of each plot that has data."""
+    """Yield the name and the matplotlib figure of each plot that has data."""
     try:
         from matplotlib import rc_context
     except ImportError as error:
@@ -191,7 +191,8 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
         panel.set_title(variant.name, pad=6 + 11 * levels)
         panel.set_ylabel("RSS above\nidle, MiB")
         panel.yaxis.set_major_formatter(_thousands)
-    # Only now: setting a limit fixes the top too, and panels may share it.
+    # Set the bottom after all panels are drawn: setting a limit also freezes the top,
+    # which the panels may share.
     for panel in panels:
         panel.set_ylim(bottom=0)
     panels[-1].set_xlabel("time, s")
@@ -205,13 +206,13 @@ def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
 
 
 def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
-    """Draw a flag for each stage; a name that would overlap a later one goes higher.
+    """Mark each stage with its name, raising names that would overlap later ones.
 
     Returns:
-        Number of lines of names above the panel.
+        The number of rows of names above the panel.
     """
     begin, end = panel.get_xlim()
-    taken: list[float] = []  # for each level, where its leftmost name begins
+    taken: list[float] = []  # the left edge of the leftmost name on each level
     for time_s, name in reversed(stages):
         place = (time_s - begin) / (end - begin)
         width = _CHARACTER * len(name)
@@ -320,14 +321,14 @@ def _thousands(value: float, _: float | None) -> str:
 
 
 def _minor_label(value: float, _: int | None) -> str:
-    """Label 2 and 5 of each decade: with fewer labels, some bands would have none."""
+    """Label the ticks at 2 and 5 per decade, so that every band has a label nearby."""
     return _thousands(value, _) if f"{value:e}"[0] in "25" else ""
 
 
 def new_panels(
     heights_in: Sequence[float], *, sharex: bool = False, sharey: bool = False
 ) -> tuple[Canvas, list[Any]]:
-    """Return a drawing with panels one below the other, and room for a legend."""
+    """Return a figure with vertically stacked panels and room for a legend."""
     from matplotlib.figure import Figure as Canvas
 
     canvas = Canvas(figsize=(_WIDTH_IN, sum(heights_in) + 0.7), layout="constrained")

@@ -1,4 +1,4 @@
-"""Write a page about the keys that take most of an etcd's disk and memory."""
+"""Write a page about the keys that use the most disk and memory in an etcd."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -17,10 +17,12 @@ from miniet.memory.prefixes import PrefixCounts
 _ROWS_MAX = 20
 _KEYS_MAX = 5
 _ROW_SHARE = 0.002
-"""Smallest prefix with a row of its own, as a share of all bytes. Smaller prefixes are
-added up: to change them would not help."""
+"""The smallest share of all bytes for which a prefix gets its own row.
+
+Smaller prefixes are summed in one row, because reducing them would not help.
+"""
 _LARGE_SHARE = 0.25
-"""Share of all bytes from which the page says that a prefix holds most."""
+"""The share of all bytes at which the page reports a prefix as dominant."""
 
 _RESOURCES = {
     "events": (
@@ -112,7 +114,7 @@ def _key_sheet(title: str, keys: Sequence[KeySize], value: str) -> Sheet:
 
 
 def _verdict(table: PrefixTable) -> Iterator[str]:
-    """Say which prefix holds most, what its bytes are, and how to reduce them."""
+    """Name the largest prefix, break down its bytes, and advise how to reduce them."""
     if not table.rows:
         yield "There are no keys."
         return
@@ -142,7 +144,7 @@ def _kinds(counts: PrefixCounts) -> str:
 
 
 def _advice(row: PrefixRow) -> str:
-    """Say how to reduce the largest part of a prefix: live keys, history or log."""
+    """Return advice for a prefix's largest part: live keys, history or raft log."""
     counts = row.counts
     live = _live_bytes(counts)
     resource = _below_root(row.prefix)
@@ -209,7 +211,7 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
 
 
 def _lines(table: PrefixTable) -> tuple[str, list[tuple[str, PrefixCounts]]]:
-    """Return the root of all prefixes, and the rows: prefixes below it, with counts."""
+    """Return the common root, and a label and counts for each row of the table."""
     least = _ROW_SHARE * table.total.payload_bytes
     large = [row for row in table.rows if row.counts.payload_bytes >= least]
     shown = large[:_ROWS_MAX]
@@ -243,7 +245,7 @@ def _index_bytes(counts: PrefixCounts, profile: str) -> int:
 
 
 def _doubts(table: PrefixTable) -> Iterator[str]:
-    """Say in one paragraph which figures are estimated and which are missing."""
+    """Yield one paragraph on the values that are estimated or unavailable."""
     by_basis: dict[str, dict[str, None]] = {}  # a dict keeps each word once, in order
     for name, basis in table.estimated.items():
         by_basis.setdefault(basis, {})[_WORDS[name]] = None

@@ -16,7 +16,7 @@ class Stage:
     """One step of a variant, and the capture after it."""
 
     name: str
-    """`loaded`, `compacted`."""
+    """The stage's name, such as `loaded` or `compacted`."""
     capture: Capture
     prediction: Prediction | None = None
     """The predicted memory of etcd with the same counts."""
@@ -26,25 +26,26 @@ class Stage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Variant:
-    """The same load under one set of flags, profile or parameters."""
+    """One run of the workload, with one set of flags, profile or parameters."""
 
     name: str
-    """`--snapshot-count=500`."""
+    """The variant's name, such as `--snapshot-count=500`."""
     stages: Sequence[Stage]
     member: str = ""
-    """`infra1`, if a cluster took the load: then each member has a variant."""
+    """The member's name, such as `infra1`. In a cluster, each member has its own
+    variant."""
     timeline: Sequence[Capture] = ()
     """Captures between the stages."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """A result that is not a stage: a fit, a sweep."""
+    """A table of results that are not stages, such as a curve fit or a sweep."""
 
     title: str
     columns: Sequence[str]
     rows: Sequence[Sequence[str | int | float]]
-    """The cells; numbers are in the unit that the column's name says."""
+    """The cells. Numbers are in the unit given in the column's name."""
     note: str = ""
 
 
@@ -59,7 +60,7 @@ class Series:
     """For a line, the position of each value on the horizontal axis."""
     is_predicted: bool = False
     part: str = ""
-    """The part of the ledger whose colour it has, such as `raft-log`."""
+    """The ledger part whose colour the series uses, such as `raft-log`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,21 +102,22 @@ class Run:
     """All results of one `miniet lab run`."""
 
     scenario: str
-    """`case-study`."""
+    """The scenario's name, such as `case-study`."""
     question: str
     """The question that the scenario answers, as a sentence."""
     command: str
     """The command that repeats the run."""
     target: str
-    """`miniet 0.1.0`, `etcd 3.4.23 at 127.0.0.1:2379`."""
+    """The server under test, such as `miniet 0.1.0` or `etcd 3.4.23 at
+    127.0.0.1:2379`."""
     time_s: float
     machine: str
-    """System, processor, Python, as one line."""
+    """The OS, processor and Python version, in one line."""
     variants: Sequence[Variant]
     tables: Sequence[Table] = field(default_factory=tuple)
     verdict: Sequence[str] = field(default_factory=tuple)
     """Paragraphs that answer the question, the main answer first."""
     not_shown: Sequence[str] = field(default_factory=tuple)
-    """Figures and variants that are missing, and why."""
+    """Notes on the measurements and variants that are missing, and why."""
     charts: Sequence[Chart] = field(default_factory=tuple)
     """The charts that show the main answer."""

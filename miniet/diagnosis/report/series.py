@@ -31,7 +31,7 @@ class Moment:
     """The RSS that the model predicts for etcd at that stage."""
     inspection: Inspection | None = None
     is_peak: bool = False
-    """Whether it is a peak between two captures, whose time is approximate."""
+    """Whether this is a peak between two captures. A peak's time is approximate."""
 
     def ledger(self) -> Ledger:
         """Split the capture's RSS into parts."""
@@ -69,8 +69,9 @@ def moments(variant: Variant) -> list[Moment]:
 def _peak_between(before: Capture, after: Capture) -> Capture | None:
     """Reconstruct a peak of RSS that the kernel recorded between two captures.
 
-    Its size is exact. It is placed halfway, with the contents of the larger capture. If
-    more range responses were in flight than ever before, the excess is theirs.
+    The peak's size is exact. It is placed halfway between the captures, with the counts
+    of the one with the larger RSS. If the range responses in flight reached a new
+    maximum, the extra RSS is attributed to them.
     """
     if before.process is None or after.process is None:
         return None
@@ -96,10 +97,11 @@ def _peak_between(before: Capture, after: Capture) -> Capture | None:
 
 
 def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
-    """Return each part's growth; the parts add up to the growth of the total, or to 0.
+    """Return the growth of each part above the idle server.
 
-    Memory that one part released and another reused is no growth. It is deducted from
-    the unexplained part first, then from overhead, and last from live data.
+    The parts add up to the growth of the total, or to 0 if it shrank. Memory that one
+    part released and another reused is not growth. It is deducted from the unexplained
+    part first, then from overhead, and last from live data.
     """
     grown = {
         entry.part: max(entry.size_bytes - idle.size(entry.part), 0)
@@ -110,7 +112,7 @@ def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
     unexplained = [part for part in overhead if part is Part.UNEXPLAINED]
     for parts in (unexplained, overhead, list(grown)):
         left = sum(grown[part] for part in parts)
-        for part in filter(grown.get, parts):  # each in proportion to its size
+        for part in filter(grown.get, parts):  # deduct in proportion to size
             deducted = min(grown[part], excess * grown[part] // left)
             left -= grown[part]
             grown[part] -= deducted
@@ -128,7 +130,7 @@ def series_colours(series: Sequence[Series]) -> list[str]:
 def component_growth(variant: Variant) -> Mapping[Component, int]:
     """Return how much each component has grown from the first stage to the last.
 
-    The figures are traced bytes if both stages were traced, otherwise payload.
+    The values are traced bytes if both stages were traced, otherwise payload bytes.
     """
     if len(variant.stages) < 2:
         return {}

@@ -1,4 +1,4 @@
-"""`Sheet`: a table whose cells are finished texts, for text and HTML output."""
+"""`Sheet`: a table of formatted strings, for text and HTML output."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -16,7 +16,7 @@ class Column:
     group: str = ""
     """Common heading above the names of neighbouring columns with the same group."""
     is_text: bool = False
-    """Whether cells are aligned left and wrapped, as numbers are not."""
+    """True for text, which is left-aligned and wrapped; False for numbers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +58,7 @@ class Scale:
     digits: int = 1
     """Digits after the decimal point."""
     separator: str = ","
-    """Between thousands."""
+    """The thousands separator."""
 
     @classmethod
     def of(cls, sizes: Iterable[int | None]) -> "Scale":

@@ -32,7 +32,8 @@ def step_blocks(steps: Sequence[Step], price: str = "") -> Iterator[Block]:
             yield Paragraph(" ".join(filter(None, before)))
         yield Command(script(texts))
         if first.how is How.START_WITH and first.side_effect:
-            yield Paragraph(first.side_effect)  # the restart precedes later steps
+            # Show this side effect here, because the restart precedes the later steps.
+            yield Paragraph(first.side_effect)
     effects = (step.side_effect for step in steps if step.how is not How.START_WITH)
     after = dict.fromkeys([*effects, price])
     if any(after):

@@ -76,7 +76,7 @@ def _block(block: Block) -> str:
 def _wrap(text: str, width: int) -> list[str]:
     """Break a text into lines, but never between a number and its unit."""
     joined = _QUANTITY.sub("\u00a0", escape(text))
-    # A long path or command stays whole, to be copied.
+    # Do not break a long path or command, so that it can be copied.
     lines = textwrap.wrap(
         joined, width, break_on_hyphens=False, break_long_words=False
     ) or [""]
@@ -140,9 +140,9 @@ def _sheet(sheet: Sheet) -> str:
 
 
 def _parts(sheet: Sheet) -> Iterator[Sheet]:
-    """Split a table that is too wide between its groups of columns.
+    """Split a table that is too wide into several, keeping column groups together.
 
-    The first column is in each part, because it names the rows.
+    Each part repeats the first column, because it names the rows.
     """
     taken = [0]
     others = range(1, len(sheet.columns))

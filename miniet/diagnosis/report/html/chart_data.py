@@ -35,7 +35,7 @@ def _growth_json(idle: Ledger, ledger: Ledger) -> dict[str, Any]:
 
 
 def age_json(age: Age) -> dict[str, Any]:
-    """Return the age of a member's reading."""
+    """Return the age of a member's last reading as JSON."""
     return {
         "key": age.key,
         "name": escape(age.name),

@@ -26,19 +26,20 @@ class StaleReport(MemberReport):
 
     @property
     def name(self) -> str:
-        """The name, marked wherever the page shows it."""
+        """The member's name, with "(stale)" appended."""
         return f"{super().name} (stale)"
 
     @property
     def role(self) -> str:
-        """Another member may have become the leader."""
+        """Always `unknown`, because leadership may have changed since the reading."""
         return "unknown"
 
 
 def diagnosis_page(members: Sequence[MemberReport], ages: Sequence[Age] = ()) -> Page:
     """Return the page, with one track for each member in the given order.
 
-    The verdict rests on current readings. Findings that only stale ones have come last.
+    The verdict uses only current readings. Findings that appear only in stale readings
+    are listed last.
     """
     current = [each for each in members if not isinstance(each, StaleReport)]
     groups = cluster.group_findings(current)
@@ -124,7 +125,7 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
 
 
 def _prefixes(members: Sequence[MemberReport], *, is_named: bool) -> Iterator[Block]:
-    """Yield the first key scan: all members of a cluster store the same keys."""
+    """Yield one member's largest prefixes; all members store the same keys."""
     for member in sorted(members, key=lambda each: isinstance(each, StaleReport)):
         if keys := member.evidence.keys:
             title = "Largest prefixes" + (f" on {member.name}" if is_named else "")

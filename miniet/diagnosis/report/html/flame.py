@@ -16,18 +16,21 @@ from miniet.memory.components import Component
 from miniet.memory.traced import Line
 
 _LINE_CHARACTERS_MIN, _LINES_MAX = 24, 6
-"""Enough for any line of miniet, with the comment at its end."""
+"""A label's minimum line width and maximum line count.
+
+Together they fit any source line of miniet, including its trailing comment.
+"""
 _WIDTH_CHARACTERS = 160
 
 
 @dataclass(frozen=True, slots=True)
 class Flame:
-    """One graph. All sizes are positive."""
+    """One flame graph. All sizes are positive."""
 
     title: str
     lines: Mapping[Component, Sequence[Line]]
     estimated_bytes: Mapping[Component, int] = field(default_factory=dict)
-    """Memory that has no line, for this `reason`."""
+    """Bytes per component that have no source line. `reason` labels their bars."""
     reason: str = "older than the trace, estimated"
 
     def size_of(self, component: Component) -> int:
@@ -37,7 +40,7 @@ class Flame:
 
     @property
     def total_bytes(self) -> int:
-        """The width of the graph."""
+        """The width of the graph, in bytes."""
         return sum(map(self.size_of, Component))
 
 
@@ -85,7 +88,8 @@ class _Bar:
     colour: str = ""
 
     def to_json(self, total_bytes: int) -> dict[str, Any]:
-        # Plotly reads labels as markup, and the text comes from a file or a server.
+        # Escape the text: it comes from a file or a server, and Plotly reads it as
+        # markup.
         name, source, details = (
             escape(text, quote=False) for text in (self.name, self.source, self.details)
         )
@@ -117,7 +121,7 @@ def _bars(flame: Flame, component: Component) -> Iterator[_Bar]:
         for line in lines:
             blocks = f", {counted(line.blocks, 'block')}" if line.blocks > 0 else ""
             place = f"{line.file}:{line.line}{blocks}"
-            function = line.function.rpartition(".")[2]  # older captures have none
+            function = line.function.rpartition(".")[2]  # empty in older captures
             yield _Bar(
                 f"{parent}:{line.line}",
                 parent,

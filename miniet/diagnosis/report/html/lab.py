@@ -12,7 +12,7 @@ from miniet.diagnosis.report.stages import stage_sheets, table_sheet
 
 
 def lab_page(run: Run) -> Page:
-    """Return the question, its answer and its charts, then a track for each variant."""
+    """Return a run's page: its question, answer, charts and a track per variant."""
     return Page(
         headline=run.question,
         status=Badge(f"Lab: {run.scenario}"),

@@ -19,7 +19,7 @@ def write_charts(charts: Sequence[Chart], warning: str) -> str:
 
 
 def lines_json(charts: Sequence[Chart]) -> list[dict[str, Any]]:
-    """Return the line charts in the order of their figures; Plotly reads markup."""
+    """Return the line charts in page order, with text escaped for Plotly's markup."""
     return [
         {
             "unit": escape(chart.unit),

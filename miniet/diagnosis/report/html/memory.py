@@ -15,7 +15,7 @@ from miniet.memory.predict.prediction import Prediction
 def memory_page(
     capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
 ) -> Page:
-    """Return the report of a capture; it has a graph if tracing was on."""
+    """Return the report of a capture, with a flame graph if tracing was on."""
     traced, flames = capture.traced, []
     if traced is not None:
         flames.append(Flame("Allocated since tracing began", traced.lines))
@@ -23,10 +23,10 @@ def memory_page(
 
 
 def diff_page(before: Capture, after: Capture, peak: Flame | None = None) -> Page:
-    """Return the report of two captures; it opens on the largest change.
+    """Return the report that compares two captures, largest flame graph first.
 
     Args:
-        peak: the highest moment between the captures.
+        peak: the flame graph of the peak between the captures.
     """
     flames = [*growth_flames(compare(before, after)), *filter(None, [peak])]
     flames.sort(key=lambda flame: -flame.total_bytes)

@@ -34,27 +34,27 @@ class Milestone:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """Something that happened in a trace, once or repeatedly."""
+    """An event in a trace, which may have occurred several times."""
 
     label: str
     text: str
-    """The label, and what the mark did."""
+    """The label, followed by the event's effect."""
     is_own: bool
     points: Sequence[int]
-    """Indexes of the timeline's points."""
+    """Indexes of the timeline points at which the event occurred."""
     rows: Mapping[str, int] = field(default_factory=dict)
-    """The change in bytes of each row that it changed; 0 if unknown."""
+    """The change in bytes of each row that the event affected; 0 if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyLine:
-    """A number of keys in a trace, drawn at its own scale below the backend."""
+    """A key count over time in a trace, drawn on its own scale below the backend."""
 
     name: str
     final: str
-    """The number at the end, as it is printed."""
+    """The final count, formatted for display."""
     points: Sequence[tuple[float, int]]
-    """The number from each time on."""
+    """Pairs of a time and the count from that time on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,19 +64,21 @@ class Track:
     name: str
     timeline: Timeline
     milestones: Mapping[int, Milestone] = field(default_factory=dict)
-    """By index of the timeline's point. With them, times count from the first point."""
+    """Milestones by timeline point index. If there are any, times are shown relative to
+    the first point."""
     idle: Ledger | None = None
-    """The idle server. With it, the page draws only the growth above it."""
+    """The idle server's ledger. If set, the page draws only the growth above it."""
     peaks: Collection[int] = ()
     """Indexes of the points that are peaks between two readings."""
     lines: Mapping[str, Sequence[int]] = field(default_factory=dict)
-    """A trace's sizes that are not part of the stack, with a value for each point."""
+    """Sizes that a trace draws as lines outside the stacked chart, one value per
+    point."""
     marks: Sequence[Mark] = ()
-    """The largest effect comes first; with a `lesson`, they are its steps in order."""
+    """Sorted by effect, largest first. With a `lesson`, they are its steps in order."""
     lesson: Sequence[Block] = ()
-    """What the chart shows; it stands above the chart."""
+    """An introduction to the chart, shown above it."""
     focus: str = ""
-    """The row of a trace that the chart opens on; empty for all rows."""
+    """The trace row that is selected when the page opens; empty for all rows."""
     key_lines: Sequence[KeyLine] = ()
     notes: Sequence[Block] = ()
     """The explanation below the chart."""
@@ -84,16 +86,16 @@ class Track:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Age:
-    """How old a member's reading is, on a live page."""
+    """The age of a member's last reading, on a live page."""
 
     key: str
-    """A stable ID for the browser, because positions change with the membership."""
+    """A stable member ID for the browser; list positions change with the membership."""
     name: str
     age_s: float | None
     """None if the member was never read."""
     is_stale: bool
     reason: str = ""
-    """Why there is no current reading, if that is known."""
+    """The reason that there is no current reading, if known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,7 @@ class Fold:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """A finding."""
+    """The box that displays one finding."""
 
     title: str
     badges: Sequence[Badge]
@@ -122,18 +124,18 @@ class Page:
     about: Sequence[str] = ()
     """The product, the source and the time."""
     problem: str = ""
-    """Which members of a live page have no current reading."""
+    """On a live page, a warning that names the members without a current reading."""
     ages: Sequence[Age] = ()
-    """Of the tracks in order, then of the members that were never read."""
+    """The age of each track's reading, in order, followed by members never read."""
     summary: Sequence[Block] = ()
     charts: Sequence[Chart] = ()
     tracks: Sequence[Track] = ()
     first_track: int = 0
-    """The track that is shown when the page opens."""
+    """The index of the track that is shown when the page opens."""
     flames: Sequence[Flame] = ()
     """Graphs of traced memory; the first is shown when the page opens."""
     findings: Sequence[Card] = ()
     folds: Sequence[Fold] = ()
     details: Sequence[Block] = ()
     part_labels: Mapping[Part, str] = field(default_factory=dict)
-    """Other names for parts of the ledger."""
+    """Labels that override the default labels of ledger parts."""

@@ -16,7 +16,7 @@ _PARTS = {
     "leases": Part.LEASES,
     "watchers": Part.WATCH_BACKLOG,
 }
-"""Each box has the colour of its part in the ledger."""
+"""The ledger part whose colour each box of the diagram uses."""
 
 
 def script() -> str:

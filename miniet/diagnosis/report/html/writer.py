@@ -86,7 +86,7 @@ def page_update(page: Page) -> dict[str, Any]:
 
 
 def chart_warning(page: Page, *, is_live: bool = False) -> str:
-    """Return how to install Plotly if the page needs and lacks it, else ""."""
+    """Return an install hint if the page needs Plotly and it is missing, else ""."""
     return _NO_PLOTLY if _has_chart(page, is_live) and not _plotly() else ""
 
 
