@@ -2,6 +2,6 @@
 
 run          checks the arguments, and runs the stages on each side
 meters       measures a stage on the node, or on etcd
-etcd_calls   gives a real etcd the node's calls
+etcd_calls   offers the node's methods for a real etcd
 result       the readings, and their table
 """

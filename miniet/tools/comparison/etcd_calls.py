@@ -1,4 +1,4 @@
-"""`EtcdCalls`: a client that gives a real etcd the calls of the toy node."""
+"""`EtcdCalls`: a client for a real etcd that has the toy node's methods."""
 
 from collections.abc import Callable, Iterable
 from datetime import timedelta
@@ -22,17 +22,20 @@ _PROBE_DELAYS_S = (0, 0, 0.25)
 
 
 class EtcdCalls(SlowClient):
-    """The experiment's argument on etcd's side. Unread events stay in etcd.
+    """The client that an experiment receives when it runs on etcd.
+
+    Watch events that the experiment has not read stay in etcd.
 
     Args:
-        before_restart: called while the old process still runs.
+        before_restart: called by `restart` while the old process is still running.
     """
 
     def __init__(self, member: Member, before_restart: Callable[[], None]) -> None:
         super().__init__(member.endpoint, timeout_s=LONG_TIMEOUT_S)
         self._member = member
         self._before_restart = before_restart
-        # gRPC would cancel a stream that the experiment does not keep.
+        # Keep a reference to each stream: gRPC cancels a stream that is
+        # garbage-collected.
         self._streams: list[WatchStream] = []
         self._now_s = 0.0  # the node's clock, which only `advance` moves
         self._leases: dict[int, tuple[float, int]] = {}  # by ID: (renewed at, TTL)
@@ -45,14 +48,14 @@ class EtcdCalls(SlowClient):
         *,
         timeout_s: float | None = None,
     ) -> Response:
-        """Call etcd, and note when the node would expire each lease."""
+        """Call etcd, and record when the toy node would expire each lease."""
         response = super().call(method, request, response_type, timeout_s=timeout_s)
         if isinstance(response, pb.LeaseGrantResponse | pb.LeaseKeepAliveResponse):
             self._leases[response.ID] = self._now_s, response.TTL
         return response
 
     def advance(self, seconds: float | timedelta) -> None:
-        """Wait that long, and then until etcd has revoked the leases that are due."""
+        """Sleep for `seconds`, then wait until etcd has revoked the expired leases."""
         seconds = to_seconds(seconds)
         self._now_s += seconds
         pause(seconds)
@@ -90,10 +93,11 @@ class EtcdCalls(SlowClient):
 
 
 class _Events(WatchStream):
-    """A watcher whose loop ends after the pending events, as on the node.
+    """A watch stream whose iteration ends after the pending events, as on the node.
 
-    Not every release reports whether a watcher has all events. So a probe creates and
-    cancels a second watcher. If only its responses arrive, no event is waiting.
+    Not every etcd release reports whether a watcher has received all events. So the
+    stream sends a probe, which creates and cancels a second watcher. If only the
+    probe's responses arrive, no event is pending.
     """
 
     def __init__(

@@ -25,7 +25,7 @@ class NodeMeter:
 
     def __init__(self, node: ToyNode) -> None:
         self._node = node
-        # This is not zero if the caller was already tracing other nodes.
+        # The baseline is not zero if the caller was already tracing other nodes.
         self._empty_heap_bytes = _measured_heap_bytes(node.memory())
 
     def begin(self) -> None:
@@ -64,7 +64,7 @@ class EtcdMeter:
         self._peak_bytes = self._start_bytes or 0
 
     def before_restart(self) -> None:
-        """Keep the peak of the process that is about to end."""
+        """Record the peak RSS of the process before a restart ends it."""
         self._read_peak()
         self._allocated_before = None
 
@@ -78,7 +78,8 @@ class EtcdMeter:
             resident_bytes=process.mapped_bytes if process else None,
             allocated_bytes=before and self._allocated_bytes() - before,
             file_bytes=client.status().dbSize,
-            # Last, because it forces collections. An idle heap varies by about 0.2 MiB.
+            # Measure the heap last, because that forces garbage collections. An idle
+            # heap varies by about 0.2 MiB.
             heap_bytes=max(0, self._live_heap_bytes() - self._empty_heap_bytes),
         )
 

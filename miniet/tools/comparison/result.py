@@ -42,8 +42,8 @@ class NodeReading:
 class EtcdReading:
     """A real etcd at the end of a stage; None if the platform cannot measure a value.
 
-    heap_bytes: Go's live heap, less that of the empty member.
-    start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its highest.
+    heap_bytes: Go's live heap, minus that of the empty member.
+    start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its peak.
     allocated_bytes: all that Go allocated in the stage, even if it was freed again.
         None after a restart. The table omits it.
     file_bytes: the backend's size, `dbSize`.
@@ -138,7 +138,8 @@ def _cells(stage: Stage) -> _Row:
             ("resident", "node"): _cell(node.resident_bytes),
         }
     start, peak = etcd.start_rss_bytes, etcd.peak_rss_bytes
-    # etcd can reuse resident pages, so it needed between the rise and the whole peak.
+    # etcd can reuse resident pages, so the memory it needed is between the rise in RSS
+    # and the whole peak. Compare the node with the nearest value in that range.
     needed = None
     if start is not None and peak is not None:
         needed = min(max(node.traced_peak_bytes, peak - start), peak)
@@ -157,7 +158,7 @@ def _cells(stage: Stage) -> _Row:
 
 
 def _cell(size_bytes: int | None, etcd_bytes: int | None = None) -> str:
-    """Return MiB with three digits or more, and a mark if etcd's value is far off."""
+    """Format a size in MiB, with at least three digits; `*` if etcd's is far off."""
     if size_bytes is None:
         return ""
     low, high = sorted((size_bytes, size_bytes if etcd_bytes is None else etcd_bytes))

@@ -1,4 +1,4 @@
-"""`compare_memory`: checks its arguments, and runs the stages on each side."""
+"""`compare_memory`: validates its arguments, and runs the experiment on each side."""
 
 import inspect
 import os
@@ -20,7 +20,7 @@ from miniet.tools.comparison.etcd_calls import EtcdCalls
 from miniet.tools.comparison.meters import EtcdMeter, NodeMeter
 from miniet.tools.comparison.result import EtcdReading, MemoryComparison, Stage
 
-# The node has no quota, so etcd gets the largest that it recommends.
+# The node has no backend quota, so give etcd the largest recommended one.
 _FLAGS = ("--enable-pprof", f"--quota-backend-bytes={8 << 30}")
 
 Experiment = Callable[[Any], object]
@@ -49,16 +49,16 @@ def compare_memory(
         print(miniet.compare_memory(experiment, "etcd", snapshot_count=100))
 
     Args:
-        experiment: takes an object with the node's calls. Each `yield` ends a stage and
-            names its row; a plain function is one stage. Code after the last `yield`
-            is not measured. On etcd, `advance` waits.
+        experiment: takes an object with the node's methods. Each `yield` ends a stage
+            and names its row; a plain function is one stage. Code after the last
+            `yield` is not measured. On etcd, `advance` waits.
         etcd: the path of an etcd 3.4 to 3.7, or its name on PATH; never an endpoint.
             The node emulates its release. Without it, only the node runs.
         **settings: the arguments of `ToyNode`; etcd gets them as flags.
     Returns:
         A table when printed. `stages[0].node` and `stages[0].etcd` have the bytes.
     Raises:
-        StartError: `etcd` is no such program.
+        StartError: the `etcd` program was not found.
         UnsupportedError: its release lacks a setting, or differs from `emulate`.
     """
     if not callable(experiment):
@@ -71,7 +71,7 @@ def compare_memory(
     if binary:
         settings["emulate"] = _emulated(binary, settings)
     with _restoring_tracemalloc() as was_tracing:
-        with ToyNode(**settings) as node:  # it checks the settings
+        with ToyNode(**settings) as node:  # validates the settings
             command = [binary, *_FLAGS, *etcd_flags(binary, settings)] if binary else []
             version = node.store.release.name
             if not was_tracing:
@@ -105,7 +105,7 @@ def _find(etcd: str | os.PathLike[str]) -> str:
 
 
 def _emulated(binary: str, settings: dict[str, Any]) -> str:
-    """Return the binary's version, if it fits the node and the settings."""
+    """Return the binary's version, if the node can emulate it with `settings`."""
     release, wanted = release_of_binary(binary), settings.get("emulate")
     if not can_emulate(release.name):
         raise UnsupportedError(f"{binary} is etcd {release.name}; use 3.4 to 3.7")
@@ -123,14 +123,15 @@ def _emulated(binary: str, settings: dict[str, Any]) -> str:
 
 @contextmanager
 def _restoring_tracemalloc() -> Iterator[bool]:
-    """Yield whether tracemalloc is on. Afterwards, restore that and its peak."""
+    """Yield whether tracemalloc is on; on exit, restore its state and its peak."""
     was_tracing = tracemalloc.is_tracing()
     _, peak_bytes = tracemalloc.get_traced_memory()
     try:
         yield was_tracing
     finally:
         if was_tracing:
-            # Only an allocation can raise the peak. Its pages are never touched.
+            # Only an allocation can raise tracemalloc's peak. This one's pages are
+            # never touched, so it adds nothing to RSS.
             bytes(max(0, peak_bytes - tracemalloc.get_traced_memory()[0]))
         else:
             tracemalloc.stop()

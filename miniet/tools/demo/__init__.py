@@ -1,8 +1,8 @@
-"""What `miniet demo` runs.
+"""The workloads and output of `miniet demo`.
 
-`five_structures` grows and frees each structure of a server, and is written to be
-copied. `screens` prints one load in detail, and `page` draws them all. `tracing` makes
-their traces cheaper.
+`five_structures` grows and frees each structure of a server, and is meant to be copied.
+`screens` prints one workload in detail, and `page` draws them all. `tracing` reduces
+the cost of tracing them.
 """
 
 from miniet.compat.deprecated import keep_old_names

@@ -105,7 +105,8 @@ def watchers(etcd: Server) -> Iterator[Step]:
             yield Step("Compact: the events have their own copies of the values")
             for _ in range(100):
                 events.receive()
-            slow.status()  # when this returns, the server has seen what the client did
+            # A round trip, so that the server has seen the client's reads.
+            slow.status()
             yield Step("Read 100 events: they are freed")
         slow.status()
         yield Step("Close the stream: the rest are freed", "reading, or closing")

@@ -19,7 +19,7 @@ from miniet.trace.samples import BACKEND_ROWS, FILE
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 0.4, 4.0
 _PAUSE_SHARE = 0.6
-"""Of the longest step so far."""
+"""The pause between steps, as a share of the longest step so far."""
 _ABOUT_THE_CHART = (
     "The chart shows miniet as etcd 3.4 with default flags; the last tables add the "
     "fix. A compaction of 3.4 reads no values, so the mapped backend hardly grows in "
@@ -31,8 +31,8 @@ _ABOUT_THE_CHART = (
 class Steps:
     """Measures both ends of each step of a running trace, and pauses between steps.
 
-    A chart joins samples by straight lines. Without these samples, the effect of a step
-    would seem to begin during the step before.
+    A chart joins samples with straight lines. Without a sample at each end, a step's
+    effect would seem to begin during the previous step.
     """
 
     def __init__(self, trace: MemoryTrace) -> None:
@@ -51,7 +51,7 @@ class Steps:
         self._begin()
 
     def marks(self, rows: Sequence[str]) -> list[Mark]:
-        """Return a mark at the beginning of each step, with its change of `rows`."""
+        """Return a mark at the start of each step, with the step's effect on `rows`."""
         samples = result_of(self.trace).samples.all
         begins = [
             place

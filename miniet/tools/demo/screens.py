@@ -20,13 +20,13 @@ _WIDTH = 79
 @dataclass(frozen=True)
 class Screen:
     name: str  # as in `STRUCTURES`
-    component: Component | None  # None: it is not on the heap
+    component: Component | None  # None if the structure is not on the heap
     contents: Callable[[Server], list[str]]
     source: str
     introduction: str
     note: str
     legend: str = ""  # how to read `contents`
-    lesson: str = ""  # what its chart shows, in one sentence
+    lesson: str = ""  # the takeaway of the structure's chart, in one sentence
 
 
 def _raft_log(etcd: Server) -> list[str]:

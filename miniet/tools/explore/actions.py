@@ -16,7 +16,7 @@ from miniet.tools.explore.sandbox import QUOTA_BYTES, Sandbox
 PUTS_MAX = 200
 PUT_BYTES_MAX = 16 * MIB
 READERS_MAX = 4
-"""The most watchers, and the most unread ranges."""
+"""The maximum number of watchers, and also of unread ranges."""
 _FIRST_LEASE = 0xA1
 _LIMIT_MAX = 10_000
 _FULL = (
@@ -60,7 +60,7 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _explain(error: ClientError) -> str:
-    """Word a failed request without gRPC's terms and the member's address."""
+    """Describe a failed request without gRPC terms or the member's address."""
     if error.code in ("UNAVAILABLE", "DEADLINE_EXCEEDED"):
         return f"the server did not respond; {_REVIVE}"
     reason = str(error).rpartition(": ")[2]

@@ -1,8 +1,8 @@
-"""`Explorer`: what the page shows, and the actions that change it.
+"""`Explorer`: the state that the page shows, and the actions that change it.
 
-Most reads keep the user's place in a lesson. After other actions, Resume replays the
-lesson up to the same step. Going to another lesson, or to a step that has not run yet,
-starts a new server.
+Most read-only actions keep the user's place in a lesson. After any other action, the
+Resume button replays the lesson up to the same step. Going to another lesson, or to a
+step that has not run yet, starts a new server.
 """
 
 import gc
@@ -44,10 +44,12 @@ class Explorer:
         self._history: deque[Moment] = deque(maxlen=_HISTORY_MAX)
         self._change_count = 0
         self._lesson_name = _FIRST_LESSON
-        self._steps: list[Moment] = []  # the lesson's start, and each step done
-        self._earlier: Moment | None = None  # is shown in place of the newest moment
+        self._steps: list[Moment] = []  # the lesson's start, then each completed step
+        # If set, the page shows this moment instead of the newest.
+        self._earlier: Moment | None = None
         self._member = ""
-        self._empty: dict[str, Lines] = {}  # each member before the first action
+        # Each member's traced memory before the first action.
+        self._empty: dict[str, Lines] = {}
         self._begin_history()
 
     def state(self) -> dict[str, Any]:
@@ -59,11 +61,10 @@ class Explorer:
     def act(self, request: object) -> dict[str, Any]:
         """Run an action, and return the new `state`.
 
-        Besides those of `actions`, there are:
-
-            lesson   begin one on a new server, and run it up to `step`
-            open     show a `step` of a `lesson`; begin it only if that has not run
-            reset    begin the same lesson again
+        In addition to the actions in the `actions` module, there are:
+            lesson   start a lesson on a new server, and run it up to `step`
+            open     show a `step` of a `lesson`; start over only if it has not run
+            reset    start the same lesson again
             next     run or show the next step
             back     show the previous step
             show     show a `row` of the history
@@ -91,7 +92,8 @@ class Explorer:
     def measure(self) -> dict[str, int]:
         """Measure the newest moment with tracemalloc; return the bytes by component.
 
-        That takes as long as an action, so the page asks for it after it has drawn one.
+        Measuring takes as long as an action, so the page requests it separately, after
+        it has drawn the action's result.
         """
         with self._lock:
             self._refresh(_OUTSIDE)
@@ -120,7 +122,9 @@ class Explorer:
         try:
             self._begin_lesson(position)
         except MinietError:
-            if not self.sandbox.running():  # such as a cluster on Windows
+            # Nothing started, as with a cluster on Windows. Return to the previous
+            # lesson.
+            if not self.sandbox.running():
                 self._lesson_name = earlier
                 self._begin_lesson(0)
             raise
@@ -168,7 +172,9 @@ class Explorer:
         self._measure_for_back()
         try:
             for number, each in enumerate(step.actions):
-                if number:  # etcd's RSS depends on the states in between
+                # Capture the state between actions, because the predicted RSS depends
+                # on it.
+                if number:
                     sandbox.settle()
                     Scene.of(sandbox)
                 self._run(Fields(each))
@@ -194,7 +200,7 @@ class Explorer:
             # The server rejects some requests only when it applies their entries.
             if self.sandbox.paused_at == paused_at:
                 self._refresh(_REJECTED)
-            else:  # a stepped put, whose entry is in the log already
+            else:  # a stepped put, whose entry is already in the log
                 self._record(_REJECTED, None)
             raise
         is_harmless = self._lesson.allows(fields.text("action"))
@@ -203,7 +209,8 @@ class Explorer:
     def _run(self, fields: Fields) -> str:
         summary = actions.run(self.sandbox, fields)
         if fields.text("action") in ("put", "delete", "lease"):
-            self.sandbox.put_clients.clear()  # they would seem to be this write's
+            # Otherwise the earlier put's clients would appear to belong to this write.
+            self.sandbox.put_clients.clear()
         return summary
 
     def _show(self, fields: Fields) -> None:
@@ -224,7 +231,7 @@ class Explorer:
     # ---- the history
 
     def _refresh(self, cause: str) -> None:
-        """Update the newest moment; add one if `cause` has changed the raft log."""
+        """Update the newest moment, or add one named `cause` if the log has changed."""
         scene, newest = Scene.of(self.sandbox), self._history[-1]
         if not scene.has_requests_since(newest.scene):
             newest.scene = scene
@@ -245,7 +252,7 @@ class Explorer:
         }
 
     def _measure_for_back(self) -> None:
-        """Measure a lesson's step before an action ends it, unless the page has."""
+        """Measure the current lesson step, if needed, for the Back button."""
         if self._history[-1] is self._steps[-1] and not self._history[-1].traced:
             self._measure()
 
@@ -273,7 +280,7 @@ class Explorer:
 
 
 def _place(fields: Fields) -> tuple[str, int]:
-    """Return the name of a lesson, and how many of its steps are done."""
+    """Return the requested lesson's name and step number."""
     name = fields.choice("lesson", LESSONS)
     return name, fields.integer("step", len(LESSONS[name].steps), default=0)
 
@@ -283,7 +290,8 @@ def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
     """Run an explorer in a temporary directory, and delete that afterwards."""
     _import_untraced()
     if owns_process:
-        gc.freeze()  # the collection before each measurement can skip the modules
+        # Lets the garbage collection before each measurement skip the modules.
+        gc.freeze()
     with TemporaryDirectory() as directory:
         sandbox = Sandbox(Path(directory, "data"))
         sandbox.start()
@@ -292,7 +300,10 @@ def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
 
 
 def _import_untraced() -> None:
-    """Run the server's lazy imports now: traced, they are slow and count as memory."""
+    """Run the server's lazy imports before tracing starts.
+
+    Under tracemalloc they are slow, and would count as the server's memory.
+    """
     with Server() as server:
         server.client().put("key", "value")
         server.inspect()

@@ -23,7 +23,10 @@ class ActionError(MinietError):
 
 
 class Fields:
-    """Each method returns one field, or raises `ActionError` with the valid range."""
+    """The fields of an action request.
+
+    Each method parses one field, or raises an `ActionError` that names the valid range.
+    """
 
     def __init__(self, fields: object) -> None:
         if not isinstance(fields, Mapping):
@@ -41,7 +44,7 @@ class Fields:
 
     @property
     def is_prefix(self) -> bool:
-        """Whether the key stands for all keys that begin with it."""
+        """Whether the key is a prefix, which selects all keys that start with it."""
         if self.text("prefix") not in ("", "on"):
             raise ActionError('prefix must be "on" or empty')
         return bool(self.text("prefix"))
@@ -58,7 +61,7 @@ class Fields:
         return key
 
     def value_bytes(self) -> int:
-        """Return the size of a value."""
+        """Return the `size` field: the size of a value, in bytes."""
         return int(self._parse("size", parse_size, 0, VALUE_BYTES_MAX, "0 B to 1 MiB"))
 
     def seconds(self) -> int:

@@ -1,8 +1,8 @@
 """The guided lessons. Each begins on a new server.
 
 In the texts, `code` and **emphasis** are marked as in Markdown. The browser tests check
-every figure that a text names against the drawing, and `tests/conformance/lessons`
-checks the figures and statements about etcd on real etcds.
+every number that a text names against the drawing, and `tests/conformance/lessons`
+checks the numbers and statements about etcd on real etcds.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,21 +14,24 @@ from miniet.tools.explore.projection import Settings, project
 from miniet.tools.explore.sandbox import CATCHUP_ENTRIES, SNAPSHOT_COUNT
 
 _READERS = (("watch", "stall", "resume", "close"), ("slow-range", "read"))
-"""The actions on each kind of client that only reads."""
+"""The actions of the read-only clients: watchers, then slow range readers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One click of a lesson."""
+    """One step of a lesson, run by one button click."""
 
     button: str
     actions: tuple[Mapping[str, str], ...]
     heading: str
     text: str
-    """What the drawing shows after the actions; a blank line separates paragraphs."""
+    """Explains the drawing after the actions. A blank line separates paragraphs."""
     focus: str
-    """The box that the text is about, the `table`, the `controls`, or the `graph` of
-    `settings` or its `heap`."""
+    """The part of the page that the text is about.
+
+    It is a box's name, `table`, `controls`, or the `graph` or `heap` view of
+    `settings`.
+    """
     boxes: str = ""
     """The boxes to show from this step on, if they change; see `Lesson.boxes`."""
     revision: int | None = None
@@ -36,9 +39,10 @@ class Step:
     member: str | None = None
     """A member to select."""
     is_reached: Callable[[Scene], bool] | None = None
-    """Whether the effects that the text describes have arrived."""
+    """Returns whether the effects that the text describes are visible yet."""
     settings: Settings | None = None
-    """A load that is too large to run. Its RSS is drawn in place of the diagram."""
+    """A workload too large to run. Its predicted RSS is drawn instead of the
+    diagram."""
     table: tuple[tuple[str, ...], ...] = ()
     """A heading and rows to show in place of the diagram."""
 
@@ -59,14 +63,17 @@ class Lesson:
     question: str
     text: str
     boxes: str
-    """The boxes to show first, separated by spaces: fields of an `Inspection`, such as
-    `raft_log` and `disk`, and `server`, `rss` and the members' `files`."""
+    """The names of the boxes to show first, separated by spaces.
+
+    A name is a field of `Inspection`, such as `raft_log` or `disk`, or is `server`,
+    `rss` or `files` (the members' files).
+    """
     steps: tuple[Step, ...]
     process_count: int = 0
-    """Members that run as processes; 0 for one server on a thread."""
+    """The number of members that run as processes; 0 for one server on a thread."""
 
     def allows(self, action: str) -> bool:
-        """Return whether the texts stay true after an action of the user's."""
+        """Return whether the lesson's texts stay true after the user runs `action`."""
         used = {each["action"] for step in self.steps for each in step.actions}
         return action == "range" or any(
             action in kind and used.isdisjoint(kind) for kind in _READERS
@@ -98,7 +105,7 @@ def _do(action: str, **fields: object) -> dict[str, str]:
 
 
 _CASE, _FIXED = Settings(), Settings(catch_up=100)
-"""The two runs of `make demo`."""
+"""The settings of the two runs of `make demo`: the case study and its fix."""
 
 _RAFT_LOG = Lesson(
     "Raft log",
@@ -570,7 +577,8 @@ _FOLLOWERS = Lesson(
         Step(
             "Put 6 tiny and 3 large values",
             (
-                _do("put", key="bar", size=1, count=6),  # passes the first truncation
+                # Gets past the first truncation.
+                _do("put", key="bar", size=1, count=6),
                 _do("put", key="foo", size="1MiB", count=3),
             ),
             "Every member holds every value",

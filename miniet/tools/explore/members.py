@@ -1,4 +1,4 @@
-"""`MemberViewer`: follows one member, and the memory of an etcd with its history."""
+"""`MemberViewer`: tracks one member, and simulates etcd's RSS for the same requests."""
 
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -21,19 +21,20 @@ class MemberView:
     state: str
     """`running`, `paused`, `down`, or `starting` while it waits for a quorum."""
     inspection: Inspection
-    """Of its files, if it is down or starting."""
+    """The member's contents; read from its files if it is down or starting."""
     rss: Rss | None = None
     response_bytes: int = 0
     response_bytes_max: int = 0
     snapshots_received: int = 0
     sample_number: int = 0
-    """Where its graph continues: its last sample, or while it is down, the next."""
+    """The number of the member's last RSS sample or, while it is down, of the next
+    one."""
     etcd_files: dict[str, int] = field(default_factory=dict)
     """The used part of the last WAL segment, and the simulated sizes of etcd's `db`."""
 
     @property
     def log(self) -> RaftLog:
-        """The raft log, which only a snapshot file lacks."""
+        """The raft log. It is always present: only a snapshot file has none."""
         assert self.inspection.raft_log is not None
         return self.inspection.raft_log
 
@@ -44,7 +45,9 @@ class MemberView:
 
 
 class MemberViewer:
-    """Call `view` after every change, because etcd's RSS depends on all of them.
+    """Produces the `MemberView`s of one member.
+
+    Call `view` after every change, because the simulated RSS depends on each one.
 
     Args:
         rows: the most items to list per structure.
@@ -55,15 +58,16 @@ class MemberViewer:
         self._rows = rows
         self._model = model
         self._view: MemberView | None = None
-        self._statistics: object = None  # when `_view` was taken
+        # The member's statistics when `_view` was taken.
+        self._statistics: object = None
 
     def note_restart(self) -> None:
-        """Note that the member has a new process."""
+        """Record that the member has restarted."""
         self._model.note_restart()
         self._statistics = None
 
     def note_idle(self, seconds: float) -> None:
-        """Note that the clock was moved, which changes no count."""
+        """Record that the clock was advanced, which the counts do not show."""
         self._model.note_idle(seconds)
         self._statistics = None
 
@@ -104,13 +108,16 @@ class MemberViewer:
         peers = statistics.network.peers
         received = sum(each.snapshots_received_total for each in peers)
         rss = self._model.step(statistics, inspection)
-        # Counts alone leave the mapped pages open, so the member reports these now.
+        # Counts alone do not determine the mapped pages, so give the member the
+        # simulated size to report in its captures.
         mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
         self._member._link().call("note_simulated", mapped_bytes)
         size = replace(backend.size, etcd_bytes=mapped_bytes)
         files = {"written_bytes": statistics.wal.tail_bytes}
         if self._view and not all(each.is_committed for each in backend.records):
-            files = {**self._view.etcd_files, **files}  # the simulation has committed
+            # Keep the earlier file sizes: the simulation has committed the write, but
+            # the member has not.
+            files = {**self._view.etcd_files, **files}
         else:
             listed, reported = rss.db_bytes
             reported = max(reported, backend.in_use_bytes + backend.free_bytes)

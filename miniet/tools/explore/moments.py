@@ -10,10 +10,10 @@ from miniet.tools.explore.members import MemberView
 from miniet.tools.explore.sandbox import Sandbox
 
 _OWN_ENTRIES = ("new leader", "publish member", "cluster version")
-"""Entries that members append without a client."""
+"""Kinds of raft entries that members append without a client request."""
 _LINES_MAX = 4
 _LINE_SHARE_MIN = 0.05
-"""A source line is listed from this share of its component's growth on."""
+"""The minimum share of a component's growth for a source line to be listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class Scene:
 
     @classmethod
     def of(cls, sandbox: Sandbox) -> Self:
-        """Read the sandbox."""
+        """Capture the sandbox's current state."""
         return cls(
             {name: viewer.view() for name, viewer in sandbox.viewers.items()},
             sandbox.isolated.name if sandbox.isolated else None,
@@ -50,7 +50,7 @@ class Scene:
         )
 
     def has_requests_since(self, earlier: "Scene") -> bool:
-        """Return whether a log has a client's entry that `earlier` did not know."""
+        """Return whether any log has a client's entry that is newer than `earlier`."""
         known = max(each.log.last_index for each in earlier.members.values())
         return any(
             entry.index > known and entry.kind not in _OWN_ENTRIES
@@ -87,15 +87,18 @@ class Scene:
 
 @dataclass(slots=True)
 class Moment:
-    """The sandbox after an action. The newest moment follows the action's effects."""
+    """The sandbox after an action.
+
+    The newest moment keeps being updated as the action's effects arrive.
+    """
 
     number: int
     text: str
     position: int | None
-    """Steps of the lesson that are done; None after an action that is not its own."""
+    """The number of lesson steps done; None after an action outside the lesson."""
     scene: Scene
     before: Scene | None
-    """What the action found; None for a new server."""
+    """The scene before the action; None for a new server."""
     has_actions: bool = True
     """False for a step of a lesson that sends nothing to the server."""
     traced: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
@@ -129,10 +132,10 @@ class Moment:
         }
 
     def describe_row(self, name: str, earlier: Self | None) -> dict[str, Any]:
-        """Return its row of the history, with one member's sizes and RSS.
+        """Return this moment's history row, with one member's sizes and RSS.
 
         Args:
-            earlier: the row before it, if that is still in the history.
+            earlier: the previous row, if it is still in the history.
         """
         member = self.scene.members[name]
         start = earlier.scene if earlier else self.before
@@ -144,7 +147,8 @@ class Moment:
             "watchers": found.watchers.size.miniet_bytes if found.watchers else 0,
             "server": member.response_bytes,
         }
-        if member.rss is None:  # these are the sizes of its files
+        # A member that is not running has no heap; these sizes came from its files.
+        if member.rss is None:
             heap = dict.fromkeys(heap, 0)
         file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
         since = start.members[name].sample_number if start else 0
@@ -157,7 +161,10 @@ class Moment:
 
 
 def describe_history(moments: Iterable[Moment], name: str) -> list[dict[str, Any]]:
-    """Return the rows of one member. A step without actions joins the row before it."""
+    """Return one member's history rows.
+
+    A step without actions is merged into the previous row.
+    """
     rows: list[Moment] = []
     for moment in moments:
         if moment.has_actions:
@@ -172,7 +179,8 @@ def describe_traced(now: Lines, empty: Lines | None) -> dict[str, Any]:
     """Return each component's traced bytes, and the lines that have grown most.
 
     Args:
-        empty: the member without data, whose lines would hide a small structure's.
+        empty: the lines of the member before it had data. They are subtracted, because
+            they would hide the lines of a small structure.
     """
     listed = {}
     for component, lines in now.items():

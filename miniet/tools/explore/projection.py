@@ -1,11 +1,12 @@
-"""The large graph: etcd's RSS under a load that is too large to run.
+"""The large graph: etcd's simulated RSS under a workload that is too large to run.
 
-One client overwrites one key, and then compacts and defragments, as in `make demo`.
-The graph of the sliders ends with a restart, which a limit must also allow.
+One client overwrites one key, and then compacts and defragments, as in `make demo`. The
+graph that the sliders control ends with a restart, because a memory limit must also
+cover that.
 
 Each put takes 5 ms, plus 8 ms per MiB. The printed command has a larger quota if the
-load needs one. Lowering the catch-up slider also lowers `--snapshot-count`, so that a
-restart loads fewer entries. The verdict also covers a restart just before a snapshot,
+workload needs one. Lowering the catch-up slider also lowers `--snapshot-count`, so that
+a restart loads fewer entries. The verdict also covers a restart just before a snapshot,
 and calls a result close if it is within a factor of 1.25 of the limit.
 """
 
@@ -29,9 +30,13 @@ from miniet.tools.explore.rss import SPREAD, graph_points, rss_range
 
 _GIB: Final = 1024 * MIB
 _SLICES: Final = 150
-"""A graph has a few points in each of these, however many collections there are."""
+"""The number of slices in a graph.
+
+Each slice keeps only a few points, however many garbage collections it has.
+"""
 _QUOTA_SHARE: Final = 1.25
-"""Room for a file that grows more than the simulated one."""
+"""The quota as a multiple of the simulated file size, in case a real file grows
+more."""
 _LATER: Final = ("compact", "defragment", "restart")
 
 
@@ -41,11 +46,11 @@ class Control:
 
     label: str
     values: Mapping[str, int]
-    """By the text that the page shows and sends."""
+    """The slider's values, by the text that the page shows and sends."""
 
 
 def _size(count: int) -> str:
-    """Return a power of two exactly."""
+    """Format a size that is a power of two, without rounding."""
     unit, name = max(each for each in _UNITS if each[0] <= count)
     return f"{count // unit} {name}"
 
@@ -73,25 +78,25 @@ CONTROLS: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """A load, and the member that gets it. The defaults are those of `make demo`."""
+    """A workload and the member's settings. The defaults are those of `make demo`."""
 
     value_bytes: int = MIB
     puts: int = 1_000
     catch_up: int = CATCHUP_ENTRIES
     retention_s: int = 0
-    """Of the periodic compaction; 0 for none."""
+    """The retention of the periodic auto-compaction; 0 for none."""
     gogc: int = 100
     limit_bytes: int = 0
-    """Of the container; 0 for none."""
+    """The container's memory limit; 0 for none."""
     snapshot_count: int | None = None
-    """None for the one that suits `catch_up`."""
+    """The value of `--snapshot-count`; None to derive it from `catch_up`."""
 
     @classmethod
     def of(cls, fields: Fields) -> Self:
-        """Read the controls.
+        """Parse the sliders' values from a request.
 
         Raises:
-            ActionError: a value is not one of its control's.
+            ActionError: a value is not one that its slider offers.
         """
         return cls(
             **{
@@ -101,7 +106,7 @@ class Settings:
         )
 
     def raft_flags(self, release: Release) -> dict[str, int]:
-        """Return the raft log's flags by name; none if it has the default length."""
+        """Return the raft log flags by name; empty for the default log length."""
         flags = {}
         if self.catch_up < CATCHUP_ENTRIES and release.catch_up_flag:
             length, name = LogLength.of(release, {}), release.catch_up_flag
@@ -155,7 +160,8 @@ def project(
     end = next(row for row in reversed(rows) if row)[-1]
     pace = write_seconds(size)
     puts = f"{counted(settings.puts, 'put')} of {_size(size)}"
-    shares = {f"{puts} in {duration(settings.puts * pace)}": 4}  # of the width
+    # Relative widths in the graph.
+    shares = {f"{puts} in {duration(settings.puts * pace)}": 4}
     shares |= dict.fromkeys(_LATER[: len(rows) - 1], 1)
     return {
         "title": f"Simulated RSS of etcd {release}, with one key",
@@ -199,7 +205,7 @@ def _restart(
 
 
 def _new_samples(simulation: Simulation) -> list[Sample]:
-    """Take the turning points since the last call, and the present."""
+    """Remove and return the samples since the last call, plus a current one."""
     simulation.sample()
     samples = list(simulation.samples)
     simulation.samples.clear()
@@ -207,7 +213,10 @@ def _new_samples(simulation: Simulation) -> list[Sample]:
 
 
 def _thinned(samples: list[Sample]) -> list[Sample]:
-    """Keep the ends, and each slice's peak of RSS and extremes of garbage."""
+    """Keep the first and last sample, and each slice's RSS and garbage extremes.
+
+    For RSS, that is only the peak.
+    """
     length = len(samples) // _SLICES
     if length < 4:
         return samples
@@ -222,9 +231,10 @@ def _thinned(samples: list[Sample]) -> list[Sample]:
 
 
 def _confine(rows: list[list[dict[str, Any]]], limit: int) -> bool:
-    """Change the points as the kernel would, and return whether it kills the member.
+    """Apply a memory limit to the points in place; return whether it OOM-kills etcd.
 
-    It reclaims mapped pages first, and kills only if the rest exceeds the limit.
+    Like the kernel, reclaim mapped pages first, and kill only if the remaining memory
+    exceeds the limit.
     """
     is_killed = False
     for points in rows:
@@ -259,7 +269,7 @@ def _between(
 
 
 def _killed(settings: Settings, rows: list[list[dict[str, Any]]], needed: int) -> str:
-    """Say when the member is killed."""
+    """Describe when the member is OOM-killed."""
     put = int(float(f"{rows[0][-1]['x'] * settings.puts:.2g}"))
     times = (
         f"near put {number(max(1, put))}",
@@ -274,11 +284,11 @@ def _killed(settings: Settings, rows: list[list[dict[str, Any]]], needed: int) -
 
 
 def _survived(limit: int, needed: int, at_worst: int) -> str:
-    """Say how much room is left.
+    """Describe how close the member comes to its memory limit.
 
     Args:
-        needed: the most memory in the graph that cannot be reclaimed.
-        at_worst: the same for a restart at the worst moment; 0 without a restart.
+        needed: the peak of unreclaimable memory in the graph.
+        at_worst: that peak for a restart at the worst moment; 0 without a restart.
     """
     most = max(needed, at_worst)
     about = f"about {rough_size(most)}"
@@ -287,7 +297,8 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
         return f"Without the reclaimable mapped pages, it needs {about}{also}."
     if at_worst > limit:
         return f"Not killed here, but a restart just before a snapshot needs {about}."
-    if SPREAD * most > limit >= SPREAD * needed:  # the graph does not show why
+    # Only the worst-case restart, which the graph omits, comes close.
+    if SPREAD * most > limit >= SPREAD * needed:
         return f"Not killed, but it is close: a restart can need {about}."
     if SPREAD * most > limit:
         return f"Not killed, but it is close: it needs {about}, and real runs vary."
@@ -295,7 +306,7 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
 
 
 def _command(settings: Settings, flags: Mapping[str, int], quota: int) -> str:
-    """Return the command line, with comments for what must not be copied as it is."""
+    """Return the etcd command line, with a comment on what to adapt before use."""
     words = [f"GOGC={settings.gogc}", "etcd"]
     words += (f"--{name}={count}" for name, count in flags.items())
     notes = []

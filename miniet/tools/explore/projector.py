@@ -16,7 +16,7 @@ from miniet.tools.explore.projection import Settings, project
 
 
 class Projector:
-    """Starts the process, which ends with its standard input. Thread-safe."""
+    """Owns the child process, which exits when its stdin closes. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -26,11 +26,11 @@ class Projector:
             stdout=subprocess.PIPE,
             bufsize=1,
             text=True,
-            start_new_session=True,  # Ctrl-C is for the parent
+            start_new_session=True,  # so that Ctrl-C reaches only the parent
         )
 
     def project(self, settings: Settings) -> str:
-        """Return the graph as JSON text; raise `MinietError` without the process."""
+        """Return the graph as JSON; raise `MinietError` if the child has exited."""
         requests, graphs = self._process.stdin, self._process.stdout
         assert requests
         assert graphs

@@ -21,8 +21,9 @@ class WatchReader:
         self.event_count = 0
         self.last_event = ""
         self.compact_revision = 0
-        """Not 0 if the server has cancelled the watcher because of a compaction."""
-        self._wanted_count = inf  # it reads until it has this many events
+        """The compaction revision, if the server cancelled the watcher for it; else
+        0."""
+        self._wanted_count = inf  # the thread stalls at this event count
         self._wants_more = threading.Condition()
         with ExitStack() as stack:
             client = stack.enter_context(SlowClient(endpoint))

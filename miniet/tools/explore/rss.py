@@ -16,24 +16,25 @@ from miniet.releases import LogPosition, Truncation
 from miniet.server.rpc.statistics import ServerStatistics
 
 SPREAD: Final = 1.25
-"""RSS is within this factor of the simulation's in more than nine readings of ten."""
+"""Real RSS is within this factor of the simulated RSS in over 90% of readings."""
 _READS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
 class Rss:
-    """What `top` would show for etcd, and how it came about."""
+    """The simulated RSS of etcd, as `top` would show it, with its history."""
 
     samples: tuple[Sample, ...]
-    """The last one is the present."""
+    """The samples in order; the last one is the current state."""
     mapped_range: tuple[int, int]
-    """The least and the most that the part `backend` can be."""
+    """The lower and upper bound of the `backend` part of RSS, in bytes."""
     db_bytes: tuple[int, int]
-    """The backend's file, as `ls` and as `etcdctl endpoint status` would report it."""
+    """The backend's file size, as `ls` and as `etcdctl endpoint status` would report
+    it."""
 
     @classmethod
     def of(cls, simulation: Simulation) -> Self:
-        """Read a simulation."""
+        """Return the current state of a simulation."""
         simulation.sample()
         file = simulation.file
         db_bytes = round(file.length), round(file.size)
@@ -45,11 +46,11 @@ class Rss:
         return sum(self.samples[-1].parts.values())
 
     def describe(self) -> dict[str, Any]:
-        """Return the present as JSON values."""
+        """Return the current RSS as JSON values."""
         return rss_range(self.samples[-1].parts) | {"mapped_range": self.mapped_range}
 
     def points(self, since: int) -> list[dict[str, Any]]:
-        """Return the graph from a sample on."""
+        """Return the graph's points, starting at sample number `since`."""
         return graph_points([each for each in self.samples if each.number >= since])
 
 
@@ -78,7 +79,7 @@ def graph_points(samples: list[Sample]) -> list[dict[str, Any]]:
 
 
 class RssModel:
-    """Follows one member from state to state."""
+    """Simulates etcd's RSS for one member, from successive statistics."""
 
     def __init__(self, profile: Profile, rule: Truncation, peer_count: int) -> None:
         self._profile, self._rule = profile, rule
@@ -88,11 +89,11 @@ class RssModel:
         self._is_restarted = False
 
     def note_restart(self) -> None:
-        """Note that the member has a new process, whose totals begin at 0."""
+        """Record that the member has restarted, which resets its totals to 0."""
         self._before, self._held, self._is_restarted = None, {}, True
 
     def note_idle(self, seconds: float) -> None:
-        """Note that time has passed without load."""
+        """Record that time has passed without load."""
         self._simulation.idle(seconds)
 
     def step(self, now: ServerStatistics, found: Inspection) -> Rss:
@@ -149,9 +150,10 @@ class RssModel:
         simulation.pause()
 
     def _read(self, counts: Counts, new: dict[str, int], held: dict[str, int]) -> None:
-        """Replay ranges, of at most the largest size so far, or a watcher's history.
+        """Replay the new reads: ranges, or a watcher's read of the history.
 
-        Ranges whose responses are still unread were built at the same time.
+        No range is larger than the largest response so far. Ranges whose responses are
+        still unread are replayed as concurrent.
         """
         total, count, rounds = new["read_bytes"], 1, 1
         if new["ranges"]:
@@ -166,7 +168,7 @@ class RssModel:
             self._approach(held, number / rounds)
 
     def _approach(self, held: dict[str, int], share: float) -> None:
-        """Let the structures change evenly over the requests."""
+        """Set the structures' sizes to `share` of the way from the last to `held`."""
         self._simulation.hold(
             {
                 name: share * now + (1 - share) * self._held.get(name, 0)

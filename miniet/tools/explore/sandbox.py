@@ -39,22 +39,26 @@ ROWS = SNAPSHOT_COUNT + CATCHUP_ENTRIES + 1
 QUOTA_BYTES = 64 * MIB
 
 _NAME: Final = "default"
-"""Of the server on a thread."""
+"""The member name of the server that runs on a thread."""
 _HOLDS: Final = ("wal", "apply", "commit")
 _POLL_S = 0.004
 _QUIET_S_MAX = 1.0
-"""Short, because another client may never stop."""
+"""The longest wait for activity to stop; short, as another client may never stop."""
 _EFFECT_S_MAX = 20.0
-"""For a commit or a replication, which always comes, but late on a busy machine."""
+"""The longest wait for a commit or replication.
+
+Both always complete, but can be slow on a busy machine.
+"""
 _ELECTION_TIMEOUT_MS = 4_000
-"""If a busy machine stalls the leader, an election would change a lesson's roles."""
+"""Long, so that a leader stalled by a busy machine keeps its role in a lesson."""
 
 
 class Sandbox:
-    """Members with a short log and a frozen clock.
+    """The explorer's members, which have a short raft log and a frozen clock.
 
     By default there is one server on a thread, which starts quickly. A lesson that
-    kills or pauses members runs them as a `Cluster`. Unless compiled, all are traced.
+    kills or pauses members runs them as a `Cluster`. All members are traced with
+    tracemalloc, unless miniet is compiled.
 
     Args:
         data_dir: a directory that the sandbox creates, and deletes on `reset`.
@@ -73,7 +77,7 @@ class Sandbox:
         self.is_traced = not is_compiled()
         self.server = Server(
             data_dir,
-            port=free_ports(1)[0],  # reserved, also while the server is stopped
+            port=free_ports(1)[0],  # stays reserved while the server is stopped
             clock="frozen",
             memory_trace=self.is_traced,
             backend_batch_interval_s=0.02,
@@ -81,12 +85,12 @@ class Sandbox:
             **self._settings,
         )
         self.cluster: Cluster | None = None
-        """Runs in place of `server`."""
+        """If set, this cluster runs instead of `server`."""
         self.isolated: Member | None = None
         self.viewers: dict[str, MemberViewer] = {}
-        """By the member's name."""
+        """Viewers by member name."""
         self.watchers: dict[int, WatchReader] = {}
-        """By the number that the page shows."""
+        """Watch clients by the number that the page shows."""
         self.ranges: list[RangeReader] = []
         self.put_clients: deque[dict[str, str]] = deque(maxlen=3)
         """The `key` of each of the last stepped puts, and its client's `outcome`."""
@@ -114,7 +118,7 @@ class Sandbox:
 
     @property
     def paused_at(self) -> str | None:
-        """The hold that a paused put waits at; None without such a put."""
+        """The hold point at which a put is paused; None if no put is paused."""
         return next(iter(self._holds), None)
 
     def running(self) -> list[Server | Member]:
@@ -188,7 +192,10 @@ class Sandbox:
         )
 
     def _hand_leadership_to(self, member: Member) -> None:
-        """Make the roles the same in every run, so that a lesson can name them."""
+        """Transfer leadership to `member`, so that every run has the same roles.
+
+        Lessons refer to the leader and the followers by name.
+        """
         if self.leader is not member:
             member_id = member.client().status().header.member_id
             request = rpc_pb2.MoveLeaderRequest(targetID=member_id)
@@ -197,7 +204,7 @@ class Sandbox:
             )
 
     def _disconnect(self, endpoint: str | None = None) -> None:
-        """End the clients of one member, or of all."""
+        """Disconnect the clients of the member at `endpoint`, or all clients."""
         self.finish_put()
         for number, watcher in list(self.watchers.items()):
             if endpoint in (None, watcher.endpoint):
@@ -210,7 +217,7 @@ class Sandbox:
     # ---- faults of a member, and time
 
     def kill(self, member: Member) -> None:
-        """Send SIGKILL. A paused put stays where it is."""
+        """Send SIGKILL. A paused put does not advance any further."""
         member.kill()
         self._respond("connection lost")
         self._disconnect(member.endpoint)
@@ -222,10 +229,10 @@ class Sandbox:
         self.viewers[member.name].note_restart()
 
     def pause(self, member: Member) -> None:
-        """Send SIGSTOP, and drop its peer connections.
+        """Send SIGSTOP, and drop the member's peer connections.
 
-        They would time out after a few seconds. Until then, the member would find all
-        that it has missed in its socket buffers.
+        The connections would time out after a few seconds anyway. But a member resumed
+        before then would find all missed messages in its socket buffers.
         """
         self._cut_links(member)
         member.pause()
@@ -236,7 +243,7 @@ class Sandbox:
         self._cut_links()
 
     def isolate(self, member: Member | None) -> None:
-        """Cut one member, or none, off from its peers."""
+        """Partition one member from its peers; None ends the partition."""
         self.isolated = member
         self._cut_links()
 

@@ -34,14 +34,17 @@ _PARTS = {
     "freed-heap": "freed",
     "runtime": "idle",
 }
-"""The parts of RSS that have no box, by the part of a report whose colour they have."""
+"""The page's name for each part of RSS that has no box.
+
+The key is the ledger part whose colour it uses.
+"""
 
 
 class ExploreServer(LocalServer):
     """Serves `GET` of the page, `state` and `traced`; `POST` to `action` and `graph`.
 
     Args:
-        port: 0 for any free one.
+        port: 0 for any free port.
     Raises:
         OSError: the port is not available.
     """

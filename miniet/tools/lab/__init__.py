@@ -39,7 +39,7 @@ To write a scenario, add a module to `scenarios/` with
             subject.stage("compacted")
 
     def explain(variants: Sequence[Variant]) -> Findings: ...
-        the answer, tables, charts and omissions. Each figure must say whether it is
+        the answer, tables, charts and omissions. Each value must say whether it is
         measured, derived or predicted. Its tests use synthetic variants.
 
 and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that

@@ -11,7 +11,7 @@ PREDICTED = "etcd, predicted"
 def bar_charts(
     title: str, categories: Iterable[str], series: Iterable[Series], note: str = ""
 ) -> list[Chart]:
-    """Return a chart of sizes without the series that have no value; [] if none has."""
+    """Return a bar chart of sizes, omitting empty series; [] if all are empty."""
     known = tuple(each for each in series if set(each.values) - {None})
     if not known:
         return []

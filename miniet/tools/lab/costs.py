@@ -10,8 +10,11 @@ from miniet.tools.lab.figures import stage_of
 from miniet.tools.lab.tables import TOO_SMALL, Cell
 
 MEASURED_BYTES_MIN = 700_000
-"""Smallest growth to measure by a real etcd's live heap, of which 100 to 300 kB are
-noise. Either the measurement or the prediction must reach it."""
+"""The smallest growth that can be measured from a real etcd's live heap.
+
+The live heap has 100 to 300 kB of noise. Either the measurement or the prediction must
+reach this size.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,11 +24,14 @@ class Cost:
     predicted: int | None
     """Growth of Go's live heap, as predicted."""
     measured: int | None = None
-    """In miniet, growth of the traced bytes. In etcd, growth of the live heap minus the
-    predicted growth of all other components: its heap profile samples only one block
-    in 512 KiB, which is too coarse below 20 MiB."""
+    """The measured growth.
+
+    In miniet, it is the growth of the traced bytes. In etcd, it is the growth of the
+    live heap minus the predicted growth of all other components. etcd's heap profile is
+    not used: it samples only one block per 512 KiB, which is too coarse below 20 MiB.
+    """
     server: str = "miniet"
-    """What `measured` is of: `miniet` or `etcd`."""
+    """The server that was measured: `miniet` or `etcd`."""
     is_too_small: bool = False
     """Whether `measured` was dropped because noise would dominate it."""
 
@@ -46,7 +52,7 @@ class Cost:
         return replace(self, predicted=predicted, measured=measured)
 
     def __str__(self) -> str:
-        """Return the measurement, or else the prediction, and say which it is."""
+        """Return the measurement, or else the prediction, labelled as such."""
         if self.measured is not None:
             return f"{size(self.measured)} (measured on {self.server})"
         if self.predicted is None:
@@ -66,7 +72,7 @@ def cost_columns(costs: Sequence[Cost]) -> dict[str, list[Cell | None]]:
 
 
 def method_of(costs: Sequence[Cost]) -> str:
-    """Say how the costs were measured, or why they were not."""
+    """Describe how the costs were measured, or why they were not."""
     is_etcd = costs[0].server == "etcd"
     if any(cost.measured is not None for cost in costs):
         if is_etcd:

@@ -1,4 +1,4 @@
-"""Find the figures of a variant that verdicts need."""
+"""Helpers that look up a variant's stages, counts and settings for verdicts."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -20,17 +20,17 @@ def by_setup(variants: Sequence[Variant]) -> dict[str, list[Variant]]:
 
 
 def leaders(variants: Sequence[Variant]) -> list[Variant]:
-    """Return the member that took the load in each setup, named after the setup."""
+    """Return each setup's leader, which received the load, named after the setup."""
     return [replace(each[0], name=setup) for setup, each in by_setup(variants).items()]
 
 
 def log_source(capture: Capture) -> str:
-    """Return how the raft log is known: miniet reports it, but a real etcd does not."""
+    """Return `measured` if the server reports its raft log; `derived` for etcd."""
     return "derived" if capture.go else "measured"
 
 
 def has_stage(variant: Variant, name: str) -> bool:
-    """Tell whether a variant has a stage."""
+    """Return whether a variant has the named stage."""
     return any(stage.name == name for stage in variant.stages)
 
 
@@ -52,19 +52,19 @@ def counts_of(variant: Variant, name: str) -> Counts:
 
 
 def snapshot_count(capture: Capture) -> int:
-    """Return the --snapshot-count in force; the release's default if not known."""
+    """Return the effective --snapshot-count, or the release's default if unknown."""
     default = release_of(capture.profile).snapshot_count
     return _flag(capture, "snapshot-count", default)
 
 
 def snapshot_period(capture: Capture) -> int:
-    """Return the entries between two that each cause a truncation of the raft log."""
+    """Return the number of entries between two entries that truncate the raft log."""
     rule = release_of(capture.profile).truncation(snapshot_count(capture))
     return rule.interval - 1
 
 
 def etcd_of(variant: Variant) -> str:
-    """Return the etcd that a variant's predictions are for: `etcd 3.4.23`."""
+    """Name the etcd that a variant's predictions are for, such as `etcd 3.4.23`."""
     found = (each.prediction for each in variant.stages)
     return next((f"etcd {each.profile}" for each in found if each), "etcd")
 
@@ -78,7 +78,7 @@ def peak_growth(before: Capture, after: Capture) -> int | None:
 
 
 def catchup_entries(capture: Capture) -> int:
-    """Return how many entries stay in the log after a cut."""
+    """Return how many entries stay in the raft log after a truncation."""
     return _flag(capture, "snapshot-catchup-entries", CATCHUP_ENTRIES)
 
 

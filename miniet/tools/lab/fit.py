@@ -11,11 +11,11 @@ class Fit:
     weights: tuple[float, ...]
     """The cost of each kind of item."""
     worst: float
-    """Largest error of a sum, as a share of the sum."""
+    """The largest relative error of any fitted sum."""
 
 
 def fit(rows: Sequence[Sequence[float]], sums: Sequence[float]) -> Fit | None:
-    """Find weights w so that `row . w` is near each sum, with least relative errors.
+    """Fit weights w so that `row . w` approximates each sum, by relative error.
 
     Every equation is divided by its sum, so that small and large sums count equally.
     Equations with a sum of 0 or less are left out.

@@ -20,12 +20,12 @@ class Need:
     """The memory and disk that a scenario needs at its peak, for server and lab."""
 
     memory_bytes: int
-    """Resident memory without the backend's pages, which the kernel can take back."""
+    """Resident memory without the backend's pages, which the kernel can reclaim."""
     disk_bytes: int
     """WAL and backend, with the second copy that a defragmentation makes."""
 
     def times(self, members: int) -> "Need":
-        """Return the need of so many members, which all hold the same."""
+        """Return the total need of `members` members, which all hold the same data."""
         return Need(members * self.memory_bytes, members * self.disk_bytes)
 
     def check(self) -> None:

@@ -14,14 +14,15 @@ from miniet.tools.lab.figures import byte_limit
 from miniet.tools.lab.target import Server
 
 _ITEMS = 8
-"""Items of each structure that a stage lists."""
+"""The number of items of each structure that a stage lists."""
 
 
 class Record:
     """Reads one member stage by stage.
 
     Args:
-        prefix: inspect only these keys, so that the report names no others.
+        prefix: inspect only these keys, so that the report names no other clients'
+            keys.
     """
 
     def __init__(self, server: Server, prefix: bytes = b"") -> None:
@@ -35,7 +36,7 @@ class Record:
     def read(
         self, label: str = "", *, collect: bool = False, new_peak: bool = False
     ) -> Capture:
-        """Read the member without making a stage; see `Subject.read`."""
+        """Take a capture without adding a stage; see `Subject.read`."""
         if not self._is_warm or self._pid != self.server.pid:
             # A server's first inspection loads code, which must not count as growth.
             self._inspect()
@@ -62,20 +63,21 @@ class Record:
         stage = Stage(
             name=capture.label,
             capture=capture,
-            prediction=None if byte_limit(capture) else prediction,  # etcd has none
+            # No prediction with a byte limit, which etcd does not have.
+            prediction=None if byte_limit(capture) else prediction,
             inspection=None if capture.go else self._inspect(),
         )
         self.stages.append(stage)
         return capture
 
     def note_restart(self) -> None:
-        """Predict from now on for a process that has just started."""
+        """Record a restart, so that later predictions are for a new process."""
         if self._model is not None:
             self._model.restart()
 
     def _inspect(self) -> Inspection | None:
         """Return the member's contents; None for a real etcd or an older miniet."""
-        # Under tracing, loading the code for the first inspection takes long.
+        # Use a long timeout: under tracing, the first inspection loads code slowly.
         with EtcdClient(self.server.endpoint, timeout_s=LONG_TIMEOUT_S) as client:
             try:
                 return client.inspect(
@@ -88,9 +90,10 @@ class Record:
 
 
 def _with_known(capture: Capture, known: Mapping[str, int]) -> Capture:
-    """Replace missing and estimated counts by those that follow from the load."""
+    """Replace missing and estimated counts with those known from the workload."""
     doubtful = {*capture.unseen, *capture.estimated}
-    if "index_key_count" in doubtful:  # etcd shows no deleted keys, nor their lengths
+    # etcd reports neither deleted keys nor their lengths.
+    if "index_key_count" in doubtful:
         doubtful.add("index_key_bytes")
     added = {name: value for name, value in known.items() if name in doubtful}
     if not added:

@@ -33,14 +33,14 @@ class Findings:
     verdict: Sequence[str]
     """The answer, in at most three sentences, then paragraphs for the full report."""
     tables: Sequence[Table] = ()
-    """The first is printed with the answer, so keep it small."""
+    """Result tables. The first is printed with the answer, so keep it small."""
     not_shown: Sequence[str] = ()
     charts: Sequence[Chart] = ()
-    """One or two pictures of the main answer."""
+    """One or two charts of the main answer."""
 
 
 class Scenario(Protocol):
-    """A module of `scenarios/`; the lab's `__init__.py` says how to write it."""
+    """A module in `scenarios/`; the lab's `__init__.py` explains how to write one."""
 
     NAME: str
     QUESTION: str
@@ -77,11 +77,11 @@ class Options:
 
     target: Target = field(default_factory=Embedded)
     scale: float = 1.0
-    """Size of the load; 1 is the scenario's normal size."""
+    """The workload multiplier; 1 is the scenario's normal size."""
     emulate: str = ARTICLE_RELEASE
     """miniet's --emulate for variants that do not set their own."""
     members: int = 0
-    """Members of each cluster; 0 for the scenario's own number."""
+    """The number of members in each cluster; 0 for the scenario's default."""
     idle_s: float = 0.0
     """Seconds without load at the end, to measure memory returned to the OS."""
     progress: Progress = field(default_factory=Silent)
@@ -104,10 +104,10 @@ class Lab:
         self.left_out: list[str] = []
         self._options = options
         self.running = ExitStack()
-        """The current variant's server, its directory, and its client."""
+        """Cleans up the current variant's server, directory and client."""
 
     def scaled(self, count: int, at_least: int = 1) -> int:
-        """Return a count of the load, multiplied by the scale that the user chose."""
+        """Multiply a workload count by the scale that the user chose."""
         return max(round(count * self.scale), at_least)
 
     def subjects(self, setups: Sequence[Setup]) -> Iterator[Subject]:
@@ -134,7 +134,7 @@ class Lab:
             self.close()
 
     def tell(self, paragraphs: Iterable[str]) -> None:
-        """Show what is known already, before the other variants have run."""
+        """Print early results, before the remaining variants have run."""
         for paragraph in paragraphs:
             self._options.progress.tell(paragraph)
 
@@ -201,7 +201,7 @@ def _target_text(variants: Sequence[Variant]) -> str:
 
 
 def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
-    """Say what was measured, what the predictions are for, and what did not run."""
+    """Yield notes on what was measured, predicted and skipped."""
     cluster = f" with {lab.members} members" if lab.members > 1 else ""
     yield f"Measured on {_target_text(lab.variants)}{cluster}."
     if not lab.is_own_server:
@@ -222,7 +222,7 @@ def _sources(lab: Lab, findings: Findings) -> Iterator[str]:
 
 
 def _unseen(variants: Sequence[Variant]) -> Iterator[str]:
-    """Say which counts of the servers were estimated, and which are missing."""
+    """Yield notes on which server counts were estimated or unavailable."""
     captures = [stage.capture for variant in variants for stage in variant.stages]
     estimated: dict[str, dict[str, None]] = {}
     for capture in captures:

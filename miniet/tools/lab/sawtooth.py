@@ -1,8 +1,8 @@
-"""Write to a server so that the raft log's true extremes are captured, and plot them.
+"""Write to a server while capturing the exact extremes of the raft log's length.
 
-A server has no high-water mark of its log. But the log shrinks only at a snapshot, and
-snapshots are due at known indexes. So the load pauses for a capture right before and
-right after each of them.
+A server keeps no high-water mark of its log. But the log shrinks only at a snapshot,
+and snapshots occur at known indexes. So the workload pauses for a capture right before
+and right after each snapshot.
 """
 
 import time
@@ -14,7 +14,7 @@ from miniet.tools.lab.figures import catchup_entries, snapshot_count, snapshot_p
 from miniet.tools.lab.subject import Subject
 
 _POLLS, _POLL_S = 20, 0.05
-"""The wait is bounded: a leader that has sent a snapshot does not truncate."""
+"""Bound the wait for a truncation, because a leader that sent a snapshot skips it."""
 
 
 def put_across_snapshots(
@@ -37,21 +37,24 @@ def put_across_snapshots(
             subject.put_more([pair])
             _await_truncation(subject, longest)
             capture = subject.sample()
-        else:  # the snapshot leaves all entries
+        else:  # this snapshot truncates nothing
             subject.put_more([pair])
             capture = subject.read()
     subject.put_more(repeat(pair, puts))
 
 
 def _entries_until_snapshot(capture: Capture) -> int:
-    """Return 1 if the next entry causes a snapshot; the last may be unreported yet."""
+    """Return the number of entries until the next snapshot; 1 for the next entry.
+
+    The capture may not show the latest snapshot yet.
+    """
     every = snapshot_period(capture) + 1
     counts = capture.counts
     return every - (counts.raft_last_index - counts.raft_snapshot_index) % every
 
 
 def _await_truncation(subject: Subject, before: Capture) -> None:
-    """Wait until the raft log is truncated, if that follows a snapshot on disk."""
+    """Wait for the log's truncation, if it happens only after a snapshot on disk."""
     if snapshot_period(before) < snapshot_count(before):
         return
     for _ in range(_POLLS):

@@ -19,27 +19,33 @@ from miniet.tools.lab.record import Record
 from miniet.tools.lab.target import Server, Servers, Setup
 
 SETTLE_S = 0.25
-"""Wait before a stage is read. The backend commits every 100 ms, and miniet reports
-the new file size one interval later."""
+"""Seconds to wait before a stage is captured.
+
+The backend commits every 100 ms, and miniet reports the new file size one interval
+later.
+"""
 TXN_PUTS = 100
-"""Puts in one txn while loading; by default a server takes up to 128."""
+"""Puts per txn while loading; by default a server accepts up to 128."""
 _POINT_PERIOD_S = 0.5
 _TRACED_POINT_PERIOD_S = 3.0
-"""Reading a traced server takes seconds: it forks, and the child reads every block."""
+"""The timeline's period for a traced server, whose captures take seconds.
+
+Such a server forks for each capture, and the child reads every traced block.
+"""
 _POINTS_MAX = 120
 
 
 class Progress(Protocol):
-    """Shows the progress of long work, and first answers."""
+    """Shows the progress of long tasks, and early results."""
 
     def begin(self, text: str, total: int | None) -> None:
-        """Begin a piece of work with `total` steps; None if the number is not known."""
+        """Begin a task with `total` steps; None if the number is unknown."""
 
     def advance(self, steps: int) -> None:
         """Count `steps` more steps as done."""
 
     def tell(self, paragraph: str) -> None:
-        """Show a sentence of the answer that is known already."""
+        """Show a part of the answer that is already known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,17 +55,18 @@ class SubjectContext:
     clock: Clock
     progress: Progress
     prefix: bytes
-    """Prefix of all keys on a server that others use; the subject deletes these keys at
-    the end. Empty on the lab's own servers."""
+    """The prefix of all keys on a shared server; empty on the lab's own servers.
+
+    The subject deletes the keys with this prefix on exit.
+    """
 
 
 class Subject:
-    """One cluster under one load; most often it has a single member.
+    """One cluster under one workload; usually it has a single member.
 
-    The load goes to the member that leads at the start. Every stage reads each member
-    that runs.
+    The load goes to the initial leader. Every stage captures each running member.
 
-    members: the first leader, then the others. The subject does not stop them.
+    members: the initial leader, then the other members. The subject does not stop them.
     """
 
     def __init__(self, setup: Setup, servers: Servers, context: SubjectContext) -> None:
@@ -95,14 +102,14 @@ class Subject:
                 # The range ends at the first key after all keys with the prefix.
                 self.client.delete(prefix, prefix[:-1] + bytes([prefix[-1] + 1]))
         except ClientError:
-            # An earlier error says more than this one.
+            # Do not mask an earlier error, which is more informative.
             if error is None:
                 raise
         finally:
             self._connections.close()
 
     def connect(self) -> EtcdClient:
-        """Open another connection; the subject closes it at its end."""
+        """Open another connection, which the subject closes on exit."""
         return self._connections.enter_context(EtcdClient(self.members[0].endpoint))
 
     def key(self, name: str) -> bytes:
@@ -117,22 +124,22 @@ class Subject:
         in_flight: int = 16,
         text: str = "putting",
     ) -> int:
-        """Write each pair with its own put, and return the last revision.
+        """Write each key-value pair with its own put, and return the last revision.
 
         Args:
-            total: number of pairs, to show the progress.
+            total: the number of key-value pairs, for the progress display.
         """
         self.begin(text, total)
         return self.put_more(pairs, in_flight=in_flight)
 
     def begin(self, text: str, total: int | None = None) -> None:
-        """Show the progress of new work with `total` steps, such as puts."""
+        """Show the progress of a new task with `total` steps, such as puts."""
         self._context.progress.begin(f"{self.name}: {text}", total)
 
     def put_more(
         self, pairs: Iterable[tuple[bytes, bytes]], *, in_flight: int = 16
     ) -> int:
-        """Like `put_all`, as part of the work that `begin` announced."""
+        """Like `put_all`, but as part of the task that `begin` started."""
         return self.client.put_all(pairs, in_flight=in_flight, on_put=self._advance)
 
     def put_together(
@@ -142,9 +149,9 @@ class Subject:
         total: int | None = None,
         text: str = "putting",
     ) -> int:
-        """Write pairs in txns of 100, and return the last revision.
+        """Write key-value pairs in txns of 100, and return the last revision.
 
-        A key must not occur twice within 100 pairs.
+        A key must not occur twice within one txn.
         """
         self.begin(text, total)
         revision = 0
@@ -162,7 +169,7 @@ class Subject:
             self._advance()
 
     def compact(self) -> int:
-        """Compact at the current revision; return it when the compaction is done."""
+        """Compact at the current revision, wait until done, and return it."""
         revision = self.revision()
         self.rest(revision)
         return revision
@@ -172,26 +179,26 @@ class Subject:
         return int(self.client.status().header.revision)
 
     def rest(self, revision: int) -> None:
-        """Empty Go's backend buffers, so that small structures can be measured.
+        """Empty etcd's backend buffers, so that small structures can be measured.
 
-        The buffers point to the pairs of the last batches, up to 10,000, until a commit
-        without puts. A compaction makes such a commit.
+        The buffers keep references to the key-value pairs of the last batches, up to
+        10,000, until a commit without puts. A compaction causes such a commit.
 
         Args:
-            revision: revision to compact at. A revision from before the last load drops
-                next to nothing.
+            revision: the revision to compact at. A revision from before the last
+                load discards almost nothing.
         """
         self._work("compacting", lambda: self.client.compact(revision))
 
     def defragment(self) -> None:
-        """Defragment each member's backend, which gives its free pages back."""
+        """Defragment each member's backend, which releases its free pages."""
         self._work("defragmenting", self.client.defragment)
         for member in self.members[1:]:
             with EtcdClient(member.endpoint) as client:
                 client.defragment()
 
     def restart(self) -> None:
-        """Restart all members on their data, and connect again.
+        """Restart all members with their data, and reconnect.
 
         Raises:
             LabError: the server is not the lab's own.
@@ -204,7 +211,7 @@ class Subject:
             record.note_restart()
 
     def idle(self, seconds: float, text: str = "waiting") -> None:
-        """Put no load on the server for a time; only the timeline reads it."""
+        """Leave the server idle for `seconds`, except for timeline captures."""
         whole = max(round(seconds), 1)
         for _ in self.each(range(whole), text):
             time.sleep(seconds / whole)
@@ -212,7 +219,7 @@ class Subject:
     def read(
         self, label: str = "", *, collect: bool = False, new_peak: bool = False
     ) -> Capture:
-        """Read the first member without making a stage.
+        """Capture the first member without adding a stage.
 
         Args:
             new_peak: reset the peak of the resident memory, if the system allows it.
@@ -223,7 +230,7 @@ class Subject:
         return capture
 
     def sample(self) -> Capture:
-        """Add a capture of the first member to the timeline, which keeps it."""
+        """Capture the first member, and keep the capture in the timeline."""
         self._samples.append(self.read())
         return self._samples[-1]
 
@@ -238,18 +245,19 @@ class Subject:
         members: Collection[Server] | None = None,
         known: Mapping[str, int] | None = None,
     ) -> Capture:
-        """Read everything at the end of a stage.
+        """Capture the members at the end of a stage.
 
         Args:
             name: what was done in the stage, as a participle: `loaded`.
             collect: force a garbage collection in a real etcd, to see its live heap.
                 Later stages then do not show the garbage of this stage.
-            new_peak: reset the peak of the resident memory right after.
-            idle_s: seconds without load right before.
+            new_peak: reset the peak RSS right after the capture.
+            idle_s: seconds without load right before the capture.
             settle: wait until the backend has committed all puts.
-            members: members to read, if they run; None for all.
-            known: counts that follow from the load. They replace counts that are
-                estimated or that a real etcd does not show.
+            members: the members to capture, if they are running; None for all.
+            known: counts known from the workload. They replace counts that are
+                estimated or that a real etcd does not report.
+
         Returns:
             the capture of the first member.
         """

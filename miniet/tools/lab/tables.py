@@ -1,6 +1,7 @@
 """Build the tables of an experiment.
 
-The heading of each figure ends with its source: `RSS, measured`, `RSS, predicted`.
+The heading of each numeric column ends with its source: `RSS, measured`, `RSS,
+predicted`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,7 +18,7 @@ NOT_MEASURED = "not measured"
 def table(
     title: str, columns: Mapping[str, Iterable[Cell | None]], note: str = ""
 ) -> Table:
-    """Return a table with these headings and cells; None is a missing figure."""
+    """Return a table with these headings and cells; None is a missing value."""
     filled = []
     for heading, cells in columns.items():
         missing = NOT_MEASURED if heading.endswith("measured") else "-"

@@ -20,8 +20,10 @@ from miniet.releases import Release, release_of
 from miniet.tools.lab.errors import LabError
 
 CATCH_UP_FLAG = "--snapshot-catchup-entries"
-"""Flag for the entries that a cut leaves in the raft log. Older releases have another
-name for it."""
+"""The flag for the number of entries that a truncation leaves in the raft log.
+
+Older releases have another name for it.
+"""
 BYTE_LIMIT_FLAG = "--max-raft-log-bytes"
 """A flag that only miniet has."""
 _OPTIONAL_FLAGS = (
@@ -31,7 +33,7 @@ _OPTIONAL_FLAGS = (
     "--log-level=error",
 )
 _CRASH_S_MAX = 1.0
-"""Longest wait for the end of a member that has failed to answer."""
+"""Seconds to wait for a member to exit after a request has failed."""
 
 
 @renamed_arguments(profile="emulate")
@@ -41,12 +43,14 @@ class Setup:
 
     name: str
     flags: Sequence[str] = ()
-    """Flags that `miniet serve` and etcd both have, as `--snapshot-count=500`, with the
-    names of the newest release."""
+    """Flags shared by `miniet serve` and etcd, such as `--snapshot-count=500`.
+
+    They use the names of the newest release.
+    """
     emulate: str = ""
-    """miniet's --emulate; empty for that in the lab's options."""
+    """miniet's --emulate; empty to use the one in the lab's options."""
     members: int = field(default=1, kw_only=True)
-    """Members of the cluster; the lab sets it."""
+    """The number of cluster members; set by the lab."""
     is_traced: bool = field(default=False, kw_only=True)
     """Whether to trace Python's memory, which makes puts much slower."""
     has_timeline: bool = field(default=True, kw_only=True)
@@ -77,11 +81,11 @@ class Server(Protocol):
     def is_running(self) -> bool: ...
 
     def stop(self) -> None:
-        """Stop this member; the others go on."""
+        """Stop this member; the other members keep running."""
 
     @renamed_arguments(profile="emulate")
     def start(self) -> None:
-        """Start this member again on its data."""
+        """Start this member again with its data."""
 
 
 class Servers(Protocol):
@@ -94,7 +98,7 @@ class Servers(Protocol):
     def leader(self) -> Server: ...
 
     def restart(self) -> None:
-        """Stop all members and start them again on their data."""
+        """Stop all members and start them again with their data."""
 
 
 class Target(Protocol):
@@ -110,7 +114,7 @@ class Target(Protocol):
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
-        """Start a cluster, or return the server that runs already.
+        """Start a cluster, or return the already running server.
 
         Raises:
             StartError: a member does not start.
@@ -120,8 +124,8 @@ class Target(Protocol):
 class Embedded:
     """Runs `miniet serve` as a child process for every member of every variant.
 
-    The server does not wait for the disk (--unsafe-no-fsync). The experiment takes less
-    time, and the memory is the same.
+    The server runs with --unsafe-no-fsync, which speeds up the experiment and does not
+    change its memory usage.
     """
 
     is_own = True
@@ -184,7 +188,7 @@ class Binary:
         return _watched(cluster)
 
     def own_flags(self, setup: Setup) -> Sequence[str]:
-        """Return the flags of a setup with the names that they have in this release."""
+        """Return a setup's flags, renamed as this etcd release requires."""
         return [self._own(flag) for flag in setup.flags]
 
     @cached_property
@@ -210,7 +214,7 @@ class Binary:
 
 
 class Running:
-    """A server that runs already, miniet or a real etcd, and that others may use."""
+    """An already running server, miniet or a real etcd, which others may be using."""
 
     is_own = False
 
@@ -249,9 +253,9 @@ class RunningServer:
 
 @contextmanager
 def _watched(cluster: Cluster) -> Iterator[Cluster]:
-    """Run a cluster; if a member ends under the load, raise its last words.
+    """Run a cluster; if a member crashes under load, raise a `LabError` instead.
 
-    They say more than the client's error.
+    It has the member's last output, which is more informative than the client's error.
     """
     with cluster:
         try:

@@ -15,10 +15,10 @@ _FILE = "entry.json"
 
 
 class Entry:
-    """A member entry of an observer, and the directory with its data.
+    """The file that records an observer's membership, and its data directory.
 
-    The file is locked as long as this object is open: its observer runs, or another
-    process is removing what is left of it.
+    The file stays locked while this object is open, which means that its observer is
+    running, or that another process is cleaning up after it.
     """
 
     def __init__(self, file: IO[str], cluster_id: int, peer_url: str) -> None:
@@ -32,7 +32,7 @@ class Entry:
         """Write the file; call this before the member is added.
 
         Raises:
-            OSError: there is no place for it.
+            OSError: the file cannot be created.
         """
         path = Path(mkdtemp(prefix=_PREFIX, dir=parent_directory())) / _FILE
         file = path.open("w+")
@@ -53,7 +53,7 @@ class Entry:
         self._file.close()
 
     def remove(self) -> None:
-        """Delete the file and the data: the member is no longer in the cluster."""
+        """Delete the file and the data, once the member has left the cluster."""
         remove_directory(self.directory)
         self._file.close()
 
@@ -65,14 +65,14 @@ def entries_left(cluster_id: int) -> Iterator[Entry]:
             if path.stat().st_uid != os.getuid():
                 continue
             file = path.open("r+")
-        except OSError:  # removed in this moment
+        except OSError:  # the file was just removed
             continue
         try:
             lock_file(file.fileno())
             document = json.load(file)
             found = int(document["cluster_id"], 16), str(document["peer_url"])
         except (OSError, ValueError, KeyError, TypeError):
-            file.close()  # its observer runs, or was killed before it was added
+            file.close()  # Its observer is running, or was killed before it joined.
             continue
         entry = Entry(file, *found)
         if entry.cluster_id == cluster_id:

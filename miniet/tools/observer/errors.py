@@ -4,4 +4,4 @@ from miniet.errors import MinietError
 
 
 class ObserveError(MinietError):
-    """The cluster cannot be observed; the message says why and what to do."""
+    """The cluster cannot be observed; the message explains why and what to do."""

@@ -28,16 +28,22 @@ NAME = "miniet-observe"
 """Name under which the cluster lists the learner."""
 
 _REACHED_S_MAX = 15.0
-"""Members try to connect every 100 ms, so silence for so long means that none can."""
+"""The longest wait for a member to connect.
+
+Members retry every 100 ms, so no connection in this time means that none can.
+"""
 _POLL_S = 0.1
 _CALL_S = 5.0
 _RETRY_S = 0.5
 _REMOVAL_S_MAX = 10.0
 """How long to retry a removal; covers a leader election."""
 _VOTER_REMOVAL_S_MAX = 300.0
-"""The same for a promoted observer: stopping it first could cost the quorum."""
+"""How long to retry the removal of a promoted observer.
+
+It is longer because stopping a voter before its removal could cost the quorum.
+"""
 _UNCERTAIN = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "UNKNOWN"}
-"""Statuses after which a change may have been made all the same."""
+"""gRPC status codes after which a failed change may still have taken effect."""
 
 Result = TypeVar("Result")
 
@@ -124,18 +130,21 @@ class Observer:
         """Capture the learner's counts and memory.
 
         Raises:
-            ObserveError: it was removed or promoted, or disk space or memory is low.
+            ObserveError: the learner was removed or promoted, or disk space or memory
+                is low.
         """
         assert self._server is not None
         assert self._entry is not None
         check_resources()
         if self._client is None:
-            # Kept open: with authentication, each client costs the server a password.
+            # Keep the client open: with authentication, each new one costs the server a
+            # password check.
             self._client = self._connect(self._endpoints[0])
         try:
             own = self._find(self._client, self._entry)
         except ClientError:
-            # Without a leader the learner, too, gets nothing new.
+            # Not fatal: without a leader, the learner receives nothing new either. Try
+            # the next endpoint at the next capture.
             self._client.close()
             self._client = None
             self._endpoints.append(self._endpoints.pop(0))
@@ -191,7 +200,7 @@ class Observer:
             raise
 
     def _remove(self, entry: Entry) -> bool:
-        """Remove an observer's member from the cluster; return False if it has none."""
+        """Remove an observer's member; return False if it is not in the cluster."""
 
         def remove(client: EtcdClient) -> bool:
             own = self._find(client, entry)
@@ -239,7 +248,8 @@ class Observer:
         for url in (url for member in members for url in member.clientURLs):
             with suppress(ClientError):
                 other = self._credentials.endpoint(url)
-                # A remote member's loopback URL would reach something else here.
+                # From this machine, a remote member's loopback URL would reach a
+                # different server.
                 if other == given or (other.is_local and not given.is_local):
                     continue
                 allowed = self._credentials.for_advertised(url, given)
@@ -247,7 +257,7 @@ class Observer:
                     yield url
 
     def _ask(self, call: Callable[[EtcdClient], Result]) -> Result:
-        """Ask the first member that answers."""
+        """Run `call` on each endpoint in turn, until it succeeds."""
         failure = None
         for endpoint in self._endpoints:
             try:
@@ -297,7 +307,7 @@ def _watch_startup(peer_url: str, is_over: threading.Event) -> None:
 
 
 def _own(members: Sequence[Any], entry: Entry) -> Any | None:
-    """Find an observer's member: it has its URL, and its name or none yet."""
+    """Find an observer's member by its peer URL; its name must be `NAME` or empty."""
     for member in members:
         if entry.peer_url in member.peerURLs and member.name in ("", NAME):
             return member
@@ -308,7 +318,8 @@ def _config(
     plan: Plan, members: Sequence[Any], tls: Mapping[str, Any]
 ) -> ObserverConfig:
     own = plan.peer_url
-    # Only the URLs of the others count here; not all of them may have a name yet.
+    # Name the other members by ID: only their URLs matter here, and some may have no
+    # name yet.
     initial = {
         url: NAME if own in member.peerURLs else f"{member.ID:x}"
         for member in members
@@ -322,7 +333,7 @@ def _config(
         initial_advertise_peer_urls=(own,),
         initial_cluster=",".join(f"{name}={url}" for url, name in initial.items()),
         initial_cluster_state="existing",
-        # It has no vote and never starts again, so nobody relies on its disk.
+        # The learner has no vote and never restarts, so its data need not be durable.
         unsafe_no_fsync=True,
         **tls,
     )

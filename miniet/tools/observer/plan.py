@@ -84,7 +84,8 @@ def plan_of(client: EtcdClient, peer_url: str = "") -> Plan:
     promoted_by = _promoter(client)
     left = tuple(entries_left(cluster_id))
     taken = {url for member in members for url in member.peerURLs}
-    # The observer identifies its member by this URL when it removes itself.
+    # The URL must be unique: the observer identifies its member by it when it removes
+    # itself.
     if peer_url in taken - {entry.peer_url for entry in left}:
         for entry in left:
             entry.close()
@@ -142,9 +143,10 @@ def _scheme(members: Sequence[Any]) -> str:
 
 
 def _own_url(members: Sequence[Any]) -> str:
-    """Return a URL with the address that this machine shows to the members."""
+    """Return a peer URL at the address from which this machine reaches the members."""
     urls = [urlsplit(url) for member in members for url in member.peerURLs]
-    # The asked server may be on this machine; then only the others tell the address.
+    # Try loopback URLs last: the queried server may be on this machine, and then only
+    # the other members reveal the right address.
     urls.sort(key=lambda url: url.hostname in ("localhost", "127.0.0.1", "::1"))
     (port,) = free_ports(1)
     for url in urls:
@@ -158,13 +160,13 @@ def _own_url(members: Sequence[Any]) -> str:
 
 
 def _address_towards(host: str, port: int) -> str:
-    """Return this machine's address on the way to a host; empty if there is no way."""
+    """Return the local address that routes to a host; empty if there is no route."""
     try:
         family, kind, _, _, target = socket.getaddrinfo(
             host, port, type=socket.SOCK_DGRAM
         )[0]
         with socket.socket(family, kind) as probe:
-            probe.connect(target)  # chooses an address, and sends nothing
+            probe.connect(target)  # selects a local address without sending anything
             return str(probe.getsockname()[0])
     except OSError:
         return ""

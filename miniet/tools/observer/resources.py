@@ -14,10 +14,10 @@ DISK_RESERVE_BYTES = 512 * MIB
 MEMORY_RESERVE_BYTES = 128 * MIB
 
 _WAL_BYTES = 128 * MIB
-"""Two preallocated segments."""
+"""The WAL's two preallocated segments."""
 _BASE_MEMORY_BYTES = 128 * MIB
 _KEY_BYTES = 400
-"""An index entry with a Kubernetes-sized key and a few revisions."""
+"""Memory per index entry, with a Kubernetes-sized key and a few revisions."""
 
 
 def disk_needed(database_bytes: int, in_use_bytes: int) -> int:
@@ -37,7 +37,7 @@ def check_resources(disk_bytes: int = 0, memory_bytes: int = 0) -> None:
     """Check that these amounts are available in addition to the reserves.
 
     Raises:
-        ObserveError: they are not.
+        ObserveError: there is not enough disk space or memory.
     """
     directory = parent_directory()
     free = shutil.disk_usage(directory).free

@@ -1,4 +1,4 @@
-"""The scenarios, one module each; `miniet.tools.lab` says how to write a scenario."""
+"""The scenarios, one per module; `miniet.tools.lab` explains how to write one."""
 
 from collections.abc import Mapping
 

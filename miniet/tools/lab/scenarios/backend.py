@@ -25,7 +25,7 @@ MEMBERS = 1
 KEYS = 10_000
 VALUE_BYTES = 10_240
 PAGE_KEYS = 200
-"""Keys per range while all keys are read."""
+"""The page size, in keys per range request, for reading all keys."""
 MOST_SHARE = 0.8
 """A file counts as resident if at least this share of it is."""
 
@@ -37,7 +37,7 @@ _VALUE = bytes(range(256)) * (VALUE_BYTES // 256)
 
 
 def need(scale: float) -> Need:
-    """Allow for the file and its copy at once, and for as much in the log."""
+    """Budget for the backend and its copy, and for the same data in the raft log."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
@@ -81,12 +81,12 @@ def _read(subject: Subject, keys: Sequence[bytes]) -> None:
 
 
 def _opened(subject: Subject) -> dict[str, int]:
-    """Return the count of the file just opened, which a real etcd does not show."""
+    """Return the newly opened backend's size as a count; etcd does not report it."""
     return {"backend_opened_bytes": subject.read().counts.backend_size_bytes}
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say which steps made the file's pages resident."""
+    """Report which steps made the backend's pages resident."""
     (variant,) = leaders(variants)
     return Findings(
         verdict=[" ".join([*_of_residence(variant), _of_shrinking(variant)])],

@@ -64,7 +64,7 @@ _MADV_FREE = "3.4.9"
 
 
 def need(scale: float) -> Need:
-    """Allow for the log in memory, and for WAL, backend and its copy on disk."""
+    """Budget for the log in memory, and for the WAL, backend and its copy on disk."""
     return Need(
         memory_bytes=round(0.3 * GIB + 2.8 * GIB * scale),
         disk_bytes=round(0.5 * GIB + 3.3 * GIB * scale),
@@ -96,7 +96,7 @@ def run(lab: Lab) -> None:
 
 
 def fix_flags(lab: Lab) -> tuple[str, ...]:
-    """Return the advised flags, scaled down or up with the load."""
+    """Return the advised flags, scaled with the workload."""
     return tuple(f"--{name}={lab.scaled(count)}" for name, count in _advised().items())
 
 
@@ -132,12 +132,12 @@ def run_workload(
 
 
 def _value(number: int) -> bytes:
-    """Return a value that differs from the next one and is quick to make."""
+    """Return a value that is unique to `number` and cheap to build."""
     return number.to_bytes(8, "big") * (VALUE_BYTES // 8)
 
 
 def _restart(subject: Subject, known: dict[str, int], before: Capture) -> None:
-    """Restart the server, which everybody tries first: it reads the log back."""
+    """Restart the server, the usual first remedy; it reloads the log from the WAL."""
     subject.restart()
     payload = before.counts.raft_payload_bytes
     subject.stage(
@@ -146,7 +146,7 @@ def _restart(subject: Subject, known: dict[str, int], before: Capture) -> None:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say what holds the memory in the first variant, and compare the others."""
+    """Report what holds the memory in the first variant, and compare the others."""
     first, compared = variants[0], leaders(variants)
     end = stage_of(first, "defragmented").capture
     return Findings(
@@ -160,7 +160,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _compared_stages(variants: Sequence[Variant]) -> dict[str, Counts]:
-    """Return the first variant's stages, then the end of one that freed the log."""
+    """Return the counts at the first variant's stages, and after the fix, if any."""
     stages = {
         name: counts_of(variants[0], name)
         for name in _COMPARED
@@ -302,7 +302,7 @@ def _fix() -> str:
 
 
 def _caveats(variants: Sequence[Variant]) -> str:
-    """Say what the fix costs and needs, and whether this run used other flags."""
+    """Describe the fix's cost and requirements, and any scaled flags of this run."""
     text = (
         f"A follower more than {SMALL_CATCHUP} entries behind is then sent the whole "
         "backend. The second flag needs etcd 3.6; from 3.5.14, etcd 3.5 has it as "
@@ -357,7 +357,7 @@ def _table(variants: Sequence[Variant]) -> Table:
 
 
 def _later(variant: Variant) -> Iterator[Table]:
-    """Predict how much memory Go gives back by itself without load."""
+    """Predict how much memory an idle etcd returns to the OS over time."""
     stage = stage_of(variant, "defragmented")
     if stage.prediction is None:
         return

@@ -36,10 +36,12 @@ VALUE_BYTES = MIB
 AT_ONCE = (1, 2, 4, 8)
 LIMIT = 10
 CLIENTS = 4
-"""Clients at once for ranges with keys_only, limit or count_only."""
+"""The number of concurrent clients for ranges with keys_only, limit or count_only."""
 GO_TIMES = 2.0
-"""Growth of Go's heap at its peak, over the size of the replies: 2.00 in etcd 3.4.23
-and 3.5.1, measured with 1 to 8 clients."""
+"""The peak growth of Go's heap, divided by the size of the responses.
+
+It is 2.00 in etcd 3.4.23 and 3.5.1, measured with 1 to 8 clients.
+"""
 
 _LOADED = "loaded"
 _BEFORE = "restarted"
@@ -51,7 +53,7 @@ _CHEAPER: Mapping[str, Mapping[str, Any]] = {
 
 
 def need(scale: float) -> Need:
-    """Allow for log and backend, and for 8 replies at the server and at the clients."""
+    """Budget for the log, the backend, and 8 responses in both server and clients."""
     return Need(
         memory_bytes=round(0.3 * GIB + 2.7 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
@@ -70,7 +72,8 @@ def run(lab: Lab) -> None:
         subject.stage(_LOADED)
         for name, count, options in _questions():
             if lab.is_own_server:
-                # Memory that the last ranges left in the heap would hide the new peak.
+                # Restart, because memory that earlier ranges left in the heap would
+                # hide the new peak.
                 subject.restart()
                 if count == AT_ONCE[0]:
                     subject.stage(_BEFORE, known=_known(reply), collect=True)
@@ -89,7 +92,7 @@ def _questions() -> Iterator[tuple[str, int, Mapping[str, Any]]]:
 
 
 def _known(reply: int, at_once: int = 0) -> dict[str, int]:
-    """Return the counts that follow from the load, which a real etcd does not show."""
+    """Return the counts known from the workload, which etcd does not report."""
     return {
         "raft_payload_bytes": reply,
         "range_response_bytes_max": reply if at_once else 0,
@@ -98,7 +101,7 @@ def _known(reply: int, at_once: int = 0) -> dict[str, int]:
 
 
 def _ask(subject: Subject, count: int, options: Mapping[str, Any]) -> None:
-    """Let `count` clients read the range at once, after the peak was reset."""
+    """Reset the peak RSS, then have `count` clients read the range concurrently."""
     first, end = subject.key("big-"), subject.key("big.")
     clients = [subject.connect() for _ in range(count)]
     for client in clients:
@@ -153,7 +156,7 @@ def _response_bytes(variant: Variant) -> int:
 
 
 def _answer(peak: int | None, response: int) -> str:
-    """Compare the peak of the most clients with the size of their responses."""
+    """Compare the peak at the highest concurrency with the size of the responses."""
     clients = AT_ONCE[-1]
     if peak is None:
         seen = "Measuring peak RSS needs the server's process on Linux; see --pid."

@@ -26,13 +26,13 @@ MEMBERS = 1
 LEASES = 2_000
 KEYS_EACH = (1, 10)
 TTL_S = 3600
-"""TTL of the leases: if a run is broken off, its leases expire by themselves."""
+"""The leases' TTL, so that they expire by themselves if a run is interrupted."""
 
 _KEY_LENGTH = 24
 
 
 def need(scale: float) -> Need:
-    """Allow for some KiB per key and lease in a traced server."""
+    """Budget a few KiB per key and lease in a traced server."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.4 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.1 * GIB * scale),
@@ -41,7 +41,7 @@ def need(scale: float) -> Need:
 
 def run(lab: Lab) -> None:
     count = lab.scaled(LEASES, 10)
-    # Trace the servers: counts do not tell how many bytes Python needs.
+    # Trace the servers, because counts do not show how many bytes Python uses.
     setups = {_name(each): each for each in KEYS_EACH}
     for subject in lab.subjects([Setup(name, is_traced=True) for name in setups]):
         _grant_and_revoke(subject, count, setups[subject.name])
@@ -78,7 +78,7 @@ def _grant_and_revoke(subject: Subject, count: int, keys_each: int) -> None:
 
 
 def _known(count: int, key_count: int, key: bytes) -> dict[str, int]:
-    """Return the counts that follow from the load, which a real etcd does not show."""
+    """Return the counts known from the workload, which etcd does not report."""
     return {
         "lease_count_max": count,
         "lease_heap_element_count": count,
@@ -97,7 +97,7 @@ def _revoked(known: dict[str, int]) -> dict[str, int]:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say what leases and their keys cost, and what memory stays after revoking."""
+    """Report the cost of leases and their keys, and what remains after revocation."""
     variants = leaders(variants)
     answer = (
         f"A lease takes {_of_lease(variants[0], 'granted')}, including its element in "

@@ -61,7 +61,7 @@ _CASES = (
 
 
 def need(scale: float) -> Need:
-    """Allow for the variant with the largest values, right before its first cut."""
+    """Budget for the variant with the largest values, just before it truncates."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
         disk_bytes=round(0.5 * GIB + 1.0 * GIB * scale),
@@ -85,7 +85,7 @@ def run(lab: Lab) -> None:
 
 
 def _setup(lab: Lab, case: _Case) -> Setup:
-    """Return the setup of a case; with a smaller load the log is cut sooner."""
+    """Return a case's setup, with the truncation flags scaled with the workload."""
     flags = []
     if case.snapshots:
         flags.append(f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}")
@@ -99,7 +99,7 @@ def _setup(lab: Lab, case: _Case) -> Setup:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say when the log was cut, and what an entry costs."""
+    """Report when the log was truncated, and what an entry costs."""
     variants = leaders(variants)
     answer = (
         "The raft log grows until a snapshot truncates it to the catch-up entries, "
@@ -181,7 +181,8 @@ def _table(variants: Sequence[Variant]) -> Table:
     costs = [*map(_entry, variants)]
     measured, predicted = cost_columns(costs).values()
     method = method_of(costs)
-    if ends[0].go is None:  # miniet is not traced here, but counts its entries' data
+    # miniet is not traced here, so use its count of the entries' payload.
+    if ends[0].go is None:
         logs = (end.counts for end in ends)
         measured = [log.raft_payload_bytes // log.raft_entry_count for log in logs]
         method = (

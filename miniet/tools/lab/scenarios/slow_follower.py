@@ -47,17 +47,20 @@ MORE_PUTS = 8_000
 SNAPSHOT_COUNT = 2_000
 SMALL_CATCHUP = 500
 HELD_TIMES = 1.2
-"""A leader with this many times its follower's memory has stopped truncating."""
+"""A leader with this multiple of its follower's memory has stopped truncating."""
 
 _KEY = "foo"
 _ABSENCES = (("short absence", "back"), ("long absence", "back again"))
-"""For each absence the stage at its end, and the stage after the return."""
+"""Stage names for each outage: at its end, and after the follower has caught up."""
 _HELD, _RELEASED = "snapshot sent", "hold over"
-"""The stages after further writes: right after the return, and after the hold."""
+"""Stage names after further writes: right after the catch-up, and after the hold.
+
+The hold is the time after a snapshot transfer in which the leader does not truncate.
+"""
 
 
 def need(scale: float) -> Need:
-    """Allow for log and database of a member, and for a second copy on the way."""
+    """Budget for a member's log and backend, and for a second backend in transfer."""
     return Need(
         memory_bytes=round(0.1 * GIB + 0.7 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.8 * GIB * scale),
@@ -72,7 +75,7 @@ def run(lab: Lab) -> None:
         )
     every = f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}"
     few = f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
-    # A smaller load would never leave the usual number of catch-up entries behind.
+    # Scale the catch-up entries too, or a smaller workload would never exceed them.
     usual = f"{CATCH_UP_FLAG}={lab.scaled(CATCHUP_ENTRIES)}"
     scaled = () if lab.scale == 1 else (usual,)
     setups = (
@@ -90,7 +93,7 @@ def run(lab: Lab) -> None:
             follower.stop()
             _put(subject, lab.scaled(puts), away)
             absent = subject.stage(away, members=both, new_peak=True)
-            follower.start()  # returns when it has applied what it had missed
+            follower.start()  # returns once the follower has caught up
             subject.stage(back, members=both)
         _put(subject, lab.scaled(MORE_PUTS), "follower is back")
         held = subject.stage(_HELD, members=both, collect=True)
@@ -108,19 +111,22 @@ def _put(subject: Subject, puts: int, text: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Return:
-    """What an absence came to."""
+    """The outcome of one follower outage."""
 
     leader: Capture
-    """At the end of the absence."""
+    """The leader at the end of the outage."""
     leader_after: Capture
-    """After the return."""
+    """The leader after the follower has caught up."""
     follower: Capture
-    """After the return; its process has started for it."""
+    """The follower after it has caught up. Its totals start at the restart."""
     last_index: int
-    """Index of the last entry that the follower had before."""
+    """The index of the follower's last entry before the outage."""
     is_log_known: bool
-    """False while a real etcd keeps its log for an earlier transfer: neither its
-    metrics nor its files show how many entries it has then."""
+    """Whether the length of the leader's log is known.
+
+    It is not while a real etcd holds its log after an earlier snapshot transfer:
+    neither its metrics nor its files show the length then.
+    """
 
     @property
     def missed(self) -> int:
@@ -133,7 +139,7 @@ class _Return:
 
     @property
     def leader_growth_bytes(self) -> int | None:
-        """Return the largest growth of the leader's memory."""
+        """The peak growth of the leader's memory during the catch-up."""
         before, after = self.leader.process, _own_peak_bytes(self.leader_after)
         if before is None or after is None:
             return None
@@ -143,7 +149,7 @@ class _Return:
 def _own_peak_bytes(capture: Capture) -> int | None:
     """Return a process's highest RSS without the pages of its backend.
 
-    Sending a database reads them all; the kernel takes them back when it needs memory.
+    Sending a snapshot reads all those pages, but the kernel can reclaim them.
     """
     process = capture.process
     if process is None or process.peak_resident_bytes is None:
@@ -157,15 +163,18 @@ class _Hold:
 
     setup: str
     what: str
-    """`raft log`; for a real etcd `live heap`, as etcd does not report the hold."""
+    """The measured quantity: `raft log`, or `live heap` for a real etcd.
+
+    etcd does not report that it holds its log.
+    """
     leader_bytes: int
     follower_bytes: int
     released_bytes: int | None
-    """The leader's, at its first snapshot after the hold; None if not awaited."""
+    """The leader's bytes at its first snapshot after the hold; None if not awaited."""
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say which absences entries made good, and what the others cost."""
+    """Report which outages needed a snapshot transfer, and what it cost."""
     clusters = by_setup(variants).items()
     returns = [each for _, pair in clusters for each in _returns(*pair)]
     holds = [hold for setup, pair in clusters for hold in _hold(setup, *pair)]
@@ -200,7 +209,7 @@ def _returns(leader: Variant, follower: Variant) -> Iterator[_Return]:
 
 
 def _hold(setup: str, leader: Variant, follower: Variant) -> Iterator[_Hold]:
-    """Yield the hold, if a snapshot was sent and its effect was measured."""
+    """Yield a `_Hold` if a snapshot was sent and its effect was measured."""
     if not any(each.needs_database for each in _returns(leader, follower)):
         return
     kept, usual = _held_bytes(leader, _HELD), _held_bytes(follower, _HELD)
@@ -217,7 +226,10 @@ def _held_bytes(member: Variant, stage: str) -> int | None:
 
 
 def _log_chart(variants: Sequence[Variant]) -> Chart:
-    """Plot each leader's log; a real etcd's only until the snapshot, see `_Hold`."""
+    """Plot the length of each leader's raft log.
+
+    For a real etcd, the line ends at the snapshot transfer; see `_Hold.what`.
+    """
     series, marks = [], {}
     for leader in leaders(variants):
         captures = captures_of(leader)

@@ -31,16 +31,19 @@ HISTORY_KEYS = 500
 HISTORY_KEY_LENGTH = 64
 REVISIONS = 100
 FREE_SLOTS = 28
-"""Slots that are free after compaction. Go's array for 100 revisions has 128 slots;
-compaction cuts off 99 revisions, and one slot holds the last revision."""
+"""The spare slots in a key's revision array after compaction.
+
+Go's array for 100 revisions has 128 slots. Compaction slices off 99 revisions, and one
+slot holds the last revision.
+"""
 MORE, ONE_MORE = f"{FREE_SLOTS} more", f"{FREE_SLOTS + 1} more"
 
 _VALUE = b"8 bytes."
-_KEYS_MIN = 100  # as many as a txn has puts: no key may occur twice in a txn
+_KEYS_MIN = 100  # The puts per txn: with fewer keys, one would occur twice in a txn.
 
 
 def need(scale: float) -> Need:
-    """Allow for some KiB per key in a traced server, with the tracer's tables."""
+    """Budget a few KiB per key in a traced server, including tracemalloc's tables."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.3 * GIB * scale),
@@ -48,7 +51,7 @@ def need(scale: float) -> Need:
 
 
 def run(lab: Lab) -> None:
-    # Trace the servers: counts do not tell how many bytes Python needs.
+    # Trace the servers, because counts do not show how many bytes Python uses.
     names = (*KEY_LENGTHS, HISTORY)
     for subject in lab.subjects([Setup(name, is_traced=True) for name in names]):
         if subject.name == HISTORY:
@@ -99,13 +102,14 @@ def _write_history(lab: Lab, subject: Subject) -> None:
     last = subject.stage("compacted again", collect=True, known=known.held(1, cut=cut))
     if lab.is_own_server:
         subject.restart()
-        # A real etcd does not show its log's payload; a restart does not change it.
+        # A real etcd does not report its log's payload, but a restart does not change
+        # it.
         log = {"raft_payload_bytes": last.counts.raft_payload_bytes}
         subject.stage("restarted", collect=True, known=known.held(1) | log)
 
 
 class _Known:
-    """Counts of the index that a real etcd does not show, calculated from the load."""
+    """Index counts that a real etcd does not report, computed from the workload."""
 
     def __init__(self, keys: Sequence[bytes]) -> None:
         self._key_count = len(keys)
@@ -153,7 +157,7 @@ def _put(subject: Subject, keys: Sequence[bytes], times: int) -> int:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say what keys cost, and what deletion, compaction and a restart free."""
+    """Report what keys cost, and what deletion, compaction and a restart free."""
     variants = leaders(variants)
     answer = (
         f"A short key takes {_cost(variants[0], 'loaded')}, and grows with its length "

@@ -31,17 +31,20 @@ MEMBERS = 1
 
 IDLE, TRACED, BACKLOG = "idle watchers", "idle watchers, traced", "backlog"
 SHAPES = ((100, 0, 0), (20, 10, 0), (50, 1, 1), (10, 10, 10), (2, 5, 500), (2, 1, 2000))
-"""Steps of the load: connections to open, streams per connection, watchers per stream.
-All of them stay open."""
+"""The workload's steps: (new connections, streams each, watchers per stream).
+
+Everything that a step opens stays open.
+"""
 SLOW = 10
 EVENTS = 20_000
 EVENTS_MIN = 5_000
-"""Fewest events: network buffers take some MiB before a watcher counts as slow."""
+"""The minimum number of events: network buffers absorb a few MiB before a watcher
+counts as slow."""
 EVENT_BYTES = 1024
 EVENT_KEYS = 100
 HISTORY_EVENTS = 1_000
 PASSES_S = 4.0
-"""Wait for history: etcd sends `HISTORY_EVENTS` events of it every 100 ms."""
+"""Seconds to wait for history events; etcd sends `HISTORY_EVENTS` every 100 ms."""
 DOCUMENTED = {"connection": 17_000, "watch stream": 18_000, "watcher": 350}
 """Bytes per item according to etcd's documentation."""
 
@@ -53,7 +56,7 @@ _MISFIT_MAX = 0.5
 
 
 def need(scale: float) -> Need:
-    """Allow for both ends of the connections, which are on this machine."""
+    """Budget for both ends of the connections, which are on this machine."""
     return Need(
         memory_bytes=round(0.4 * GIB + 0.5 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.1 * GIB * scale),
@@ -76,7 +79,7 @@ def _open_idle(lab: Lab, subject: Subject) -> None:
     """Open connections, streams and watchers step by step, with a stage for each."""
     known = {"connection_count": 1, "watcher_key_bytes": 0, "watched_key_count": 0}
     subject.stage("started", collect=True, known=known)
-    opened = []  # keep the streams: Python would close them
+    opened = []  # Keep references to the streams, or Python would close them.
     for shape in SHAPES:
         connections, streams, watchers = shape
         connections = lab.scaled(connections)
@@ -146,7 +149,7 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Fit the three costs, and say what slow watchers cost."""
+    """Fit the three costs, and report what slow watchers cost."""
     by_name = {variant.name: variant for variant in leaders(variants)}
     idle, backlog = by_name.get(TRACED, by_name[IDLE]), by_name[BACKLOG]
     costs = [*_idle_costs(idle)]
@@ -173,7 +176,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _backlog_chart(variant: Variant) -> list[Chart]:
-    """Compare what lagging holds with the peaks of reading history."""
+    """Chart the events queued for lagging watchers, and the peaks of catching up."""
     lagging, caught_up, late = (
         stage_of(variant, name).capture
         for name in ("lagging", "caught up", "from the start")
@@ -244,7 +247,7 @@ def _of_lag(variant: Variant) -> Iterator[str]:
     if not lagging.counts.slow_watcher_count:
         yield f"No watcher became slow, even after {events} unread events."
         return
-    # Every event is a put of its own, and so a response of its own.
+    # Each event comes from a separate put, so each is a separate response.
     queued = round(lagging.counts.pending_event_count / SLOW)
     yield (
         f"When {SLOW} clients leave {events} events unread, each stream queues "

@@ -47,7 +47,7 @@ _COUNTS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
 
 
 def need(scale: float) -> Need:
-    """Allow for a few thousand puts in a traced server."""
+    """Budget for a few thousand puts in a traced server."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.1 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.1 * GIB * scale),
@@ -59,7 +59,8 @@ def run(lab: Lab) -> None:
     value = bytes(VALUE_BYTES)
     for subject in lab.subjects([Setup("one put", is_traced=True)]):
         keys = [subject.key(f"key-{number:06d}") for number in range(puts)]
-        subject.put_all((key, value) for key in keys[:1])  # connections, first pages
+        # Warm up: open the connections and allocate the first pages.
+        subject.put_all((key, value) for key in keys[:1])
         subject.client.delete(keys[0])
         subject.compact()
         subject.stage("before", collect=True)
@@ -84,7 +85,7 @@ def run(lab: Lab) -> None:
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Say what the put left in each component, and what is left at the end."""
+    """Report what one put leaves in each component, and what remains at the end."""
     (variant,) = leaders(variants)
     puts = counts_of(variant, "put many").put_total
     puts -= counts_of(variant, "before").put_total
@@ -141,7 +142,7 @@ def _one(variant: Variant) -> str:
 
 
 def _end(variant: Variant) -> str:
-    """Say what deletion, compaction and defragmentation leave."""
+    """Describe what remains after deletion, compaction and defragmentation."""
     end = stage_of(variant, "defragmented").capture
     return (
         "After the run's deletes, compaction and defragmentation, the backend is "
