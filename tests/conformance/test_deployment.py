@@ -23,7 +23,7 @@ MESSAGES = (
 
 
 @pytest.mark.extended
-def test_control_plane_of_kubeadm_starts(tmp_path: Path) -> None:
+def test_server_starts_with_the_flags_of_kubeadm(tmp_path: Path) -> None:
     files = Files(tmp_path / "pki")
     port, metrics_port = free_ports(2)
     log = tmp_path / "etcd.log"
@@ -63,7 +63,7 @@ def test_control_plane_of_kubeadm_starts(tmp_path: Path) -> None:
     assert tuple(found) == MESSAGES
 
 
-def test_member_of_a_configuration_file_starts(tmp_path: Path) -> None:
+def test_server_starts_from_a_configuration_file(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     path = tmp_path / "etcd.yaml"
     path.write_text(

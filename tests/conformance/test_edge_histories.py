@@ -36,26 +36,26 @@ def require_etcd(release):
         pytest.skip(f"needs etcd {release}")
 
 
-def test_node_gets_no_false_alarm():
+def test_check_history_has_no_false_positives_on_a_node():
     require_no_fault("node", range(40))
 
 
 @pytest.mark.extended
-def test_server_gets_no_false_alarm():
+def test_check_history_has_no_false_positives_on_a_server():
     require_no_fault("server", range(40, 80))
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", ["node", "server", *CURRENT])
-def test_many_histories_raise_no_false_alarm(name):
+def test_check_history_has_no_false_positives_in_300_histories(name):
     if name in CURRENT:
         require_etcd(name)
     require_no_fault(name, range(1000, 1300))
 
 
 @on_etcds
-def test_etcd_accepts_the_edge_values_that_the_model_does(release):
+def test_etcd_accepts_the_same_edge_values_as_the_model(release):
     require_etcd(release)
     with new_server(release, 0) as etcd:
         for history in ACCEPTED.values():
@@ -64,7 +64,7 @@ def test_etcd_accepts_the_edge_values_that_the_model_does(release):
 
 
 @on_etcds
-def test_crash_on_keeping_a_deleted_value_is_a_known_bug(release):
+def test_ignore_value_crash_is_reported_as_a_known_etcd_bug(release):
     require_etcd(release)
     txn = Txn(success=(DeleteRange("a", "\0"), Put("a", ignore_value=True)))
     with (
@@ -75,7 +75,7 @@ def test_crash_on_keeping_a_deleted_value_is_a_known_bug(release):
 
 
 @pytest.mark.etcd
-def test_replayed_txn_is_recognized_in_a_hash():
+def test_hash_mismatch_from_a_replayed_txn_names_the_known_bug():
     require_etcd("3.4")
     failing = Txn(success=(Put("a"), Range("a", revision=9)))
     with (

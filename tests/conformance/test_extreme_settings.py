@@ -119,7 +119,7 @@ def marked(case):
 
 
 @pytest.mark.parametrize("case", [*map(marked, CASES)])
-def test_miniet_serves_or_names_the_flag(tmp_path, case):
+def test_miniet_serves_or_exits_naming_the_invalid_flag(tmp_path, case):
     server = ForkedServed(tmp_path / "data", *case.split())
     if case in REFUSED:
         server.spawn()
@@ -151,7 +151,7 @@ def test_etcd_serves_all_but_the_listed_cases(tmp_path, case):
 
 
 @pytest.mark.parametrize("name", sorted(FLAG_OF_NAME.keys() & dict(SETTINGS)))
-def test_variables_files_and_keywords_mean_what_the_flag_means(tmp_path, name):
+def test_variables_config_files_and_keywords_are_parsed_like_flags(tmp_path, name):
     def outcome(make, *arguments, **keywords):
         with suppress(ConfigError):
             return make(*arguments, **keywords)

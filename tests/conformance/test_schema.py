@@ -35,7 +35,7 @@ def descriptors_inside(program: bytes) -> Iterator[FileDescriptorProto]:
 
 
 @pytest.mark.etcd
-def test_every_message_of_the_installed_etcd_is_ours_too() -> None:
+def test_schema_includes_every_message_of_the_installed_etcd() -> None:
     path = shutil.which("etcd")
     if path is None:
         pytest.skip("no etcd on this machine")

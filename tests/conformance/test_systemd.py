@@ -10,7 +10,7 @@ from tests.support.served import Served
 
 @pytest.mark.extended
 @pytest.mark.parametrize("kind", ["file", "abstract"])
-def test_unit_of_type_notify_hears_when_clients_may_come(
+def test_server_notifies_systemd_when_it_is_ready(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = str(tmp_path / "notify")

@@ -14,7 +14,7 @@ from tests.conformance.api.targets import Target
 from tests.support.api_client import Refusal
 
 
-def test_member_list_names_the_only_member(server: Target) -> None:
+def test_member_list_returns_the_only_member(server: Target) -> None:
     answer = server.call("MemberList")
     (member,) = answer.members
     assert answer.header.member_id == member.ID
@@ -35,7 +35,7 @@ def test_unknown_member_cannot_be_changed(server: Target) -> None:
         assert server.refusal(name, ID=42) == MEMBER_NOT_FOUND
 
 
-def test_removal_of_an_unknown_member_is_refused(server: Target) -> None:
+def test_removing_an_unknown_member_is_rejected(server: Target) -> None:
     assert server.refusal("MemberRemove", ID=42) == MEMBER_NOT_FOUND
 
 
@@ -44,7 +44,7 @@ def test_voter_cannot_be_promoted(server: Target) -> None:
     assert server.refusal("MemberPromote", ID=member.ID) == MEMBER_NOT_LEARNER
 
 
-def test_update_replaces_the_peer_urls_alone(server: Target) -> None:
+def test_member_update_changes_only_the_peer_urls(server: Target) -> None:
     before = server.call("MemberList").members[0]
     urls = ["http://127.0.0.1:2", "http://127.0.0.1:1"]
     after = server.call("MemberUpdate", ID=before.ID, peerURLs=urls).members[0]
@@ -53,7 +53,7 @@ def test_update_replaces_the_peer_urls_alone(server: Target) -> None:
     assert server.call("MemberList").members[0] == after
 
 
-def test_update_takes_the_members_own_urls_and_any_text(server: Target) -> None:
+def test_member_update_accepts_unchanged_and_malformed_urls(server: Target) -> None:
     before = server.call("MemberList").members[0]
     for urls in (list(before.peerURLs), ["not a URL"]):
         answer = server.call("MemberUpdate", ID=before.ID, peerURLs=urls)
@@ -74,17 +74,19 @@ def test_update_takes_the_members_own_urls_and_any_text(server: Target) -> None:
         ["http://[::1"],
     ],
 )
-def test_addition_with_bad_urls_is_refused(server: Target, urls: list[str]) -> None:
+def test_member_add_with_invalid_urls_is_rejected(
+    server: Target, urls: list[str]
+) -> None:
     refusal = server.refusal("MemberAdd", peerURLs=urls)
     assert refusal == BAD_MEMBER_URLS
 
 
-def test_addition_of_a_known_url_is_refused(server: Target) -> None:
+def test_member_add_with_an_existing_peer_url_is_rejected(server: Target) -> None:
     url = server.call("MemberList").members[0].peerURLs[0]
     assert server.refusal("MemberAdd", peerURLs=[url]) == PEER_URL_EXISTS
 
 
-def test_health_is_serving_for_the_server_as_a_whole(server: Target) -> None:
+def test_health_check_without_a_service_returns_serving(server: Target) -> None:
     answer = server.call("Check")
     assert answer.status == health_pb2.HealthCheckResponse.SERVING
 

@@ -15,26 +15,28 @@ def put_five(server: Target) -> None:
     server.put_all((b"a", b"3"))
 
 
-def test_compaction_at_zero_is_taken_once(server: Target) -> None:
+def test_compaction_at_revision_zero_succeeds_only_once(server: Target) -> None:
     server.call("Compact", revision=0)
     assert server.refusal("Compact", revision=0) == COMPACTED
 
 
 @pytest.mark.parametrize("revision", [-1, -2, -(2**63)])
-def test_compaction_at_a_negative_revision_is_compacted(
+def test_compaction_at_a_negative_revision_fails_as_compacted(
     server: Target, revision: int
 ) -> None:
     put_five(server)
     assert server.refusal("Compact", revision=revision) == COMPACTED
 
 
-def test_compaction_beyond_the_present_is_refused(server: Target) -> None:
+def test_compaction_at_a_future_revision_is_rejected(server: Target) -> None:
     put_five(server)
     assert server.refusal("Compact", revision=7) == FUTURE_REVISION
     assert server.call("Range", **ALL, revision=2).count == 1
 
 
-def test_compaction_goes_forward_only(server: Target) -> None:
+def test_compaction_at_or_below_the_compact_revision_is_rejected(
+    server: Target,
+) -> None:
     put_five(server)
     server.call("Compact", revision=4)
     assert server.refusal("Compact", revision=4) == COMPACTED
@@ -44,7 +46,7 @@ def test_compaction_goes_forward_only(server: Target) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("physical", [False, True])
-def test_compaction_at_the_present_leaves_the_present(
+def test_compaction_at_the_current_revision_keeps_current_values(
     durable_server: Target, physical: bool
 ) -> None:
     put_five(durable_server)
@@ -55,7 +57,7 @@ def test_compaction_at_the_present_leaves_the_present(
 
 
 @pytest.mark.parametrize("revision", range(2, 7))
-def test_compaction_keeps_all_that_is_seen_at_it_and_later(
+def test_compaction_preserves_reads_from_the_compact_revision_on(
     server: Target, revision: int
 ) -> None:
     put_five(server)
@@ -65,7 +67,7 @@ def test_compaction_keeps_all_that_is_seen_at_it_and_later(
     assert [server.call("Range", **ALL, revision=at) for at in later] == before
 
 
-def test_versions_go_on_after_a_compaction(server: Target) -> None:
+def test_compaction_does_not_reset_key_versions(server: Target) -> None:
     put_five(server)
     server.call("Compact", revision=6, physical=True)
     server.put_all((b"a", b"4"), (b"b", b"5"))
@@ -73,7 +75,7 @@ def test_versions_go_on_after_a_compaction(server: Target) -> None:
     assert [(pair.create_revision, pair.version) for pair in found] == [(2, 4), (8, 1)]
 
 
-def test_previous_pair_is_known_across_a_compaction(server: Target) -> None:
+def test_put_returns_prev_kv_after_a_compaction(server: Target) -> None:
     put_five(server)
     server.call("Compact", revision=6, physical=True)
     assert server.call("Put", key=b"a", prev_kv=True).prev_kv.value == b"3"

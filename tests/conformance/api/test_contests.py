@@ -105,7 +105,7 @@ def etcd(
         yield Contender(server)
 
 
-def test_lock_passes_on_in_the_order_of_arrival(etcd: Contender) -> None:
+def test_lock_is_granted_in_arrival_order(etcd: Contender) -> None:
     keys = [b"order/%x" % lease for lease in LEASES]
     calls = []
     for count, lease in enumerate(LEASES, 1):
@@ -118,13 +118,13 @@ def test_lock_passes_on_in_the_order_of_arrival(etcd: Contender) -> None:
         etcd.unlock(answer.key)
 
 
-def test_lock_of_the_same_lease_is_held_at_once(etcd: Contender) -> None:
+def test_relocking_with_the_same_lease_succeeds_immediately(etcd: Contender) -> None:
     first = etcd.lock(b"again", LEASES[0]).result()
     second = etcd.lock(b"again", LEASES[0]).result()
     assert first == second
 
 
-def test_lock_without_a_lease_gets_one_of_60_seconds(etcd: Contender) -> None:
+def test_lock_without_a_lease_gets_a_60_second_lease(etcd: Contender) -> None:
     key = etcd.lock(b"").result().key
     assert key.startswith(b"/")
     lease = int(key[1:], 16)
@@ -132,7 +132,7 @@ def test_lock_without_a_lease_gets_one_of_60_seconds(etcd: Contender) -> None:
     assert (answer.grantedTTL, list(answer.keys)) == (60, [key])
 
 
-def test_waiting_client_that_leaves_is_out_of_the_queue(etcd: Contender) -> None:
+def test_cancelled_lock_waiter_is_removed_from_the_queue(etcd: Contender) -> None:
     first, second, third = (b"leave/%x" % lease for lease in LEASES)
     etcd.lock(b"leave", LEASES[0]).result()
     leaving = etcd.lock(b"leave", LEASES[1])
@@ -146,7 +146,9 @@ def test_waiting_client_that_leaves_is_out_of_the_queue(etcd: Contender) -> None
     assert waiting.result().key == third
 
 
-def test_end_of_the_holders_lease_passes_the_lock_on(etcd: Contender) -> None:
+def test_revoking_the_holders_lease_grants_the_lock_to_a_waiter(
+    etcd: Contender,
+) -> None:
     etcd.server.grant(1000, 0x99)
     etcd.lock(b"lease", 0x99).result()
     waiting = etcd.lock(b"lease", LEASES[0])
@@ -155,7 +157,7 @@ def test_end_of_the_holders_lease_passes_the_lock_on(etcd: Contender) -> None:
     assert waiting.result().header.revision == revision
 
 
-def test_lock_is_refused_to_a_client_whose_lease_ended(etcd: Contender) -> None:
+def test_lock_fails_when_the_waiters_lease_is_revoked(etcd: Contender) -> None:
     etcd.lock(b"late", LEASES[0]).result()
     etcd.server.grant(1000, 0x98)
     waiting = etcd.lock(b"late", 0x98)
@@ -165,7 +167,7 @@ def test_lock_is_refused_to_a_client_whose_lease_ended(etcd: Contender) -> None:
     assert _refusal(waiting.result) == ("UNKNOWN", "mutex: session is expired")
 
 
-def test_refusals_have_etcds_words(etcd: Contender) -> None:
+def test_lock_and_election_errors_match_etcd(etcd: Contender) -> None:
     assert _refusal(etcd.lock(b"x", 12345).result) == (
         "UNKNOWN",
         "etcdserver: requested lease not found",
@@ -213,7 +215,7 @@ def test_campaign_of_the_leader_replaces_its_value(etcd: Contender) -> None:
     assert etcd.leader(b"twice").kv.value == b"two"
 
 
-def test_candidate_that_leaves_resigns(etcd: Contender) -> None:
+def test_cancelled_campaign_deletes_the_candidate_key(etcd: Contender) -> None:
     etcd.campaign(b"quit", LEASES[0], b"").result()
     leaving = etcd.campaign(b"quit", LEASES[1], b"")
     etcd.wait_keys(b"quit", b"quit/30", b"quit/20")

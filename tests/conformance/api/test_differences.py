@@ -20,7 +20,7 @@ def server(tmp_path: Path) -> Iterator[Target]:
 
 
 @pytest.mark.parametrize("keep", ["ignore_value", "ignore_lease"])
-def test_put_cannot_keep_from_a_key_that_its_txn_deleted(
+def test_txn_rejects_ignore_value_or_lease_after_deleting_the_key(
     server: Target, keep: str
 ) -> None:
     server.put_all((b"b", b"1"))
@@ -39,7 +39,7 @@ def test_put_cannot_keep_from_a_key_that_its_txn_deleted(
     assert server.call("Range", key=b"b").kvs[0].value == b"1"
 
 
-def test_put_may_keep_from_a_key_that_its_txn_deletes_later(server: Target) -> None:
+def test_txn_accepts_ignore_value_before_deleting_the_key(server: Target) -> None:
     server.put_all((b"b", b"1"))
     answer = server.call(
         "Txn",
@@ -53,18 +53,18 @@ def test_put_may_keep_from_a_key_that_its_txn_deletes_later(server: Target) -> N
 
 
 @pytest.mark.parametrize("option", ["sort_order", "sort_target"])
-def test_unknown_sort_option_is_refused(server: Target, option: str) -> None:
+def test_unknown_sort_option_is_rejected(server: Target, option: str) -> None:
     refusal = server.refusal("Range", key=b"a", range_end=b"b", **{option: 9})
     assert refusal == Refusal("INVALID_ARGUMENT", "etcdserver: invalid sort option")
 
 
 @pytest.mark.parametrize("action", ["ACTIVATE", "DEACTIVATE"])
-def test_alarm_of_no_kind_is_ignored(server: Target, action: str) -> None:
+def test_alarm_of_type_none_is_ignored(server: Target, action: str) -> None:
     assert not server.call("Alarm", action=action, memberID=1).alarms
     assert not server.call("Alarm").alarms
 
 
-def test_lifting_one_kind_of_alarm_leaves_the_other(server: Target) -> None:
+def test_deactivating_nospace_keeps_the_corrupt_alarm_in_effect(server: Target) -> None:
     for kind in ("CORRUPT", "NOSPACE"):
         server.call("Alarm", action="ACTIVATE", memberID=1, alarm=kind)
     server.call("Alarm", action="DEACTIVATE", memberID=1, alarm="NOSPACE")
@@ -83,7 +83,7 @@ def test_watch_from_a_negative_revision_is_cancelled(
 
 
 @pytest.mark.extended
-def test_progress_is_answered_after_the_events_before_it(server: Target) -> None:
+def test_progress_response_follows_all_earlier_events(server: Target) -> None:
     for _ in range(12):
         server.call("Txn", success=[put(b"%d" % i) for i in range(100)])
     revision = server.put_all(*((b"a", b"%d" % i) for i in range(1200)))

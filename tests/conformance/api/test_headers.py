@@ -32,13 +32,13 @@ def test_delete_that_finds_nothing_carries_the_current_revision(
     assert server.call("DeleteRange", key=b"a").header.revision == 3
 
 
-def test_range_of_an_old_revision_carries_the_current_one(server: Target) -> None:
+def test_historical_range_carries_the_current_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"), (b"a", b"3"))
     answer = server.call("Range", key=b"a", revision=2)
     assert (answer.kvs[0].value, answer.header.revision) == (b"1", 4)
 
 
-def test_txn_carries_the_revision_after_it(server: Target) -> None:
+def test_txn_carries_the_revision_after_its_writes(server: Target) -> None:
     put = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=b"a"))
     get = rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=b"a"))
     delete = rpc_pb2.RequestOp(
@@ -78,7 +78,9 @@ def test_lease_calls_carry_the_current_revision(server: Target) -> None:
         ("HashKV", {}),
     ],
 )
-def test_header_is_whole(server: Target, name: str, fields: dict[str, Any]) -> None:
+def test_response_header_has_all_fields_set(
+    server: Target, name: str, fields: dict[str, Any]
+) -> None:
     server.put_all((b"b", b"1"))
     header = server.call(name, **fields).header
     assert header_fields(header) == WHOLE
@@ -123,7 +125,7 @@ def test_snapshot_has_no_header(server: Target) -> None:
     assert not any(part.HasField("header") for part in server.snapshot())
 
 
-def test_txn_operations_carry_a_revision_alone(server: Target) -> None:
+def test_txn_operation_headers_carry_only_the_revision(server: Target) -> None:
     answer = server.call(
         "Txn",
         success=[
@@ -154,7 +156,7 @@ def test_nested_txn_has_an_empty_header(server: Target) -> None:
     assert nested.responses[0].response_put.header.revision == 2
 
 
-def test_keep_alive_carries_the_revision_before_it(server: Target) -> None:
+def test_keep_alive_carries_the_current_revision(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.put_all((b"a", b"1"))
     stream = server.keep_alive()

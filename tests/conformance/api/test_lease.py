@@ -40,7 +40,7 @@ def slow_server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Targ
 
 
 @pytest.mark.parametrize(("ttl", "granted"), [(0, 2), (-5, 2), (1, 2), (2, 2), (3, 3)])
-def test_ttl_is_at_least_that_of_three_half_elections(
+def test_minimum_ttl_is_one_and_a_half_election_timeouts(
     slow_server: Target, ttl: int, granted: int
 ) -> None:
     granted_s = slow_server.call("LeaseGrant", TTL=ttl).TTL
@@ -65,24 +65,24 @@ def test_client_may_choose_any_id(server: Target, lease_id: int) -> None:
     assert [each.ID for each in server.call("LeaseLeases").leases] == [lease_id]
 
 
-def test_id_in_use_is_refused(server: Target) -> None:
+def test_grant_with_an_existing_id_is_rejected(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     assert server.refusal("LeaseGrant", ID=7, TTL=200) == LEASE_EXISTS
     assert server.call("LeaseTimeToLive", ID=7).grantedTTL == 100
 
 
-def test_ttl_has_a_largest(server: Target) -> None:
+def test_ttl_above_the_maximum_is_rejected(server: Target) -> None:
     assert server.call("LeaseGrant", ID=7, TTL=TTL_MAX_S).TTL == TTL_MAX_S
     assert server.refusal("LeaseGrant", TTL=TTL_MAX_S + 1) == TTL_TOO_LARGE
     assert server.refusal("LeaseGrant", ID=7, TTL=TTL_MAX_S + 1) == TTL_TOO_LARGE
 
 
-def test_grant_makes_no_revision(server: Target) -> None:
+def test_grant_does_not_increment_the_revision(server: Target) -> None:
     server.call("LeaseGrant", TTL=100)
     assert server.revision() == 1
 
 
-def test_revoke_of_an_unknown_lease_is_refused(server: Target) -> None:
+def test_revoking_an_unknown_lease_is_rejected(server: Target) -> None:
     assert server.refusal("LeaseRevoke", ID=7) == LEASE_NOT_FOUND
     assert server.refusal("LeaseRevoke", ID=0) == LEASE_NOT_FOUND
 
@@ -100,7 +100,7 @@ def test_revoke_deletes_the_keys_in_order_and_in_one_revision(server: Target) ->
     watch.cancel()
 
 
-def test_revoke_of_a_lease_without_keys_makes_no_revision(server: Target) -> None:
+def test_revoking_a_lease_without_keys_keeps_the_revision(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     assert server.call("LeaseRevoke", ID=7).header.revision == 1
     assert server.refusal("LeaseRevoke", ID=7) == LEASE_NOT_FOUND
@@ -112,14 +112,14 @@ def test_id_is_free_after_revoke(server: Target) -> None:
     assert server.call("LeaseGrant", ID=7, TTL=50).TTL == 50
 
 
-def test_time_to_live_tells_what_is_left_in_whole_seconds(server: Target) -> None:
+def test_time_to_live_returns_the_remaining_whole_seconds(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     answer = server.call("LeaseTimeToLive", ID=7)
     assert (answer.ID, answer.grantedTTL) == (7, 100)
     assert answer.TTL in (98, 99)
 
 
-def test_time_to_live_names_keys_only_when_asked(server: Target) -> None:
+def test_time_to_live_returns_keys_only_when_requested(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     for key in (b"b", b"a"):
         server.call("Put", key=key, lease=7)
@@ -133,7 +133,7 @@ def test_time_to_live_of_an_unknown_lease_is_minus_one(server: Target) -> None:
     assert (answer.ID, answer.TTL, answer.grantedTTL) == (7, -1, 0)
 
 
-def test_leases_are_listed_soonest_first(server: Target) -> None:
+def test_leases_are_listed_in_expiry_order(server: Target) -> None:
     for lease_id, ttl in ((1, 300), (2, 100), (3, 200)):
         server.call("LeaseGrant", ID=lease_id, TTL=ttl)
     assert [each.ID for each in server.call("LeaseLeases").leases] == [2, 3, 1]
@@ -156,12 +156,14 @@ def test_one_stream_renews_many_leases_in_order(server: Target) -> None:
     assert renewed(server, 3, 1, 3, 2) == [(3, 300), (1, 100), (3, 300), (2, 200)]
 
 
-def test_renewal_of_an_unknown_lease_says_zero_and_goes_on(server: Target) -> None:
+def test_renewing_an_unknown_lease_returns_ttl_0_and_keeps_the_stream(
+    server: Target,
+) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     assert renewed(server, 9, 7, 0) == [(9, 0), (7, 100), (0, 0)]
 
 
-def test_renewal_stream_ends_with_the_clients_side(server: Target) -> None:
+def test_keep_alive_stream_ends_after_the_client_half_closes(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     stream = server.keep_alive()
     stream.send(rpc_pb2.LeaseKeepAliveRequest(ID=7))
@@ -172,7 +174,7 @@ def test_renewal_stream_ends_with_the_clients_side(server: Target) -> None:
 
 
 @pytest.mark.extended
-def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
+def test_lease_expiry_deletes_the_keys_in_order_in_one_revision(
     server: Target,
 ) -> None:
     watch = server.watch(key=b"\x00", range_end=b"\x00", filters=["NOPUT"])
@@ -189,7 +191,7 @@ def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
 
 
 @pytest.mark.extended
-def test_renewed_lease_outlives_its_first_term(server: Target) -> None:
+def test_renewed_lease_outlives_its_original_ttl(server: Target) -> None:
     for lease_id in (1, 2):
         server.call("LeaseGrant", ID=lease_id, TTL=3)
         server.call("Put", key=b"%d" % lease_id, lease=lease_id)

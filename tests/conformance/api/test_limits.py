@@ -58,7 +58,9 @@ def fill(server: Target) -> None:
     assert refused.refusal == NO_SPACE
 
 
-def test_full_server_refuses_writes_and_raises_the_alarm(small_server: Target) -> None:
+def test_exceeding_the_quota_rejects_writes_and_raises_nospace(
+    small_server: Target,
+) -> None:
     fill(small_server)
     for name, fields in WRITES:
         assert small_server.refusal(name, **fields) == NO_SPACE
@@ -69,7 +71,9 @@ def test_full_server_refuses_writes_and_raises_the_alarm(small_server: Target) -
     ]
 
 
-def test_full_server_reads_deletes_and_compacts(small_server: Target) -> None:
+def test_server_over_quota_allows_reads_deletes_and_compaction(
+    small_server: Target,
+) -> None:
     fill(small_server)
     revision = small_server.revision()
     assert small_server.call("Range", key=b"a").count == 1
@@ -78,7 +82,7 @@ def test_full_server_reads_deletes_and_compacts(small_server: Target) -> None:
     small_server.call("Compact", revision=revision, physical=True)
 
 
-def test_space_comes_back_with_compaction_defragmentation_and_disarming(
+def test_writes_resume_after_compaction_defrag_and_alarm_disarm(
     small_server: Target,
 ) -> None:
     fill(small_server)
@@ -93,13 +97,13 @@ def test_space_comes_back_with_compaction_defragmentation_and_disarming(
     small_server.call("Put", key=b"b")
 
 
-def test_space_is_looked_at_before_the_fields(small_server: Target) -> None:
+def test_quota_is_checked_before_request_validation(small_server: Target) -> None:
     assert small_server.refusal("Put", value=LARGE) == EMPTY_KEY
     fill(small_server)
     assert small_server.refusal("Put", value=LARGE) == NO_SPACE
 
 
-def test_space_alarm_refuses_all_that_needs_space(server: Target) -> None:
+def test_nospace_alarm_rejects_only_requests_that_need_space(server: Target) -> None:
     server.put_all((b"a", b"1"))
     server.call("Alarm", action="ACTIVATE", memberID=42, alarm="NOSPACE")
     for name, fields in WRITES:
@@ -110,7 +114,7 @@ def test_space_alarm_refuses_all_that_needs_space(server: Target) -> None:
         server.call(name, **fields)
 
 
-def test_corruption_alarm_refuses_all_changes(server: Target) -> None:
+def test_corrupt_alarm_rejects_all_writes(server: Target) -> None:
     server.put_all((b"a", b"1"))
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("Alarm", action="ACTIVATE", memberID=42, alarm="CORRUPT")
@@ -139,7 +143,7 @@ def raw(server: Target, path: str, request: bytes) -> Refusal:
     return CallRefused(caught.value).refusal
 
 
-def test_message_beyond_the_limit_is_refused_by_its_size(server: Target) -> None:
+def test_oversized_grpc_message_is_rejected_with_its_size(server: Target) -> None:
     request = rpc_pb2.PutRequest(key=b"a", value=bytes(3_000_000)).SerializeToString()
     assert raw(server, "/etcdserverpb.KV/Put", request) == Refusal(
         "RESOURCE_EXHAUSTED",
@@ -153,7 +157,9 @@ def test_undecodable_message_is_an_internal_error(server: Target) -> None:
     assert re.match("grpc: error unmarshalling request: ", refusal.text)
 
 
-def test_unknown_method_and_service_are_named(server: Target) -> None:
+def test_unimplemented_error_names_the_unknown_method_or_service(
+    server: Target,
+) -> None:
     assert raw(server, "/etcdserverpb.KV/Frob", b"") == Refusal(
         "UNIMPLEMENTED", "unknown method Frob for service etcdserverpb.KV"
     )
@@ -174,6 +180,8 @@ def test_unknown_method_and_service_are_named(server: Target) -> None:
         b"\x0a\x01b\x0a\x01a",
     ],
 )
-def test_unknown_fields_are_passed_over(server: Target, request_bytes: bytes) -> None:
+def test_unknown_protobuf_fields_are_ignored(
+    server: Target, request_bytes: bytes
+) -> None:
     server.put_all((b"a", b"1"))
     assert server.send("Range", request_bytes).count == 1

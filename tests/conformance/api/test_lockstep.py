@@ -37,7 +37,7 @@ ANY_RELEASE = Release("no binary", "3.6.14")
 
 
 @pytest.mark.parametrize("binary", EVERY_ETCD)
-def test_servers_answer_alike(binary: str) -> None:
+def test_miniet_matches_etcd_on_random_command_sequences(binary: str) -> None:
     for seeds in lockstep.blocks_of(FIRST_SEED, SEQUENCE_COUNT):
         outcome = lockstep.run_block(lockstep.Block(release_of(binary), seeds))
         assert not outcome.difference, f"{outcome.difference}\n{outcome.again()}"
@@ -46,7 +46,9 @@ def test_servers_answer_alike(binary: str) -> None:
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda example: example.claim)
 @pytest.mark.parametrize("binary", EVERY_ETCD)
-def test_example(binary: str, example: Example) -> None:
+def test_miniet_matches_etcd_on_the_example_script(
+    binary: str, example: Example
+) -> None:
     restarts = any(command.name == "Restart" for command in example.commands)
     miniet = MINIET_ON_DISK if restarts else MINIET
     assert lockstep.run_script(release_of(binary), example.commands, miniet) == ""
@@ -97,7 +99,7 @@ def pair(tmp_path: Path) -> Iterator[Pair]:
     ids=lambda act: act.__name__.strip("_"),
 )
 @needs_etcd
-def test_what_one_server_alone_has_done_is_seen(
+def test_lockstep_detects_a_change_made_on_only_one_server(
     pair: Pair, act: Callable[[Target], None]
 ) -> None:
     pair.begin()
@@ -115,7 +117,7 @@ def test_what_one_server_alone_has_done_is_seen(
 
 
 @needs_etcd
-def test_event_that_one_watcher_alone_was_told_is_seen(pair: Pair) -> None:
+def test_lockstep_detects_differing_watch_events(pair: Pair) -> None:
     pair.begin()
     # Revision by revision the stores are the same but for the order of two puts.
     for command in parse_script('Watch@0 create_request { key: "a" range_end: "c" }'):
@@ -128,7 +130,9 @@ def test_event_that_one_watcher_alone_was_told_is_seen(pair: Pair) -> None:
 
 
 @needs_etcd
-def test_difference_names_seed_and_command(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_difference_report_includes_the_seed_and_commands(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     genuine = Pair.do
 
     def with_a_secret(pair: Pair, command: Command) -> None:
@@ -153,12 +157,12 @@ def _drawn(seed: int, count: int = 400) -> list[Command]:
     return [source.next(Known(revision=at)) for at in range(1, count + 1)]
 
 
-def test_commands_come_again_with_their_seed() -> None:
+def test_generated_commands_are_determined_by_the_seed() -> None:
     assert _drawn(5) == _drawn(5)
     assert _drawn(5) != _drawn(6)
 
 
-def test_sequence_is_the_same_whatever_came_before_it() -> None:
+def test_command_types_do_not_depend_on_the_starting_revision() -> None:
     def kinds(first_revision: int) -> list[str]:
         source = CommandSource(9, ANY_RELEASE, restarts=False)
         known = Known(first_revision, compact_revision=first_revision)
@@ -170,13 +174,13 @@ def test_sequence_is_the_same_whatever_came_before_it() -> None:
     assert kinds(40) == kinds(4_000)
 
 
-def test_command_is_read_back_from_its_text() -> None:
+def test_commands_round_trip_through_script_text() -> None:
     drawn = _drawn(9)
     assert {each.name for each in drawn} > {"Txn", "Watch", "CloseStream", "Alarm"}
     assert parse_script("\n".join(map(str, drawn))) == drawn
 
 
-def test_blocks_end_where_others_begin() -> None:
+def test_seed_ranges_are_split_at_block_boundaries() -> None:
     assert list(lockstep.blocks_of(15, 30)) == [
         range(15, 20),
         range(20, 40),
@@ -184,7 +188,7 @@ def test_blocks_end_where_others_begin() -> None:
     ]
 
 
-def test_shrinking_finds_the_commands_that_matter() -> None:
+def test_shrink_keeps_only_the_commands_needed_to_fail() -> None:
     drawn = _drawn(3, 60)
     wanted = [drawn[8], drawn[41]]
     tried = []
@@ -198,5 +202,5 @@ def test_shrinking_finds_the_commands_that_matter() -> None:
     assert len(tried) < 60
 
 
-def test_shrinking_says_that_nothing_fails() -> None:
+def test_shrink_returns_none_when_the_script_passes() -> None:
     assert shrink(list(islice(_drawn(3), 5)), lambda script: False) is None

@@ -42,7 +42,7 @@ def test_status_has_storage_version_and_quota_from_3_6_on(
         assert status.storageVersion == release.storage_version
 
 
-def test_downgrade_leads_to_the_release_before(server: Target) -> None:
+def test_downgrade_targets_the_previous_minor_release(server: Target) -> None:
     release = server.release
     if not release.has_downgrade:
         assert server.refusal("Downgrade").code == "UNIMPLEMENTED"
@@ -72,7 +72,9 @@ def test_downgrade_leads_to_the_release_before(server: Target) -> None:
     assert not server.call("Status").downgradeInfo.enabled
 
 
-def test_each_write_is_one_log_entry_and_a_read_is_none(server: Target) -> None:
+def test_writes_append_one_raft_entry_each_and_reads_append_none(
+    server: Target,
+) -> None:
     before = server.call("Status").raftIndex
     server.put_all((b"a", b"1"), (b"b", b"1"))
     server.call("Txn")
@@ -83,7 +85,9 @@ def test_each_write_is_one_log_entry_and_a_read_is_none(server: Target) -> None:
 # Alarms
 
 
-def test_alarms_are_raised_listed_and_lifted_by_member_and_kind(server: Target) -> None:
+def test_alarms_are_activated_listed_and_cleared_by_member_and_type(
+    server: Target,
+) -> None:
     def alarms(**fields: Any) -> list[tuple[int, int]]:
         answer = server.call("Alarm", **fields)
         return [(alarm.memberID, alarm.alarm) for alarm in answer.alarms]
@@ -102,7 +106,7 @@ def test_alarms_are_raised_listed_and_lifted_by_member_and_kind(server: Target) 
     assert alarms() == [(43, 1)]
 
 
-def test_status_names_each_alarm(durable_server: Target) -> None:
+def test_status_lists_active_alarms_as_errors(durable_server: Target) -> None:
     durable_server.call("Alarm", action="ACTIVATE", memberID=42, alarm="NOSPACE")
     errors = durable_server.call("Status").errors
     end = " " if durable_server.release.alarm_texts_end_in_blank else ""
@@ -147,7 +151,7 @@ def both(
         yield left, right
 
 
-def test_hash_kv_of_known_histories(server: Target) -> None:
+def test_hash_kv_returns_known_values_for_fixed_histories(server: Target) -> None:
     assert hash_kv(server, 0) == (1084519789, -1)
     server.put_all((b"a", b"b"))
     server.call("DeleteRange", key=b"a")
@@ -163,7 +167,7 @@ def test_hash_kv_of_known_histories(server: Target) -> None:
     assert hash_kv(server, 0) == (3295600495, 5)
 
 
-def test_hash_kv_is_refused_beyond_both_ends(server: Target) -> None:
+def test_hash_kv_rejects_compacted_and_future_revisions(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"), (b"a", b"3"))
     server.call("Compact", revision=3, physical=True)
     refused = [hash_kv(server, revision) for revision in (1, 2, 5)]
@@ -174,7 +178,7 @@ def test_hash_kv_is_refused_beyond_both_ends(server: Target) -> None:
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_hash_kv_is_etcds_at_every_revision_after_every_compaction(
+def test_hash_kv_matches_etcd_at_every_revision_and_compaction(
     both: tuple[Target, Target], seed: int
 ) -> None:
     ours, theirs = both
@@ -189,7 +193,7 @@ def test_hash_kv_is_etcds_at_every_revision_after_every_compaction(
             )
 
 
-def test_hash_changes_with_the_data_alone(durable_server: Target) -> None:
+def test_hash_changes_only_when_the_data_changes(durable_server: Target) -> None:
     def hash_now() -> int:
         value: int = durable_server.call("Hash").hash
         return value
@@ -206,7 +210,7 @@ def test_hash_changes_with_the_data_alone(durable_server: Target) -> None:
 # Snapshot
 
 
-def test_snapshot_ends_with_the_sha256_of_what_came_before(
+def test_snapshot_stream_ends_with_the_sha256_of_its_data(
     durable_server: Target,
 ) -> None:
     for i in range(8):
@@ -229,7 +233,7 @@ def test_snapshot_ends_with_the_sha256_of_what_came_before(
 # Defragmentation
 
 
-def test_defragmentation_gives_compacted_space_back(durable_server: Target) -> None:
+def test_defragmentation_reclaims_compacted_space(durable_server: Target) -> None:
     for _ in range(60):
         durable_server.call("Put", key=b"a", value=bytes(100_000))
     revision = durable_server.revision()
@@ -241,7 +245,7 @@ def test_defragmentation_gives_compacted_space_back(durable_server: Target) -> N
     assert after < 1_000_000
 
 
-def test_calls_go_on_while_the_member_defragments(durable_server: Target) -> None:
+def test_requests_succeed_during_defragmentation(durable_server: Target) -> None:
     for i in range(20):
         durable_server.call("Put", key=b"old%d" % i, value=bytes(100_000))
     calls = []
@@ -261,7 +265,9 @@ def test_calls_go_on_while_the_member_defragments(durable_server: Target) -> Non
 # Leadership
 
 
-def test_leadership_goes_to_who_has_it_and_to_nobody_unknown(server: Target) -> None:
+def test_move_leader_accepts_the_leader_and_rejects_unknown_members(
+    server: Target,
+) -> None:
     leader = server.call("Status").leader
     server.call("MoveLeader", targetID=leader)
     assert server.refusal("MoveLeader", targetID=leader + 1) == BAD_TRANSFEREE

@@ -153,7 +153,7 @@ def test_storage_metrics_have_the_values_of_etcd(release, tmp_path):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_stalled_watcher_has_the_pending_events_of_etcd(release, tmp_path):
+def test_pending_events_of_a_stalled_watcher_match_etcd(release, tmp_path):
     pending = []
     for kind in (MINIET_ON_DISK, ETCD):
         with (
@@ -173,7 +173,7 @@ def test_stalled_watcher_has_the_pending_events_of_etcd(release, tmp_path):
 
 @pytest.mark.parametrize("kind", [MINIET_ON_DISK, ETCD])
 @pytest.mark.parametrize("release", RELEASES)
-def test_compacted_watcher_counts_until_it_is_canceled(release, kind, tmp_path):
+def test_compacted_watcher_is_counted_until_it_is_canceled(release, kind, tmp_path):
     def wait_for(count):
         names = f"{MVCC}watcher_total", f"{MVCC}slow_watcher_total"
         wait_until(

@@ -30,7 +30,7 @@ MISSING = {
 
 
 @pytest.mark.parametrize("release", CURRENT)
-def test_only_metrics_with_a_reason_are_missing(release: str) -> None:
+def test_metrics_match_etcd_except_for_listed_omissions(release: str) -> None:
     with Server(emulate=release) as server:
         found = {m for m in metrics_of(server.endpoint) if not m.startswith("miniet_")}
     wanted = {m for m in recorded()[release] if not re.match("|".join(MISSING), m)}
@@ -38,7 +38,7 @@ def test_only_metrics_with_a_reason_are_missing(release: str) -> None:
 
 
 @pytest.mark.parametrize("beginning", MISSING)
-def test_a_reason_is_for_a_metric_of_etcd(beginning: str) -> None:
+def test_each_listed_omission_matches_an_etcd_metric(beginning: str) -> None:
     assert any(re.match(beginning, m) for m in recorded()["3.7"])
 
 
@@ -46,5 +46,5 @@ def test_a_reason_is_for_a_metric_of_etcd(beginning: str) -> None:
 @pytest.mark.parametrize(
     "release", [pytest.param(each, marks=needs_etcd(each)) for each in CURRENT]
 )
-def test_record_is_what_etcd_has(release: str, tmp_path: Path) -> None:
+def test_recorded_metrics_match_a_real_etcd(release: str, tmp_path: Path) -> None:
     assert metrics_of_etcd(release, tmp_path) == recorded()[release]

@@ -22,7 +22,7 @@ def client(server: Server) -> Iterator[PipelinedClient]:
         yield each
 
 
-def test_calls_under_way_together_get_their_own_answers(
+def test_concurrent_calls_get_their_own_responses(
     client: PipelinedClient,
 ) -> None:
     # Together more than the server takes at once, on a stream or on the connection.
@@ -37,7 +37,7 @@ def test_calls_under_way_together_get_their_own_answers(
     assert [call.answer().kvs[0].value for call in reversed(calls)] == values[::-1]
 
 
-def test_refusal_has_the_code_and_text_that_grpcio_finds(
+def test_error_code_and_message_match_grpcio(
     server: Server, client: PipelinedClient
 ) -> None:
     request = rpc_pb2.LeaseRevokeRequest(ID=5)
@@ -47,7 +47,9 @@ def test_refusal_has_the_code_and_text_that_grpcio_finds(
         assert raised.value.refusal == other.refusal("LeaseRevoke", ID=5)
 
 
-def test_stream_that_was_cancelled_leaves_others_alone(client: PipelinedClient) -> None:
+def test_cancelling_a_stream_does_not_affect_other_streams(
+    client: PipelinedClient,
+) -> None:
     streams = [
         client.open_call("/etcdserverpb.Watch/Watch", rpc_pb2.WatchResponse)
         for _ in range(2)

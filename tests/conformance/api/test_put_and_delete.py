@@ -28,12 +28,12 @@ def pair(server: Target, key: bytes = b"a") -> tuple[bytes, int, int, int, int]:
     )
 
 
-def test_put_counts_versions_from_its_creation(server: Target) -> None:
+def test_put_increments_version_and_keeps_create_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"b", b"1"), (b"a", b"2"))
     assert pair(server) == (b"2", 2, 4, 2, 0)
 
 
-def test_put_after_a_delete_begins_again(server: Target) -> None:
+def test_put_after_a_delete_resets_version_and_create_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     server.call("DeleteRange", key=b"a")
     server.put_all((b"a", b"3"))
@@ -74,14 +74,14 @@ def test_key_may_be_any_bytes(server: Target, key: bytes) -> None:
         ({"key": b"a", "ignore_value": True, "lease": 1}, LEASE_NOT_FOUND),
     ],
 )
-def test_put_is_refused(
+def test_invalid_put_is_rejected(
     server: Target, fields: dict[str, Any], refusal: Refusal
 ) -> None:
     assert server.refusal("Put", **fields) == refusal
     assert server.revision() == 1
 
 
-def test_prev_kv_is_the_pair_before(server: Target) -> None:
+def test_prev_kv_returns_the_previous_key_value(server: Target) -> None:
     assert not server.call("Put", key=b"a", value=b"1", prev_kv=True).HasField(
         "prev_kv"
     )
@@ -106,7 +106,7 @@ def test_ignore_lease_keeps_the_lease(server: Target) -> None:
     assert pair(server) == (b"2", 2, 4, 3, 7)
 
 
-def test_put_without_lease_leaves_the_old_one(server: Target) -> None:
+def test_put_without_a_lease_detaches_the_key_from_its_lease(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("Put", key=b"a", lease=7)
     server.call("Put", key=b"a")
@@ -114,7 +114,7 @@ def test_put_without_lease_leaves_the_old_one(server: Target) -> None:
     assert not server.call("LeaseTimeToLive", ID=7, keys=True).keys
 
 
-def test_request_beyond_the_limit_is_refused(server: Target) -> None:
+def test_put_above_the_request_size_limit_is_rejected(server: Target) -> None:
     def refusal(value_bytes: int) -> Refusal | None:
         try:
             server.call("Put", key=b"a", value=bytes(value_bytes))
@@ -132,25 +132,25 @@ def test_request_beyond_the_limit_is_refused(server: Target) -> None:
 # Delete
 
 
-def test_delete_of_nothing_makes_no_revision(server: Target) -> None:
+def test_delete_that_matches_no_keys_keeps_the_revision(server: Target) -> None:
     server.put_all((b"a", b"1"))
     answer = server.call("DeleteRange", key=b"b", range_end=b"\x00", prev_kv=True)
     assert (answer.deleted, list(answer.prev_kvs), answer.header.revision) == (0, [], 2)
 
 
-def test_delete_of_several_is_one_revision(server: Target) -> None:
+def test_delete_of_several_keys_creates_one_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"b", b"2"), (b"c", b"3"))
     answer = server.call("DeleteRange", key=b"a", range_end=b"c", prev_kv=True)
     assert (answer.deleted, answer.header.revision) == (2, 5)
     assert [(p.key, p.value) for p in answer.prev_kvs] == [(b"a", b"1"), (b"b", b"2")]
 
 
-def test_delete_answers_pairs_only_when_asked(server: Target) -> None:
+def test_delete_omits_prev_kvs_unless_requested(server: Target) -> None:
     server.put_all((b"a", b"1"))
     assert not server.call("DeleteRange", key=b"a").prev_kvs
 
 
-def test_delete_from_key_on_deletes_the_rest(server: Target) -> None:
+def test_open_ended_delete_removes_all_keys_from_the_start_key(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"b", b"2"), (b"\xff", b"3"))
     assert server.call("DeleteRange", key=b"b", range_end=b"\x00").deleted == 2
     assert server.call("DeleteRange", key=b"\x00", range_end=b"\x00").deleted == 1
@@ -164,11 +164,11 @@ def test_delete_of_a_reversed_range_does_nothing(
     assert server.call("DeleteRange", key=b"b", range_end=range_end).deleted == 0
 
 
-def test_delete_without_key_is_refused(server: Target) -> None:
+def test_delete_without_a_key_is_rejected(server: Target) -> None:
     assert server.refusal("DeleteRange", range_end=b"\x00") == EMPTY_KEY
 
 
-def test_deleted_key_leaves_its_lease(server: Target) -> None:
+def test_deleted_key_is_detached_from_its_lease(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("Put", key=b"a", lease=7)
     server.call("DeleteRange", key=b"a")

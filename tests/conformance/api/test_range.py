@@ -46,7 +46,7 @@ def keys(answer: Any) -> list[bytes]:
         (b"b", b"\x00\x00", []),
     ],
 )
-def test_range_end_says_which_keys(
+def test_range_end_selects_the_returned_keys(
     server: Target, key: bytes, range_end: bytes, expected: list[bytes]
 ) -> None:
     put_six(server)
@@ -55,12 +55,12 @@ def test_range_end_says_which_keys(
     assert answer.count == len(expected)
 
 
-def test_range_without_key_is_refused(server: Target) -> None:
+def test_range_without_a_key_is_rejected(server: Target) -> None:
     assert server.refusal("Range", key=b"") == EMPTY_KEY
     assert server.refusal("Range", key=b"", range_end=b"\x00") == EMPTY_KEY
 
 
-def test_future_revision_is_refused(server: Target) -> None:
+def test_future_revision_is_rejected(server: Target) -> None:
     server.put_all((b"a", b""))
     assert server.call("Range", key=b"a", revision=2).count == 1
     assert server.refusal("Range", key=b"a", revision=3) == FUTURE_REVISION
@@ -68,7 +68,7 @@ def test_future_revision_is_refused(server: Target) -> None:
     assert server.refusal("Range", key=b"a", revision=last) == FUTURE_REVISION
 
 
-def test_compact_revision_is_readable_and_none_before_it(server: Target) -> None:
+def test_compact_revision_is_the_oldest_readable_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"), (b"a", b"3"))
     server.call("Compact", revision=3)
     assert server.call("Range", key=b"a", revision=3).kvs[0].value == b"2"
@@ -76,7 +76,7 @@ def test_compact_revision_is_readable_and_none_before_it(server: Target) -> None
     assert server.refusal("Range", key=b"a", revision=1) == COMPACTED
 
 
-def test_compacted_and_future_revisions_are_refused_for_absent_keys_too(
+def test_compacted_and_future_revisions_are_rejected_for_absent_keys(
     server: Target,
 ) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
@@ -86,7 +86,7 @@ def test_compacted_and_future_revisions_are_refused_for_absent_keys_too(
 
 
 @pytest.mark.parametrize("revision", [0, -1, -5, -(2**63)])
-def test_revision_of_zero_or_less_is_the_current_one(
+def test_zero_or_negative_revision_reads_the_current_revision(
     server: Target, revision: int
 ) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
@@ -94,7 +94,7 @@ def test_revision_of_zero_or_less_is_the_current_one(
     assert server.call("Range", key=b"a", revision=revision).kvs[0].value == b"2"
 
 
-def test_old_revision_shows_the_pair_as_it_was(server: Target) -> None:
+def test_old_revision_returns_the_historical_key_value(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     server.call("DeleteRange", key=b"a")
     server.put_all((b"a", b"3"))
@@ -111,7 +111,7 @@ def test_old_revision_shows_the_pair_as_it_was(server: Target) -> None:
 @pytest.mark.parametrize(
     ("limit", "count", "more"), [(0, 6, False), (-1, 6, False), (5, 5, True)]
 )
-def test_limit_cuts_and_says_so(
+def test_limit_truncates_the_results_and_sets_more(
     server: Target, limit: int, count: int, more: bool
 ) -> None:
     put_six(server)
@@ -119,20 +119,20 @@ def test_limit_cuts_and_says_so(
     assert (len(answer.kvs), answer.more, answer.count) == (count, more, 6)
 
 
-def test_limit_of_all_is_not_more(server: Target) -> None:
+def test_more_is_false_when_limit_equals_the_key_count(server: Target) -> None:
     put_six(server)
     answer = server.call("Range", **ALL, limit=6)
     assert (len(answer.kvs), answer.more) == (6, False)
 
 
-def test_count_only_has_no_pairs_and_no_more(server: Target) -> None:
+def test_count_only_returns_no_kvs_and_does_not_set_more(server: Target) -> None:
     put_six(server)
     for limit in (0, 2):
         answer = server.call("Range", **ALL, count_only=True, limit=limit)
         assert (len(answer.kvs), answer.more, answer.count) == (0, False, 6)
 
 
-def test_keys_only_leaves_out_values_alone(server: Target) -> None:
+def test_keys_only_omits_values_but_keeps_version_and_revision(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("Put", key=b"a", value=b"1", lease=7)
     pair = server.call("Range", key=b"a", keys_only=True).kvs[0]
@@ -154,7 +154,7 @@ def test_keys_only_leaves_out_values_alone(server: Target) -> None:
         ({"min_mod_revision": -1}, [b"a", b"b", b"c"]),
     ],
 )
-def test_filters_drop_pairs_but_do_not_change_count(
+def test_filters_drop_kvs_but_do_not_change_count(
     server: Target, filters: dict[str, int], expected: list[bytes]
 ) -> None:
     put_for_sorting(server)
@@ -163,7 +163,7 @@ def test_filters_drop_pairs_but_do_not_change_count(
     assert answer.count == 3
 
 
-def test_limit_comes_after_filters(server: Target) -> None:
+def test_limit_is_applied_after_filters(server: Target) -> None:
     put_for_sorting(server)
     answer = server.call("Range", **ALL, min_mod_revision=5, limit=1)
     assert (keys(answer), answer.more, answer.count) == ([b"b"], True, 3)
@@ -195,7 +195,7 @@ def test_sort_orders_by_its_target(
         assert keys(answer) == ascending[::-1]
 
 
-def test_sort_comes_before_limit(server: Target) -> None:
+def test_sort_is_applied_before_limit(server: Target) -> None:
     put_for_sorting(server)
     answer = server.call(
         "Range", **ALL, sort_order="DESCEND", sort_target="CREATE", limit=1
@@ -203,7 +203,7 @@ def test_sort_comes_before_limit(server: Target) -> None:
     assert (keys(answer), answer.more, answer.count) == ([b"b"], True, 3)
 
 
-def test_sort_by_value_goes_with_keys_only(server: Target) -> None:
+def test_sort_by_value_works_with_keys_only(server: Target) -> None:
     put_for_sorting(server)
     answer = server.call(
         "Range", **ALL, sort_order="ASCEND", sort_target="VALUE", keys_only=True
@@ -211,7 +211,9 @@ def test_sort_by_value_goes_with_keys_only(server: Target) -> None:
     assert keys(answer) == [b"c", b"b", b"a"]
 
 
-def test_target_without_order_sorts_the_first_limit_and_one(server: Target) -> None:
+def test_sort_target_without_order_sorts_only_limit_plus_one_keys(
+    server: Target,
+) -> None:
     put_for_sorting(server)
     answer = server.call("Range", **ALL, sort_target="CREATE")
     assert keys(answer) == [b"c", b"a", b"b"]
@@ -220,13 +222,13 @@ def test_target_without_order_sorts_the_first_limit_and_one(server: Target) -> N
     assert (keys(answer), answer.more) == ([b"b"], True)
 
 
-def test_serializable_range_sees_the_same(server: Target) -> None:
+def test_serializable_range_matches_linearizable_range(server: Target) -> None:
     put_six(server)
     linearizable = server.call("Range", **ALL)
     assert server.call("Range", **ALL, serializable=True) == linearizable
 
 
-def test_range_in_a_txn_takes_all_options(server: Target) -> None:
+def test_range_in_a_txn_supports_sort_and_limit(server: Target) -> None:
     put_for_sorting(server)
     options = {"sort_order": "DESCEND", "sort_target": "CREATE", "limit": 2}
     answer = server.call("Txn", success=[get(b"\x00", b"\x00", **options)])

@@ -49,7 +49,7 @@ def server(
         ({"key": b"z"}, [0]),
     ],
 )
-def test_parts_make_up_the_answer_of_range(
+def test_merged_stream_chunks_equal_the_range_response(
     server: Target, fields: dict[str, Any], counts: list[int]
 ) -> None:
     parts = [part.range_response for part in server.range_stream(**fields)]
@@ -72,7 +72,7 @@ def test_parts_make_up_the_answer_of_range(
         ({"revision": 999}, FUTURE_REVISION),
     ],
 )
-def test_range_that_cannot_be_streamed_is_refused(
+def test_range_that_cannot_be_streamed_is_rejected(
     server: Target, fields: dict[str, Any], refusal: Refusal
 ) -> None:
     with pytest.raises(CallRefused) as caught:
@@ -80,7 +80,7 @@ def test_range_that_cannot_be_streamed_is_refused(
     assert caught.value.refusal == refusal
 
 
-def test_compacted_revision_is_refused(server: Target) -> None:
+def test_compacted_revision_is_rejected(server: Target) -> None:
     server.call("Compact", revision=10)  # another test reads revision 50
     with pytest.raises(CallRefused) as caught:
         server.range_stream(**A, revision=9)

@@ -35,7 +35,7 @@ def is_etcd(server: Target) -> bool:
 
 
 @pytest.mark.parametrize("server_of", EACH)
-def test_negative_lease_is_lost_by_3_5_1_alone_in_a_restart(
+def test_only_etcd_3_5_1_loses_negative_lease_ids_on_restart(
     server_of: tuple[str, str], tmp_path: Path
 ) -> None:
     kind, release = server_of
@@ -51,7 +51,7 @@ def test_negative_lease_is_lost_by_3_5_1_alone_in_a_restart(
         assert server.call("Range", key=b"-4").kvs[0].lease == -4
 
 
-def test_equals_are_sorted_by_key_up_to_a_number_of_results(server: Target) -> None:
+def test_sort_ties_keep_key_order_in_small_results(server: Target) -> None:
     unstable = []
     for count in (6, 7, 12):
         keys = [b"%d-%02d" % (count, position) for position in range(count)]
@@ -69,7 +69,9 @@ def test_equals_are_sorted_by_key_up_to_a_number_of_results(server: Target) -> N
     assert unstable == ([] if is_stable else [7, 12])
 
 
-def test_more_equals_are_sorted_by_key_by_miniet_alone(server: Target) -> None:
+def test_only_miniet_keeps_sort_ties_in_key_order_in_large_results(
+    server: Target,
+) -> None:
     keys = [b"%03d" % position for position in range(60)]
     server.put_all(*((key, b"") for key in (*keys, *keys[::2])))
     answer = server.call("Range", key=b"0", range_end=b"1", sort_target="VERSION")
@@ -77,7 +79,7 @@ def test_more_equals_are_sorted_by_key_by_miniet_alone(server: Target) -> None:
     assert in_order != is_etcd(server)
 
 
-def test_promotion_of_no_member_is_logged_by_older_etcds_alone(
+def test_only_older_etcds_append_a_raft_entry_for_a_failed_promote(
     server: Target,
 ) -> None:
     def entries(name: str) -> int:
@@ -91,7 +93,7 @@ def test_promotion_of_no_member_is_logged_by_older_etcds_alone(
     assert (entries("MemberUpdate"), entries("MemberRemove")) == (1, 1)
 
 
-def test_negative_watch_after_a_compaction_at_zero_is_cancelled_by_miniet_alone(
+def test_only_miniet_cancels_negative_watch_after_compaction_at_zero(
     server: Target,
 ) -> None:
     if server.release.refuses_negative_watches:

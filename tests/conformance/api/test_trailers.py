@@ -25,7 +25,7 @@ def header_blocks(server, method, body, **headers):
 
 
 @pytest.mark.parametrize("content_type", ["application/grpc", "application/grpc+proto"])
-def test_headers_and_trailers(server, content_type):
+def test_responses_have_the_expected_headers_and_trailers(server, content_type):
     head = [(":status", "200"), ("content-type", content_type)]
 
     def failure(code, text):

@@ -26,13 +26,13 @@ ABSENT = compare("CREATE", b"none", "EQUAL", 0)
 
 
 @pytest.mark.parametrize("part", ["compare", "success", "failure"])
-def test_128_operations_are_taken_and_129_are_not(server: Target, part: str) -> None:
+def test_txn_accepts_128_operations_and_rejects_129(server: Target, part: str) -> None:
     item = ABSENT if part == "compare" else get(b"a")
     server.call("Txn", **{part: [item] * 128})
     assert server.refusal("Txn", **{part: [item] * 129}) == TOO_MANY_OPERATIONS
 
 
-def test_nested_txn_has_what_its_parent_left(server: Target) -> None:
+def test_nested_txn_shares_the_operation_limit_with_its_parent(server: Target) -> None:
     server.call("Txn", success=[nested(success=[get(b"a")] * 127)])
     too_many = [nested(success=[get(b"a")] * 128)]
     assert server.refusal("Txn", success=too_many) == TOO_MANY_OPERATIONS
@@ -72,13 +72,13 @@ INVALID_PUT = put(b"a", b"1", ignore_value=True)
         ({"failure": [nested(success=[rpc_pb2.RequestOp()])]}, KEY_NOT_FOUND),
     ],
 )
-def test_invalid_operation_is_refused_in_either_branch(
+def test_invalid_operation_is_rejected_in_either_branch(
     server: Target, fields: dict[str, Any], refusal: Refusal
 ) -> None:
     assert server.refusal("Txn", **fields) == refusal
 
 
-def test_checks_come_in_order(server: Target) -> None:
+def test_validation_errors_have_a_fixed_precedence(server: Target) -> None:
     too_long = [put(b"")] * 129
     assert server.refusal("Txn", success=too_long) == TOO_MANY_OPERATIONS
     keyless = [compare("VERSION", b"", "EQUAL", 1)]
@@ -105,7 +105,7 @@ def test_checks_come_in_order(server: Target) -> None:
         [nested(success=[put(b"a"), put(b"a")])],
     ],
 )
-def test_two_writes_of_a_key_in_one_branch_are_refused(
+def test_two_writes_of_a_key_in_one_branch_are_rejected(
     server: Target, operations: list[rpc_pb2.RequestOp]
 ) -> None:
     assert server.refusal("Txn", success=operations) == DUPLICATE_KEY
@@ -127,7 +127,7 @@ def test_two_writes_of_a_key_in_one_branch_are_refused(
         ([put(b"b"), delete(b"\x00", b"\x00")], []),
     ],
 )
-def test_writes_that_do_not_meet_are_taken(
+def test_non_conflicting_writes_are_accepted(
     server: Target,
     success: list[rpc_pb2.RequestOp],
     failure: list[rpc_pb2.RequestOp],
@@ -161,7 +161,7 @@ _OPERANDS = {
 
 
 @pytest.mark.parametrize("target", list(_OPERANDS))
-def test_compare_relates_the_key_to_the_operand(server: Target, target: str) -> None:
+def test_compare_operators_work_for_each_target(server: Target, target: str) -> None:
     prepare(server)
     below, equal, above = _OPERANDS[target]
     expected = {
@@ -180,7 +180,7 @@ def test_compare_relates_the_key_to_the_operand(server: Target, target: str) -> 
     assert found == expected
 
 
-def test_no_compares_hold(server: Target) -> None:
+def test_txn_without_compares_succeeds(server: Target) -> None:
     assert holds(server)
 
 
@@ -202,18 +202,20 @@ def test_absent_key_compares_as_zeros(server: Target, target: str) -> None:
 
 
 @pytest.mark.parametrize("result", ["EQUAL", "NOT_EQUAL", "GREATER", "LESS"])
-def test_absent_key_has_no_value_that_compares(server: Target, result: str) -> None:
+def test_value_compare_on_an_absent_key_always_fails(
+    server: Target, result: str
+) -> None:
     assert not holds(server, compare("VALUE", b"none", result, b""))
     assert not holds(server, compare("VALUE", b"none", result, b"x", b"nonf"))
 
 
-def test_deleted_key_is_absent(server: Target) -> None:
+def test_deleted_key_compares_as_absent(server: Target) -> None:
     prepare(server)
     server.call("DeleteRange", key=b"a")
     assert holds(server, compare("VERSION", b"a", "EQUAL", 0))
 
 
-def test_compare_of_a_range_holds_for_every_key(server: Target) -> None:
+def test_range_compare_must_hold_for_every_key(server: Target) -> None:
     prepare(server)
     assert holds(server, compare("CREATE", b"a", "GREATER", 1, b"c"))
     assert not holds(server, compare("CREATE", b"a", "GREATER", 2, b"c"))
@@ -221,7 +223,7 @@ def test_compare_of_a_range_holds_for_every_key(server: Target) -> None:
     assert not holds(server, compare("LEASE", b"\x00", "EQUAL", 7, b"\x00"))
 
 
-def test_compare_of_an_empty_range_is_that_of_zeros(server: Target) -> None:
+def test_empty_range_compares_as_zeros(server: Target) -> None:
     assert holds(server, compare("CREATE", b"a", "EQUAL", 0, b"z"))
     assert not holds(server, compare("CREATE", b"a", "GREATER", 0, b"z"))
 
@@ -235,7 +237,7 @@ def test_missing_operand_is_zero_or_empty(server: Target) -> None:
     assert holds(server, compare("VALUE", b"empty", "EQUAL"))
 
 
-def test_operand_of_another_kind_is_zero_or_empty(server: Target) -> None:
+def test_operand_of_the_wrong_type_is_treated_as_zero_or_empty(server: Target) -> None:
     prepare(server)
     request = rpc_pb2.Compare(target="VERSION", key=b"a", create_revision=2)
     assert not holds(server, request)
@@ -243,7 +245,9 @@ def test_operand_of_another_kind_is_zero_or_empty(server: Target) -> None:
     assert holds(server, request)
 
 
-def test_unknown_target_is_equal_and_unknown_result_is_true(server: Target) -> None:
+def test_unknown_target_compares_equal_and_unknown_operator_succeeds(
+    server: Target,
+) -> None:
     prepare(server)
     unknown: Any = 9
     for result, expected in (("EQUAL", True), ("NOT_EQUAL", False), ("LESS", False)):
@@ -255,7 +259,7 @@ def test_unknown_target_is_equal_and_unknown_result_is_true(server: Target) -> N
 # What it does
 
 
-def test_failed_compare_chooses_the_other_branch(server: Target) -> None:
+def test_failed_compare_runs_the_failure_branch(server: Target) -> None:
     answer = server.call(
         "Txn",
         compare=[compare("VERSION", b"a", "EQUAL", 1)],
@@ -307,7 +311,7 @@ def test_txn_makes_one_revision(server: Target) -> None:
     assert answer.header.revision == 2
 
 
-def test_txn_that_changes_nothing_makes_no_revision(server: Target) -> None:
+def test_txn_without_changes_keeps_the_revision(server: Target) -> None:
     server.call("Txn", success=[delete(b"a"), get(b"a"), nested(success=[])])
     assert server.revision() == 1
 
@@ -325,7 +329,7 @@ def test_nested_compares_see_the_state_before_the_txn(server: Target) -> None:
     assert server.call("Range", key=b"b").kvs[0].value == b"yes"
 
 
-def test_nested_txn_answers_its_own_choice(server: Target) -> None:
+def test_nested_txn_response_reports_its_own_branch(server: Target) -> None:
     never = [compare("VERSION", b"a", "EQUAL", 9)]
 
     def inner(key: bytes) -> rpc_pb2.RequestOp:
@@ -353,7 +357,7 @@ def test_nested_txn_answers_its_own_choice(server: Target) -> None:
         (nested(success=[get(b"x", revision=9)]), FUTURE_REVISION),
     ],
 )
-def test_refused_operation_undoes_the_txn(
+def test_rejected_operation_aborts_the_whole_txn(
     server: Target, operation: rpc_pb2.RequestOp, refusal: Refusal
 ) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
@@ -363,17 +367,17 @@ def test_refused_operation_undoes_the_txn(
     assert server.revision() == 3
 
 
-def test_refused_operation_of_the_other_branch_does_not_matter(server: Target) -> None:
+def test_future_revision_in_the_untaken_branch_is_ignored(server: Target) -> None:
     server.call("Txn", success=[put(b"a")], failure=[get(b"a", revision=9)])
 
 
-def test_puts_are_refused_before_ranges_up_to_3_5(server: Target) -> None:
+def test_put_errors_take_precedence_over_range_errors_up_to_3_5(server: Target) -> None:
     refusal = server.refusal("Txn", success=[get(b"a", revision=9), put(b"b", lease=9)])
     is_in_order = server.release.checks_txn_in_order
     assert refusal == (FUTURE_REVISION if is_in_order else LEASE_NOT_FOUND)
 
 
-def test_lease_of_a_put_is_looked_for_before_its_key_from_3_7_on(
+def test_put_checks_its_lease_before_its_key_from_3_7_on(
     server: Target,
 ) -> None:
     refusal = server.refusal("Txn", success=[put(b"a", lease=9, ignore_value=True)])
@@ -382,12 +386,12 @@ def test_lease_of_a_put_is_looked_for_before_its_key_from_3_7_on(
     assert refusal == (LEASE_NOT_FOUND if is_first else key_not_found)
 
 
-def test_range_of_the_txns_own_revision_is_refused(server: Target) -> None:
+def test_range_at_the_txns_own_revision_is_rejected(server: Target) -> None:
     refusal = server.refusal("Txn", success=[put(b"a"), get(b"a", revision=2)])
     assert refusal == FUTURE_REVISION
 
 
-def test_negative_revision_in_a_txn_is_compacted_after_a_compaction(
+def test_negative_revision_fails_as_compacted_after_a_compaction(
     server: Target,
 ) -> None:
     server.put_all((b"a", b"1"))
@@ -398,7 +402,7 @@ def test_negative_revision_in_a_txn_is_compacted_after_a_compaction(
 
 
 @pytest.mark.parametrize("serializable", [False, True])
-def test_txn_of_ranges_reads_at_old_revisions(
+def test_read_only_txn_can_read_old_revisions(
     server: Target, serializable: bool
 ) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))

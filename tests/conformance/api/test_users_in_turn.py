@@ -134,7 +134,7 @@ class Side:
 
 
 @pytest.mark.parametrize("seed", [4])
-def test_miniet_and_etcd_agree_on_every_answer(seed: int, tmp_path: Path) -> None:
+def test_miniet_matches_etcd_on_random_auth_calls(seed: int, tmp_path: Path) -> None:
     random = Random(seed)
     config = Config(listen_client_urls=("http://127.0.0.1:0",), bcrypt_cost=4)
     etcd = RealEtcd(tmp_path / "etcd", "--bcrypt-cost=4", binary=ETCD)

@@ -31,7 +31,7 @@ def assert_usable(server: Target, stream: WatchCall) -> None:
     assert (response.watch_id, len(response.events)) == (watch_id, 1)
 
 
-def test_created_answer_carries_the_current_revision(server: Target) -> None:
+def test_created_response_carries_the_current_revision(server: Target) -> None:
     server.put_all((b"a", b"1"))
     answer = server.watch(key=b"a").receive()
     assert said(answer) == (0, True, False, "")
@@ -39,21 +39,21 @@ def test_created_answer_carries_the_current_revision(server: Target) -> None:
     assert answer.header.member_id == server.call("Status").leader
 
 
-def test_created_answer_comes_before_events_of_the_past(server: Target) -> None:
+def test_created_response_precedes_historical_events(server: Target) -> None:
     server.put_all((b"a", b"1"))
     stream = server.watch(key=b"a", start_revision=1)
     assert stream.receive().created
     assert len(stream.receive().events) == 1
 
 
-def test_ids_count_from_zero_and_keep_clear_of_chosen_ones(server: Target) -> None:
+def test_automatic_ids_start_at_zero_and_skip_client_chosen_ids(server: Target) -> None:
     stream = server.watch()
     wanted = [0, 1, 0, 5, 0, -3, 0, 0, 0]
     given = [stream.created(key=b"a", watch_id=each).watch_id for each in wanted]
     assert given == [0, 1, 2, 5, 3, -3, 4, 6, 7]
 
 
-def test_id_in_use_is_refused_and_the_stream_goes_on(server: Target) -> None:
+def test_duplicate_id_is_rejected_and_the_stream_stays_open(server: Target) -> None:
     stream = server.watch(key=b"a", watch_id=5)
     assert said(stream.receive()) == (5, True, False, "")
     answer = stream.created(key=b"b", watch_id=5)
@@ -69,7 +69,7 @@ def test_id_is_free_after_a_cancel(server: Target) -> None:
     assert said(stream.created(key=b"b", watch_id=5)) == (5, True, False, "")
 
 
-def test_automatic_ids_are_not_given_again(server: Target) -> None:
+def test_automatic_ids_are_not_reused(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     stream.cancel_watcher(0)
@@ -78,7 +78,7 @@ def test_automatic_ids_are_not_given_again(server: Target) -> None:
 
 
 @pytest.mark.parametrize("range_end", [b"a", b"b"])
-def test_empty_range_is_refused_and_the_stream_goes_on(
+def test_empty_range_is_rejected_and_the_stream_stays_open(
     server: Target, range_end: bytes
 ) -> None:
     stream = server.watch()
@@ -87,20 +87,20 @@ def test_empty_range_is_refused_and_the_stream_goes_on(
     assert_usable(server, stream)
 
 
-def test_empty_range_takes_no_id(server: Target) -> None:
+def test_rejected_empty_range_does_not_consume_a_watch_id(server: Target) -> None:
     stream = server.watch()
     stream.created(key=b"b", range_end=b"a")
     assert stream.created(key=b"b").watch_id == 0
 
 
-def test_range_is_looked_at_before_the_id(server: Target) -> None:
+def test_empty_range_is_reported_before_a_duplicate_id(server: Target) -> None:
     stream = server.watch(key=b"a", watch_id=5)
     stream.receive()
     answer = stream.created(key=b"b", range_end=b"a", watch_id=5)
     assert answer.cancel_reason == EMPTY_RANGE
 
 
-def test_empty_key_is_the_key_of_one_zero_byte(server: Target) -> None:
+def test_empty_key_is_treated_as_a_single_zero_byte(server: Target) -> None:
     stream = server.watch(key=b"")
     assert stream.receive().created
     server.put_all((b"a", b""), (b"\x00", b""), (b"\x00\x00", b""), (b"\x00", b"1"))
@@ -108,7 +108,7 @@ def test_empty_key_is_the_key_of_one_zero_byte(server: Target) -> None:
     assert [event.kv.key for event in found] == [b"\x00", b"\x00"]
 
 
-def test_empty_key_from_key_on_is_everything(server: Target) -> None:
+def test_empty_key_with_an_open_range_end_watches_all_keys(server: Target) -> None:
     stream = server.watch(key=b"", range_end=b"\x00")
     assert stream.receive().created
     server.put_all((b"\x00", b""), (b"a", b""))
@@ -123,7 +123,7 @@ def test_empty_key_from_key_on_is_everything(server: Target) -> None:
         (b"aa", b"\x00", [b"aa", b"b", b"\xff"]),
     ],
 )
-def test_range_end_says_which_keys(
+def test_range_end_selects_the_watched_keys(
     server: Target, key: bytes, range_end: bytes, expected: list[bytes]
 ) -> None:
     stream = server.watch(key=key, range_end=range_end)
@@ -136,7 +136,7 @@ def test_range_end_says_which_keys(
 # Start revisions
 
 
-def test_watch_without_start_hears_of_what_comes(server: Target) -> None:
+def test_watch_without_start_revision_receives_only_new_events(server: Target) -> None:
     server.put_all((b"a", b"1"))
     stream = server.watch(key=b"a")
     assert stream.receive().created
@@ -144,7 +144,7 @@ def test_watch_without_start_hears_of_what_comes(server: Target) -> None:
     assert [event.kv.value for event in stream.events(1)] == [b"2"]
 
 
-def test_watch_from_the_past_hears_of_all_since(server: Target) -> None:
+def test_watch_from_a_past_revision_receives_all_events_since(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"), (b"b", b"3"), (b"a", b"4"))
     stream = server.watch(key=b"a", start_revision=3)
     assert stream.receive().created
@@ -152,14 +152,14 @@ def test_watch_from_the_past_hears_of_all_since(server: Target) -> None:
     assert [event.kv.value for event in stream.events(3)] == [b"2", b"4", b"5"]
 
 
-def test_watch_from_the_future_leaves_out_what_is_before(server: Target) -> None:
+def test_watch_from_a_future_revision_skips_earlier_events(server: Target) -> None:
     stream = server.watch(key=b"a", start_revision=4)
     assert stream.receive().header.revision == 1
     server.put_all((b"a", b"2"), (b"a", b"3"), (b"a", b"4"), (b"a", b"5"))
     assert [event.kv.mod_revision for event in stream.events(2)] == [4, 5]
 
 
-def test_watch_from_before_the_compaction_is_created_and_cancelled(
+def test_watch_from_a_compacted_revision_is_created_then_cancelled(
     server: Target,
 ) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"), (b"a", b"3"))
@@ -185,7 +185,9 @@ def test_id_of_a_compacted_watcher_is_free_after_its_cancel(server: Target) -> N
     assert stream.created(key=b"a", watch_id=5).watch_id == 5
 
 
-def test_watch_from_the_compaction_on_hears_of_what_is_kept(server: Target) -> None:
+def test_watch_from_the_compact_revision_receives_retained_events(
+    server: Target,
+) -> None:
     server.put_all((b"a", b"1"), (b"b", b"2"), (b"a", b"3"), (b"b", b"4"))
     server.call("Compact", revision=4, physical=True)
     stream = server.watch(**ALL, start_revision=4)
@@ -194,7 +196,7 @@ def test_watch_from_the_compaction_on_hears_of_what_is_kept(server: Target) -> N
 
 
 @pytest.mark.parametrize("start", [-2, -(2**63)])
-def test_negative_start_is_compacted_on_a_store_never_compacted(
+def test_negative_start_fails_as_compacted_before_any_compaction(
     server: Target, start: int
 ) -> None:
     stream = server.watch(key=b"a", start_revision=start)
@@ -208,7 +210,7 @@ def test_negative_start_is_compacted_on_a_store_never_compacted(
     assert (notice.compact_revision, notice.header.revision) == (-1, 0)
 
 
-def test_negative_start_names_the_compact_revision(server: Target) -> None:
+def test_negative_start_reports_the_compact_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     server.call("Compact", revision=2)
     stream = server.watch(key=b"a", start_revision=-1)
@@ -221,7 +223,7 @@ def test_negative_start_names_the_compact_revision(server: Target) -> None:
 # Cancel and progress
 
 
-def test_cancel_answers_with_the_current_revision(server: Target) -> None:
+def test_cancel_response_carries_the_current_revision(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     server.put_all((b"b", b"1"))
@@ -231,7 +233,7 @@ def test_cancel_answers_with_the_current_revision(server: Target) -> None:
     assert (answer.header.revision, answer.compact_revision) == (2, 0)
 
 
-def test_cancelled_watcher_hears_nothing_more(server: Target) -> None:
+def test_cancelled_watcher_receives_no_more_events(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.create(key=b"b")
     stream.receive(), stream.receive()
@@ -242,7 +244,9 @@ def test_cancelled_watcher_hears_nothing_more(server: Target) -> None:
 
 
 @pytest.mark.parametrize("watch_id", [1, -1, 2**62])
-def test_cancel_of_an_unknown_id_has_no_answer(server: Target, watch_id: int) -> None:
+def test_cancel_of_an_unknown_id_gets_no_response(
+    server: Target, watch_id: int
+) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     stream.cancel_watcher(watch_id)
@@ -250,7 +254,7 @@ def test_cancel_of_an_unknown_id_has_no_answer(server: Target, watch_id: int) ->
     assert said(stream.receive()) == (0, False, True, "")
 
 
-def test_progress_is_answered_for_the_whole_stream(server: Target) -> None:
+def test_progress_request_gets_a_stream_wide_response(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     server.put_all((b"b", b"1"))
@@ -261,7 +265,7 @@ def test_progress_is_answered_for_the_whole_stream(server: Target) -> None:
 
 
 @pytest.mark.parametrize("start", [None, 99], ids=["no watcher", "of the future"])
-def test_progress_is_answered_only_if_every_watcher_has_its_events(
+def test_early_progress_request_is_dropped_depending_on_the_release(
     server: Target, start: int | None
 ) -> None:
     stream = server.watch()
@@ -284,7 +288,7 @@ def test_empty_request_is_ignored(server: Target) -> None:
 # The end
 
 
-def test_half_closed_stream_goes_on_sending(server: Target) -> None:
+def test_half_closed_stream_still_delivers_events(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     stream.half_close()
@@ -292,7 +296,7 @@ def test_half_closed_stream_goes_on_sending(server: Target) -> None:
     assert len(stream.events(2)) == 2
 
 
-def test_cancelled_call_ends_and_the_connection_goes_on(server: Target) -> None:
+def test_connection_stays_usable_after_a_stream_is_cancelled(server: Target) -> None:
     stream = server.watch(key=b"a")
     stream.receive()
     stream.cancel()

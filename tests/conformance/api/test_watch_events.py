@@ -22,7 +22,7 @@ def changes(response: Any) -> list[tuple[int, bytes]]:
     return [(event.type, event.kv.key) for event in response.events]
 
 
-def test_put_event_has_the_whole_pair(server: Target) -> None:
+def test_put_event_has_the_full_key_value(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.put_all((b"a", b"1"))
     stream = server.watch(key=b"a")
@@ -35,7 +35,7 @@ def test_put_event_has_the_whole_pair(server: Target) -> None:
     assert not response.events[0].HasField("prev_kv")
 
 
-def test_delete_event_has_key_and_revision_alone(server: Target) -> None:
+def test_delete_event_has_only_key_and_revision(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("Put", key=b"a", value=b"1", lease=7)
     stream = server.watch(key=b"a")
@@ -46,7 +46,7 @@ def test_delete_event_has_key_and_revision_alone(server: Target) -> None:
     assert event.kv == kv_pb2.KeyValue(key=b"a", mod_revision=3)
 
 
-def test_past_and_present_events_are_the_same(server: Target) -> None:
+def test_replayed_events_equal_live_events(server: Target) -> None:
     live = server.watch(**ALL, prev_kv=True)
     live.receive()
     server.put_all((b"a", b"1"), (b"a", b"2"))
@@ -58,7 +58,7 @@ def test_past_and_present_events_are_the_same(server: Target) -> None:
 
 
 @pytest.mark.parametrize("start", [0, 1])
-def test_prev_kv_is_the_pair_before(server: Target, start: int) -> None:
+def test_prev_kv_holds_the_previous_key_value(server: Target, start: int) -> None:
     stream = server.watch(key=b"a", prev_kv=True, start_revision=start)
     stream.receive()
     server.put_all((b"a", b"1"), (b"a", b"2"))
@@ -98,7 +98,7 @@ def test_events_of_a_txn_are_one_response_in_order(server: Target) -> None:
     assert {event.kv.mod_revision for event in response.events} == {4}
 
 
-def test_watcher_hears_of_its_part_of_a_txn(server: Target) -> None:
+def test_watcher_receives_only_the_txn_events_in_its_range(server: Target) -> None:
     stream = server.watch(key=b"b", range_end=b"d")
     stream.receive()
     server.call("Txn", success=[put(b"a"), put(b"c"), put(b"b"), put(b"d")])
@@ -127,7 +127,7 @@ def test_filters_drop_kinds_of_events(
     assert stream.receive().watch_id == -1
 
 
-def test_response_without_events_left_is_not_sent(server: Target) -> None:
+def test_fully_filtered_response_is_not_sent(server: Target) -> None:
     stream = server.watch(key=b"a", filters=["NOPUT", "NODELETE"])
     stream.receive()
     server.put_all((b"a", b"1"))
@@ -135,7 +135,7 @@ def test_response_without_events_left_is_not_sent(server: Target) -> None:
     assert stream.receive().canceled
 
 
-def test_many_watchers_of_a_stream_each_hear(server: Target) -> None:
+def test_every_watcher_on_a_stream_receives_its_events(server: Target) -> None:
     stream = server.watch()
     for _ in range(100):
         stream.create(key=b"a")
@@ -149,7 +149,7 @@ def test_many_watchers_of_a_stream_each_hear(server: Target) -> None:
 
 
 @pytest.mark.extended
-def test_history_comes_in_batches_of_1000_revisions(server: Target) -> None:
+def test_history_is_sent_in_batches_of_1000_revisions(server: Target) -> None:
     # One txn is one revision, however many events it has.
     server.call("Txn", success=[put(b"%d" % i) for i in range(100)])
     for _ in range(15):
@@ -184,7 +184,9 @@ def test_large_response_is_split_for_a_watcher_that_wants_fragments(
     assert all(piece.ByteSize() < FRAGMENT_BYTES for piece in pieces)
 
 
-def test_large_response_is_whole_for_others(server: Target) -> None:
+def test_large_response_is_not_split_without_the_fragment_option(
+    server: Target,
+) -> None:
     put_large(server, 5, 1_000_000)
     stream = server.watch(**ALL, start_revision=1)
     stream.receive()
@@ -192,7 +194,7 @@ def test_large_response_is_whole_for_others(server: Target) -> None:
     assert (len(response.events), response.fragment) == (5, False)
 
 
-def test_event_larger_than_a_fragment_comes_alone(server: Target) -> None:
+def test_event_above_the_fragment_size_gets_its_own_fragment(server: Target) -> None:
     server.call("Put", key=b"0", value=bytes(1_400_000))
     put_large(server, 2, 1_400_000)
     stream = server.watch(**ALL, start_revision=1, fragment=True, prev_kv=True)
@@ -204,7 +206,7 @@ def test_event_larger_than_a_fragment_comes_alone(server: Target) -> None:
     assert [piece.fragment for piece in pieces] == [True, True, False]
 
 
-def test_small_response_is_no_fragment(server: Target) -> None:
+def test_small_response_is_not_fragmented(server: Target) -> None:
     stream = server.watch(key=b"a", fragment=True)
     stream.receive()
     server.put_all((b"a", b"1"))
@@ -227,7 +229,7 @@ def notifying_server(
         yield target
 
 
-def test_silent_watcher_is_told_of_progress(notifying_server: Target) -> None:
+def test_idle_watcher_receives_progress_notifications(notifying_server: Target) -> None:
     notifying_server.put_all((b"a", b"1"), (b"b", b"1"))
     stream = notifying_server.watch(key=b"a")
     stream.create(key=b"a", progress_notify=True)  # last, so no notice comes between
@@ -238,7 +240,9 @@ def test_silent_watcher_is_told_of_progress(notifying_server: Target) -> None:
         assert not notice.events
 
 
-def test_progress_is_that_of_the_store(notifying_server: Target) -> None:
+def test_progress_notification_carries_the_store_revision(
+    notifying_server: Target,
+) -> None:
     stream = notifying_server.watch(key=b"a", progress_notify=True)
     stream.receive()
     notifying_server.put_all((b"b", b"1"))

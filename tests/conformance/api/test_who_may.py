@@ -31,7 +31,7 @@ def check(release: str, text: str) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("release", RELEASES)
-def test_miniet_lets_users_do_what_etcd_does(release: str) -> None:
+def test_miniet_enforces_the_same_permissions_as_etcd(release: str) -> None:
     with Server(config=CONFIG, emulate=release) as server:
         check(release, answers(server.endpoint, release))
 
@@ -40,12 +40,12 @@ def test_miniet_lets_users_do_what_etcd_does(release: str) -> None:
 @pytest.mark.parametrize(
     "release", [pytest.param(each, marks=needs_etcd(each)) for each in RELEASES]
 )
-def test_record_is_what_etcd_answers(release: str, tmp_path: Path) -> None:
+def test_recorded_permissions_match_a_real_etcd(release: str, tmp_path: Path) -> None:
     check(release, answers_of_etcd(release, tmp_path))
 
 
 @pytest.mark.parametrize(("emulate", "code"), [("3.4", "UNIMPLEMENTED"), ("3.7", None)])
-def test_calls_that_not_all_releases_have_ask_for_users_as_they_do(
+def test_auth_status_and_range_stream_auth_follows_the_release(
     emulate: str, code: str | None
 ) -> None:
     with (
@@ -77,7 +77,9 @@ def test_calls_that_not_all_releases_have_ask_for_users_as_they_do(
         ("3.6.12", "user user user user"),
     ],
 )
-def test_patch_releases_differ_in_who_may_call(emulate: str, callers: str) -> None:
+def test_required_permissions_follow_the_emulated_patch_release(
+    emulate: str, callers: str
+) -> None:
     """These releases were read from etcd's source, not run."""
     calls = {
         "Status": {},
@@ -102,7 +104,7 @@ def test_patch_releases_differ_in_who_may_call(emulate: str, callers: str) -> No
     assert [*found.values()] == callers.split()
 
 
-def test_first_of_two_tokens_counts() -> None:
+def test_first_of_two_auth_tokens_is_used() -> None:
     with Server(config=CONFIG) as server, ApiClient(server.endpoint) as client:
         set_up(client)
         token = client.log_in("ann", PASSWORD)
@@ -120,7 +122,7 @@ def test_first_of_two_tokens_counts() -> None:
                 assert web.getresponse().status == status
 
 
-def test_only_root_may_slow_the_server_down_by_tracing() -> None:
+def test_set_tracing_requires_root() -> None:
     with Server(config=CONFIG) as server, ApiClient(server.endpoint) as client:
         set_up(client)
         assert client.refusal("Capture").text == "etcdserver: user name is empty"

@@ -52,7 +52,7 @@ def capture(etcd: RealEtcd) -> Iterator[Capture]:
         yield read_capture(etcd.client_url, pid=etcd.pid, label="loaded", collect=True)
 
 
-def test_exact_counts_are_those_of_the_load(capture: Capture) -> None:
+def test_exact_counts_match_the_workload(capture: Capture) -> None:
     counts = capture.counts
     assert counts.key_count == 2
     assert counts.put_total == PUTS + 1
@@ -62,7 +62,7 @@ def test_exact_counts_are_those_of_the_load(capture: Capture) -> None:
     assert counts.connection_count >= 2
 
 
-def test_log_is_read_from_its_files(capture: Capture) -> None:
+def test_raft_log_counts_are_read_from_the_wal_files(capture: Capture) -> None:
     counts = capture.counts
     assert counts.raft_payload_bytes == pytest.approx(PUTS * MIB, rel=0.001)
     assert counts.raft_entry_count == counts.raft_last_index
@@ -70,12 +70,12 @@ def test_log_is_read_from_its_files(capture: Capture) -> None:
     assert counts.index_revision_count == PUTS + 1
 
 
-def test_heap_and_process_are_of_one_time(capture: Capture) -> None:
+def test_memory_freed_by_gc_is_not_reported_as_unexplained(capture: Capture) -> None:
     """What a collection lets go of is not left in the remainder."""
     assert ledger_of(Evidence(capture=capture)).size(Part.UNEXPLAINED) < 8 * MIB
 
 
-def test_profile_books_the_log_to_raft(capture: Capture) -> None:
+def test_heap_profile_attributes_the_log_to_raft(capture: Capture) -> None:
     assert capture.go is not None
     assert capture.go.is_collected
     sizes = capture.go.bytes_by_component
@@ -86,14 +86,14 @@ def test_profile_books_the_log_to_raft(capture: Capture) -> None:
     assert sum(sizes.values()) == pytest.approx(capture.go.heap_alloc_bytes, rel=0.3)
 
 
-def test_process_is_seen_with_its_flags_and_its_file(capture: Capture) -> None:
+def test_capture_includes_process_flags_and_mapped_size(capture: Capture) -> None:
     assert capture.flags["snapshot-count"] == "500"
     assert capture.process is not None
     assert capture.process.mapped_bytes is not None
     assert capture.process.resident_bytes > PUTS * MIB
 
 
-def test_process_is_found_by_itself(etcd: RealEtcd) -> None:
+def test_process_is_found_without_a_pid(etcd: RealEtcd) -> None:
     capture = read_capture(etcd.client_url)
     assert capture.product.startswith("etcd 3.4.")
     assert capture.flags["snapshot-count"] == "500"
@@ -118,7 +118,9 @@ def test_process_is_found_behind_a_proxy(
             assert "connection_count" not in capture.estimated
 
 
-def test_other_process_is_refused(etcd: RealEtcd, tmp_path: Path) -> None:
+def test_pid_of_an_unrelated_process_is_rejected(
+    etcd: RealEtcd, tmp_path: Path
+) -> None:
     with pytest.raises(ClientError, match=r"process \d+ is not etcd"):
         read_capture(etcd.client_url, pid=os.getpid())
     with (
@@ -128,6 +130,6 @@ def test_other_process_is_refused(etcd: RealEtcd, tmp_path: Path) -> None:
         read_capture(etcd.client_url, pid=other.pid)
 
 
-def test_tracing_is_refused_in_a_line(etcd: RealEtcd) -> None:
+def test_set_tracing_on_etcd_raises_a_client_error(etcd: RealEtcd) -> None:
     with pytest.raises(ClientError, match="works only on a miniet server"):
         set_tracing(etcd.client_url, on=True)

@@ -204,7 +204,7 @@ def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number,
         assert b"PRIVATE KEY" not in data, name
 
 
-def test_archives_of_a_cluster_give_its_members(cluster, script, tmp_path):
+def test_collect_members_finds_one_member_per_archive(cluster, script, tmp_path):
     for member in cluster[0]:
         run(script, member.pid, tmp_path)
     found = collect_members(tmp_path)
@@ -214,7 +214,7 @@ def test_archives_of_a_cluster_give_its_members(cluster, script, tmp_path):
 
 
 @pytest.mark.parametrize("shell", ["dash", "busybox"])
-def test_log_loses_its_secrets_but_not_its_events(cluster, script, tmp_path, shell):
+def test_collected_log_drops_secrets_and_keeps_events(cluster, script, tmp_path, shell):
     start = {"etcd-version": "3.5.14", "initial-cluster-token": 'a"SECRET'}
     lines = [
         line("starting an etcd server", **start, **{"discovery-url": "http://SECRET"}),
@@ -249,7 +249,9 @@ def test_log_loses_its_secrets_but_not_its_events(cluster, script, tmp_path, she
 
 
 @pytest.mark.parametrize("shell", ["dash", "busybox"])
-def test_log_keeps_all_that_the_doctor_reads(cluster, script, tmp_path, shell):
+def test_collected_log_keeps_everything_the_doctor_reads(
+    cluster, script, tmp_path, shell
+):
     sorted_list = r'key:"/a\"b/" range_end:"/a\"b0" limit:5 sort_order:DESCEND '
     text = "2026-01-01 00:00:20.000000 W | etcdserver: {}\n".format
     logs = [
@@ -309,7 +311,7 @@ def test_failed_command_is_a_warning(cluster, script, tmp_path, scope, runtime):
         assert warning in done.stderr
 
 
-def test_member_without_a_name_needs_no_assumption(cluster, script, tmp_path):
+def test_member_without_a_name_flag_is_read_without_notes(cluster, script, tmp_path):
     files = contents(run(script, cluster[0][0].pid, tmp_path)[0])
     files["host.txt"] = re.sub(
         rb"\|--(name|advertise-client-urls)=.*\n", b"", files["host.txt"]
@@ -324,7 +326,7 @@ def test_host_is_collected_when_etcd_rejects_the_client(cluster, script, tmp_pat
     assert collect(archive).capture.process.resident_bytes > 80 * MIB
 
 
-def test_script_can_come_from_stdin_and_write_to_stdout(cluster, script, tmp_path):
+def test_script_can_run_from_stdin_and_write_to_stdout(cluster, script, tmp_path):
     pid, archive = cluster[0][0].pid, tmp_path / "archive"
     variables = {"PATH": os.environ["PATH"], "INTERVAL": "0", "OUTPUT": "-"}
     archive.write_bytes(
@@ -335,7 +337,9 @@ def test_script_can_come_from_stdin_and_write_to_stdout(cluster, script, tmp_pat
     assert collect(archive).process.pid == pid
 
 
-def test_existing_file_and_other_process_are_refused(cluster, script, tmp_path):
+def test_script_rejects_an_existing_output_file_and_a_non_etcd_pid(
+    cluster, script, tmp_path
+):
     pid = cluster[0][0].pid
     (tmp_path / f"{pid}.tar.gz").write_text("mine")
     archive, done = run(script, pid, tmp_path)

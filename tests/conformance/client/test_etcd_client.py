@@ -16,7 +16,7 @@ def client(endpoint: str) -> Iterator[EtcdClient]:
         client.delete(b"\0", b"\0")
 
 
-def test_put_range_and_delete(client: EtcdClient) -> None:
+def test_put_keys_can_be_read_and_deleted(client: EtcdClient) -> None:
     revision = client.put(b"a", b"1")
     assert client.put(b"b", b"2") == revision + 1
     answer = client.range(b"a", b"c", limit=1)
@@ -25,7 +25,7 @@ def test_put_range_and_delete(client: EtcdClient) -> None:
     assert client.delete(b"a", b"c") == 2
 
 
-def test_put_all_writes_every_pair_and_returns_the_last_revision(
+def test_put_all_writes_every_key_and_returns_the_last_revision(
     client: EtcdClient,
 ) -> None:
     before = client.put(b"first")
@@ -40,7 +40,7 @@ def test_put_all_writes_every_pair_and_returns_the_last_revision(
     assert client.range(b"k", b"l", count_only=True).count == 200
 
 
-def test_put_all_of_nothing_has_no_revision(client: EtcdClient) -> None:
+def test_put_all_with_no_keys_returns_zero(client: EtcdClient) -> None:
     assert client.put_all(()) == 0
 
 
@@ -50,14 +50,16 @@ def test_put_together_makes_one_revision(client: EtcdClient) -> None:
     assert revision == before + 1
 
 
-def test_large_values_go_both_ways(client: EtcdClient) -> None:
+def test_large_values_round_trip(client: EtcdClient) -> None:
     value = bytes(1 << 20)
     client.put_all(((b"big%d" % number, value) for number in range(8)), in_flight=4)
     future = client.begin_range(b"big", b"bih")
     assert sum(len(kv.value) for kv in client.result(future).kvs) == 8 << 20
 
 
-def test_compaction_and_defragmentation(client: EtcdClient) -> None:
+def test_old_revision_is_unreadable_after_compact_and_defragment(
+    client: EtcdClient,
+) -> None:
     revision = client.put(b"a")
     client.compact(revision)
     client.defragment()
@@ -94,7 +96,7 @@ def test_empty_key_is_reported_before_an_invalid_sort_option(client, option):
         client.range("", **{option: 7})
 
 
-def test_leases(client: EtcdClient) -> None:
+def test_lease_can_be_granted_listed_and_revoked(client: EtcdClient) -> None:
     lease = client.grant(3600)
     client.put(b"leased", lease=lease)
     assert lease in client.leases()
@@ -103,7 +105,7 @@ def test_leases(client: EtcdClient) -> None:
     assert client.range(b"leased").count == 0
 
 
-def test_leases_by_the_hundred(client: EtcdClient) -> None:
+def test_grant_all_and_revoke_all_handle_100_leases(client: EtcdClient) -> None:
     leases = client.grant_all(3600, (0 for _ in range(100)))
     assert len(set(leases)) == 100
     assert set(leases) <= set(client.leases())
@@ -116,7 +118,7 @@ def test_leases_by_the_hundred(client: EtcdClient) -> None:
     assert client.range(b"l", b"m", count_only=True).count == 0
 
 
-def test_watch_stream_lives_on_when_its_requests_have_ended(
+def test_watch_stream_stays_open_after_its_last_request(
     client: EtcdClient,
 ) -> None:
     stream = client.watch(watcher_of(b"w%d" % number) for number in range(3))
@@ -128,7 +130,7 @@ def test_watch_stream_lives_on_when_its_requests_have_ended(
     stream.cancel()
 
 
-def test_refused_watcher_is_an_error(client: EtcdClient) -> None:
+def test_rejected_watcher_raises_a_client_error(client: EtcdClient) -> None:
     same = rpc_pb2.WatchCreateRequest(key=b"a", watch_id=7)
     stream = client.watch([same, same])
     with pytest.raises(ClientError, match="refused to create a watcher"):
@@ -136,14 +138,14 @@ def test_refused_watcher_is_an_error(client: EtcdClient) -> None:
     stream.cancel()
 
 
-def test_refusal_is_one_line_with_the_server_s_words(client: EtcdClient) -> None:
+def test_rpc_error_includes_the_server_message_and_code(client: EtcdClient) -> None:
     with pytest.raises(ClientError) as refusal:
         client.put(b"")
     assert str(refusal.value).endswith("refused Put: etcdserver: key is not provided")
     assert refusal.value.code == "INVALID_ARGUMENT"
 
 
-def test_absent_server_is_one_line() -> None:
+def test_unreachable_server_raises_a_one_line_error() -> None:
     (port,) = free_ports(1)
     with EtcdClient(f"127.0.0.1:{port}") as client, pytest.raises(ClientError) as error:
         client.status()

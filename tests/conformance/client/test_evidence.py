@@ -70,7 +70,7 @@ def run(*words, **environment):
 
 
 @needs_proc
-def test_host_view(etcd):
+def test_local_collection_has_host_data_and_round_trips_as_json(etcd):
     evidence = collect(etcd.client_url, interval_s=0.01)
     assert evidence.process.pid == etcd.pid
     assert evidence.context.embedded_in == "k3s-server"
@@ -92,14 +92,14 @@ def test_remote_view_finds_the_hot_key(etcd):
     assert evidence.keys.history_bytes == pytest.approx(40 * 120_000, rel=0.05)
 
 
-def test_metrics_port(etcd):
+def test_metrics_only_port_gives_counts_and_a_note(etcd):
     evidence = collect(f"{etcd.metrics_url}/metrics", interval_s=0)
     assert (evidence.endpoint, evidence.capture.counts.key_count) == ("", 301)
     assert "serves only metrics" in evidence.notes[0]
 
 
 @pytest.mark.skipif(BINARY == ETCD, reason="3.4 takes no socket path")
-def test_unix_socket_after_a_dead_endpoint(etcd, tmp_path):
+def test_unix_socket_is_tried_after_a_dead_endpoint(etcd, tmp_path):
     endpoints = f"unix://{tmp_path}/none,{etcd.socket_url}"
     shown = run("memory", "--json", "--endpoints", endpoints)
     assert json.loads(shown)["counts"]["key_count"] == 301
@@ -110,7 +110,7 @@ def test_unix_socket_after_a_dead_endpoint(etcd, tmp_path):
     assert again | {"ledger": None} == json.loads(shown) | {"ledger": None}
 
 
-def test_separate_wal_directory(etcd):
+def test_wal_dir_option_reads_a_separate_wal_directory(etcd):
     shown = run("memory", etcd.data_dir, "--wal-dir", etcd.wal_dir, "--json")
     assert json.loads(shown)["counts"]["raft_payload_bytes"] > 40 * 120_000
 

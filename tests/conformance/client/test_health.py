@@ -32,14 +32,14 @@ def health(endpoint: str) -> Health:
     return found
 
 
-def test_full_server_tells_its_alarm(full: str) -> None:
+def test_server_over_quota_reports_the_nospace_alarm(full: str) -> None:
     found = health(full)
     [alarm] = found.alarms
     assert (alarm.kind, alarm.member_id) == ("NOSPACE", found.member_id)
     assert found.has_leader
 
 
-def test_member_that_was_asked_is_among_its_members(endpoint: str) -> None:
+def test_queried_member_is_in_the_member_list(endpoint: str) -> None:
     found = health(endpoint)
     [member] = found.members
     assert member.member_id == found.member_id
@@ -50,7 +50,7 @@ def test_member_that_was_asked_is_among_its_members(endpoint: str) -> None:
 
 
 @pytest.mark.parametrize("kind", [REAL])
-def test_member_that_does_not_answer_has_told_nothing(
+def test_unreachable_member_is_listed_without_a_status(
     kind: str, tmp_path: Path
 ) -> None:
     request = rpc_pb2.MemberAddRequest(peerURLs=["http://127.0.0.1:1"], isLearner=True)

@@ -81,7 +81,7 @@ def metric(etcd, name):
         for case in product(RELEASES, LAYOUTS)
     ],
 )
-def test_reading_adds_at_most_32_mib(release, layout, tmp_path):
+def test_remote_collection_adds_at_most_32_mib_to_etcd(release, layout, tmp_path):
     with filled(tmp_path, release, layout) as etcd:
         used_bytes(etcd)  # the first scrape maps more of the program
         before = used_bytes(etcd)
@@ -94,7 +94,7 @@ def test_reading_adds_at_most_32_mib(release, layout, tmp_path):
     assert is_complete != ("48 bytes" in evidence.capture.estimated["index_key_bytes"])
 
 
-def test_hot_key_is_named_although_its_history_is_large(tmp_path):
+def test_hot_key_is_reported_despite_a_large_history(tmp_path):
     with filled(tmp_path, "3.6", "few") as etcd:
         with EtcdClient(etcd.client_url) as client:
             for _ in range(20):
@@ -105,7 +105,7 @@ def test_hot_key_is_named_although_its_history_is_large(tmp_path):
     assert (keys.hottest[0].key, keys.hottest[0].old_revision_count) == ("/a/hot", 19)
 
 
-def test_keys_command_stays_within_the_worst_case_that_it_states(tmp_path, monkeypatch):
+def test_keys_command_stays_within_its_stated_worst_case(tmp_path, monkeypatch):
     added, send = [], EtcdClient.range
 
     def measured(*arguments, **options):
@@ -123,7 +123,7 @@ def test_keys_command_stays_within_the_worst_case_that_it_states(tmp_path, monke
     assert 16 * MIB < max(added) <= 48 * MIB
 
 
-def test_scan_fills_its_requests_without_loading_more_values(tmp_path, monkeypatch):
+def test_key_scan_uses_few_requests_and_16_samples_per_txn(tmp_path, monkeypatch):
     keys = generate_keys("kubernetes", 6000, seed=0)
     samples, send = [], EtcdClient.txn
 

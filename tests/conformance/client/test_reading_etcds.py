@@ -57,14 +57,16 @@ def check(counts: Counts, *, rel: float) -> None:
     assert counts.index_key_bytes == 48 * 1_000  # assumed
 
 
-def test_counts_are_those_of_the_load(etcd: RealEtcd) -> None:
+def test_counts_match_the_workload(etcd: RealEtcd) -> None:
     capture = read_capture(etcd.client_url)
     check(capture.counts, rel=0.01)
     assert capture.flags["snapshot-count"] in ("100000", "10000")
     assert "raft_payload_bytes" not in capture.estimated
 
 
-def test_counts_from_afar_are_near_and_say_what_they_rest_on(etcd: RealEtcd) -> None:
+def test_remote_counts_are_close_and_state_their_estimation_basis(
+    etcd: RealEtcd,
+) -> None:
     seen = from_afar(etcd)
     check(seen.counts, rel=0.02)
     assert seen.estimated["raft_payload_bytes"].startswith(
@@ -72,7 +74,7 @@ def test_counts_from_afar_are_near_and_say_what_they_rest_on(etcd: RealEtcd) -> 
     )
 
 
-def test_server_without_pages_and_process_still_has_its_status(
+def test_status_is_read_without_metrics_or_process_access(
     etcd: RealEtcd,
 ) -> None:
     with EtcdClient(etcd.client_url) as client:
@@ -83,7 +85,9 @@ def test_server_without_pages_and_process_still_has_its_status(
     assert {"put_total", "key_count", "raft_payload_bytes"} <= set(seen.unseen)
 
 
-def test_log_after_a_restart_is_what_was_read_back(etcd: RealEtcd) -> None:
+def test_raft_log_size_after_a_restart_is_only_available_locally(
+    etcd: RealEtcd,
+) -> None:
     with EtcdClient(etcd.client_url) as client:
         client.defragment()  # commits; puts that a restart applies again are counted
     etcd.kill()
@@ -93,7 +97,7 @@ def test_log_after_a_restart_is_what_was_read_back(etcd: RealEtcd) -> None:
         assert "raft_payload_bytes" in from_afar(etcd).unseen
 
 
-def test_configuration_file_tells_the_flags(tmp_path: Path) -> None:
+def test_flags_are_read_from_the_configuration_file(tmp_path: Path) -> None:
     binary = find_binary("etcd", "3.5")
     if binary is None:
         pytest.skip("no etcd 3.5")
@@ -117,7 +121,7 @@ def test_configuration_file_tells_the_flags(tmp_path: Path) -> None:
     assert flags["snapshot-count"] == "100000"
 
 
-def test_pages_are_read_where_the_server_has_them(tmp_path: Path) -> None:
+def test_metrics_are_read_from_the_separate_http_port(tmp_path: Path) -> None:
     """With --listen-client-http-urls the client port speaks gRPC alone."""
     binary = find_binary("etcd", "3.5")
     if binary is None:

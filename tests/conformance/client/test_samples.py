@@ -15,7 +15,7 @@ def client(endpoint: str) -> EtcdClient:
     return EtcdClient(endpoint)
 
 
-def test_some_leases_stand_for_all(client: EtcdClient) -> None:
+def test_lease_key_totals_are_extrapolated_from_a_sample(client: EtcdClient) -> None:
     with client:
         leases = client.grant_all(3600, [0] * 40)
         client.attach_all((lease, [(b"%019d" % lease, b"")]) for lease in leases)
@@ -28,7 +28,7 @@ def test_some_leases_stand_for_all(client: EtcdClient) -> None:
 
 
 @pytest.mark.etcd
-def test_many_leases_or_keys_are_not_listed(tmp_path, monkeypatch):
+def test_leases_and_their_keys_are_not_listed_above_the_limit(tmp_path, monkeypatch):
     if not (binary := find_binary("etcd", "3.6")):
         pytest.skip("needs etcd 3.6")
     monkeypatch.setattr(etcd_counts, "_LISTED_MAX", 10)

@@ -47,7 +47,9 @@ def test_server_is_read_over_tls(endpoint: str, files: Files) -> None:
     assert capture.health.members[0].applied_index
 
 
-def test_certificate_may_be_left_unverified(strict: str, files: Files) -> None:
+def test_insecure_skip_tls_verify_connects_without_a_ca(
+    strict: str, files: Files
+) -> None:
     credentials = Credentials(
         insecure_skip_tls_verify=True, cert=files.client_cert, key=files.client_key
     )
@@ -55,32 +57,32 @@ def test_certificate_may_be_left_unverified(strict: str, files: Files) -> None:
         assert client.put(b"key") == 2
 
 
-def test_plain_client_is_told_to_speak_tls(endpoint: str) -> None:
+def test_plaintext_client_error_suggests_https(endpoint: str) -> None:
     assert refusal(endpoint) == (
         f"{endpoint} requires TLS; use https://{endpoint} and --cacert=FILE"
     )
 
 
-def test_tls_client_is_told_to_speak_plainly(files: Files) -> None:
+def test_tls_client_error_suggests_http_for_a_plaintext_server(files: Files) -> None:
     with miniet.Server() as etcd:
         said = refusal(etcd.endpoint, Credentials(cacert=files.ca))
         assert said == (f"{etcd.endpoint} does not use TLS; use http://{etcd.endpoint}")
 
 
-def test_authority_that_is_missing_is_asked_for(endpoint: str) -> None:
+def test_untrusted_certificate_error_suggests_cacert(endpoint: str) -> None:
     said = refusal(f"https://{endpoint}")
     assert "is not trusted" in said
     assert said.endswith("pass its CA certificate with --cacert=FILE")
 
 
-def test_client_certificate_that_is_missing_is_asked_for(
+def test_missing_client_certificate_error_suggests_cert_and_key(
     strict: str, files: Files
 ) -> None:
     said = refusal(strict, Credentials(cacert=files.ca))
     assert said.endswith("pass one with --cert=FILE --key=FILE")
 
 
-def test_name_that_the_certificate_lacks_is_no_matter_of_the_authority(
+def test_hostname_mismatch_error_suggests_a_name_in_the_certificate(
     files: Files,
 ) -> None:
     cert, key = files.issue("other", "db.example")
@@ -90,7 +92,7 @@ def test_name_that_the_certificate_lacks_is_no_matter_of_the_authority(
 
 
 @pytest.mark.extended
-def test_commands_take_the_variables_of_etcdctl(
+def test_commands_read_etcdctl_environment_variables(
     endpoint: str, files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ETCDCTL_CACERT", files.ca)

@@ -56,7 +56,7 @@ def revocation_list(files: Files, *revoked: str) -> str:
     return str(file)
 
 
-def test_revoked_certificate_is_refused_as_soon_as_it_is_in_the_list(
+def test_crl_changes_take_effect_without_a_restart(
     files: Files,
 ) -> None:
     crl = revocation_list(files)
@@ -104,7 +104,7 @@ def test_client_needs_a_certificate_for_an_allowed_hostname(files: Files) -> Non
         ),
     ],
 )
-def test_server_speaks_the_chosen_version_and_suite(
+def test_server_negotiates_the_configured_version_and_cipher_suite(
     files: Files, settings: dict[str, str], version: str, cipher: str
 ) -> None:
     with miniet.Server(config=files.config(**settings)) as etcd:
@@ -121,7 +121,7 @@ def test_server_speaks_the_chosen_version_and_suite(
 
 
 @pytest.mark.parametrize("is_durable", [True, False])
-def test_server_makes_a_certificate_that_clients_can_trust(
+def test_auto_tls_generates_a_certificate_that_clients_can_trust(
     tmp_path: Path, is_durable: bool
 ) -> None:
     config = miniet.Config(listen_client_urls=HTTPS, auto_tls=True)
@@ -138,7 +138,7 @@ def test_server_makes_a_certificate_that_clients_can_trust(
             assert (files / "cert.pem").read_text() == pem
 
 
-def test_wrong_revocation_list_stops_the_start(files: Files) -> None:
+def test_invalid_crl_file_fails_startup(files: Files) -> None:
     config = files.config(trusted_ca_file=files.ca, client_crl_file=files.key)
     with pytest.raises(StartError, match="is not a revocation list"):
         miniet.Server(config=config).start()
@@ -167,14 +167,14 @@ def test_wrong_revocation_list_stops_the_start(files: Files) -> None:
         ),
     ],
 )
-def test_impossible_tls_is_refused(settings: dict[str, str], text: str) -> None:
+def test_invalid_tls_settings_are_rejected(settings: dict[str, str], text: str) -> None:
     with pytest.raises(ConfigError) as caught:
         miniet.Config(**settings)  # type: ignore[arg-type]
     assert str(caught.value) == text
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_revoked_client_is_not_let_in_by_its_old_session(
+def test_revoked_client_cannot_resume_its_tls_session(
     files: Files, version: ssl.TLSVersion
 ) -> None:
     config = files.config(

@@ -52,7 +52,7 @@ def allocated_bytes(etcd):
     "release",
     [pytest.param(r, marks=() if r == "3.7" else pytest.mark.slow) for r in CURRENT],
 )
-def test_trace_names_the_ranges_that_load_all_values(release, tmp_path):
+def test_trace_flags_the_ranges_for_which_etcd_loads_all_values(release, tmp_path):
     if (binary := find_binary("etcd", release)) is None:
         pytest.skip(f"etcd {release} is not installed")
     loaded, named = set(), set()
@@ -87,7 +87,7 @@ def watching_clients(url):
 
 @pytest.mark.etcd
 @pytest.mark.traced
-def test_trace_gives_etcds_size_of_clients_that_have_left_again(tmp_path):
+def test_trace_estimates_etcd_growth_for_disconnected_watch_clients(tmp_path):
     if (binary := find_binary("etcd", "3.6")) is None:
         pytest.skip("etcd 3.6 is not installed")
     with RealEtcd(tmp_path / "data", binary=binary) as real:

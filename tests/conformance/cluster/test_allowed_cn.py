@@ -28,7 +28,9 @@ def member(program, directory, *flags):
         pytest.param("3.4", "3.4", "bad certificate", marks=pytest.mark.slow),
     ],
 )
-def test_member_with_another_name_is_refused(insiders, outsider, reason, tmp_path):
+def test_peer_with_another_common_name_is_rejected(
+    insiders, outsider, reason, tmp_path
+):
     files = Files(tmp_path / "tls")
     urls = [f"https://127.0.0.1:{port}" for port in free_ports(3)]
     peers = ",".join(f"m{number}={url}" for number, url in enumerate(urls))

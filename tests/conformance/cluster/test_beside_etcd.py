@@ -52,7 +52,7 @@ def cluster(
         etcd.stop()
 
 
-def test_each_kind_leads_and_follows_the_other(cluster: ServerCluster) -> None:
+def test_miniet_and_etcd_can_each_lead_a_mixed_cluster(cluster: ServerCluster) -> None:
     for leader in cluster.clients:
         present, target = cluster.leader(), cluster.id_of(leader)
         cluster.clients[present].call("MoveLeader", targetID=target)
@@ -69,7 +69,7 @@ def test_each_kind_leads_and_follows_the_other(cluster: ServerCluster) -> None:
 
 
 @pytest.mark.parametrize("behind", ["test", "m2"])
-def test_follower_behind_the_log_limit_catches_up(cluster, etcd, behind):
+def test_follower_behind_the_truncated_log_catches_up(cluster, etcd, behind):
     cluster.clients[cluster.leader()].call("MoveLeader", targetID=cluster.id_of("m1"))
     if behind == "test":
         cluster.clients.pop(behind).close()

@@ -38,7 +38,7 @@ def corrupt_members(client: ApiClient) -> list[int]:
     ],
     ids=["now", "now_as_3.5", "at_compaction"],
 )
-def test_member_with_other_data_is_refused_at_its_start_or_found_by_the_leader(
+def test_corrupt_member_is_detected_at_startup_or_by_the_leader(
     tmp_path: Path, settings: dict[str, Any], names_member: bool
 ) -> None:
     with ServerCluster(tmp_path, **STEADY, **settings) as cluster:

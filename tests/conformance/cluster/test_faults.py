@@ -21,7 +21,7 @@ from tests.conformance.cluster.trial import steps
         ("miniet-3.6 etcd-3.6 etcd-3.6", "leave_behind"),
     ],
 )
-def test_members_hold_the_same_and_all_that_was_acknowledged(
+def test_members_converge_and_keep_acknowledged_writes_under_faults(
     tmp_path: Path, members: str, faults: str
 ) -> None:
     kinds = [Kind.parse(each) for each in members.split()]

@@ -118,7 +118,7 @@ def cluster(tmp_path):
         yield Cluster(stack, tmp_path)
 
 
-def test_reads_maintenance_and_delete(cluster):
+def test_large_reads_maintenance_and_deletes_cause_no_election(cluster):
     leader = cluster.leader
     cluster.fill()
     for options, length in [
@@ -159,7 +159,7 @@ def test_reads_maintenance_and_delete(cluster):
         leader.call("KV/Compact", "CompactionRequest", revision=revision, physical=True)
 
 
-def test_revoking_a_lease_with_a_watcher(cluster):
+def test_revoking_a_large_watched_lease_causes_no_election(cluster):
     cluster.clients[0].grant(3600, LARGE)
     cluster.fill(LARGE)
     with cluster.survives("keys of the lease"):

@@ -42,7 +42,7 @@ def renew(client, lease_id):
     return call
 
 
-def test_while_the_leaders_disk_hangs_its_successor_responds(cluster):
+def test_leader_with_a_hung_disk_forwards_lease_calls_to_its_successor(cluster):
     name, other = cluster.leader(), cluster.clients[cluster.followers()[0]]
     stuck, old_id = cluster.clients[name], cluster.id_of(name)
     kept, revoked, granted = stuck.grant(700), stuck.grant(600), 12345

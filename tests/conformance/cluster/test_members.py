@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerCluster]
         yield cluster
 
 
-def test_every_member_takes_writes_and_reads_those_of_the_others(
+def test_write_on_any_member_is_readable_on_all_members(
     cluster: ServerCluster,
 ) -> None:
     for writer, client in cluster.clients.items():
@@ -31,7 +31,7 @@ def test_every_member_takes_writes_and_reads_those_of_the_others(
     assert len(cluster.hashes()) == 1
 
 
-def test_every_member_knows_the_names_and_urls_of_all(cluster: ServerCluster) -> None:
+def test_every_member_lists_all_member_names_and_urls(cluster: ServerCluster) -> None:
     cluster.leader()
     for client in cluster.clients.values():
         members = client.call("MemberList", linearizable=True).members
@@ -115,7 +115,7 @@ def _is_promoted(client: ApiClient, member_id: int) -> bool:
     return True
 
 
-def test_the_others_go_on_when_the_leader_stops(cluster: ServerCluster) -> None:
+def test_cluster_keeps_serving_when_the_leader_stops(cluster: ServerCluster) -> None:
     stopped = cluster.leader()
     cluster.stop(stopped)
     client = cluster.clients[cluster.leader()]

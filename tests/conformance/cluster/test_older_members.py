@@ -27,12 +27,12 @@ def assert_all_serve(cluster):
 
 
 @pytest.mark.parametrize("kinds", [[OLD, DEFAULT], [OLD, DEFAULT, DEFAULT]], ids=len)
-def test_bootstrap(tmp_path, kinds):
+def test_miniet_bootstraps_a_cluster_with_an_older_etcd(tmp_path, kinds):
     with Cluster(tmp_path, kinds) as cluster:
         assert_all_serve(cluster)
 
 
-def test_join_and_newer_requests(tmp_path):
+def test_miniet_in_an_older_cluster_rejects_newer_requests(tmp_path):
     with Cluster(tmp_path, [OLD]) as cluster:
         first = cluster.add(DEFAULT)
         first.wait_answering()
@@ -74,7 +74,7 @@ def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path, kind):
 
 
 @pytest.mark.parametrize("release", ["3.5", "3.7"])
-def test_a_newer_cluster_is_refused(tmp_path, release):
+def test_miniet_rejects_a_cluster_of_a_newer_release(tmp_path, release):
     """3.5 is joined; 3.7, which has no version yet, is founded with this member."""
     newer = Kind(ETCD, release)
     if not newer.is_here:

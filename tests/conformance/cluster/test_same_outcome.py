@@ -53,7 +53,7 @@ def assert_in_sync(pair):
 
 
 @pytest.mark.parametrize("member", ["etcd", "miniet"])
-def test_passwords(pair, member):
+def test_password_changes_have_the_same_outcome(pair, member):
     client = getattr(pair, member)
     client.call("UserAdd", name=member, password="old")
     assert_password(pair, member, "old")
@@ -63,7 +63,7 @@ def test_passwords(pair, member):
     assert_password(pair, member, "" if pair.is_old else None)
 
 
-def test_hashed_password(pair):
+def test_hashed_password_change_has_the_same_outcome(pair):
     pair.miniet.call("UserAdd", name="ann", password="old")
     hashed = b64encode(bcrypt.hashpw(b"new", bcrypt.gensalt(4, b"2a"))).decode()
     change = {"name": "ann", "hashedPassword": hashed}
@@ -77,7 +77,7 @@ def test_hashed_password(pair):
     assert_password(pair, "ann", "old" if pair.is_old else "new")
 
 
-def test_long_names(pair):
+def test_long_user_and_role_names_have_the_same_outcome(pair):
     names = ["r" * 600 + suffix for suffix in "abc"]
     for name in names:
         pair.etcd.call("RoleAdd", name=name)
@@ -89,7 +89,7 @@ def test_long_names(pair):
     assert_password(pair, names[0], "old")
 
 
-def test_deepest_txn(pair):
+def test_deeply_nested_txn_from_etcd_is_applied_by_miniet(pair):
     request = inner = rpc_pb2.TxnRequest()
     for _ in range(127):
         inner = inner.success.add().request_txn
@@ -99,7 +99,7 @@ def test_deepest_txn(pair):
     assert pair.miniet.get(b"deep") == b""
 
 
-def test_requests_that_only_old_releases_accept(pair):
+def test_requests_only_old_releases_accept_keep_members_in_sync(pair):
     unknown_order = {"request_range": {"key": b"a", "sort_order": 7}}
     with suppress(CallRefused):
         pair.etcd.call("Txn", success=[unknown_order, {"request_put": {"key": b"a"}}])
@@ -110,7 +110,7 @@ def test_requests_that_only_old_releases_accept(pair):
     assert_in_sync(pair)
 
 
-def test_nested_txn_without_permission(pair):
+def test_unauthorized_nested_txn_keeps_members_in_sync(pair):
     pair.etcd.call("UserAdd", name="guest", password="pw")
     nested = [{"request_txn": {"success": [{"request_put": {"key": b"nested"}}]}}]
     with ApiClient(pair.endpoints[0]) as etcd, ApiClient(pair.endpoints[1]) as miniet:

@@ -39,7 +39,7 @@ def stop(member):
 
 
 @pytest.mark.parametrize("stage", [None, "wal", "apply"])
-def test_leader_hands_over_even_during_a_hold(cluster, stage):
+def test_leadership_is_transferred_even_while_a_write_is_held(cluster, stage):
     leader, _ = roles(cluster)
     cluster.load({"leased": "1"}, lease=cluster.client().lease(60))
     with leader.hold(stage) if stage else nullcontext() as held:
@@ -84,7 +84,7 @@ def test_partitioned_leader_stops_without_a_successor(cluster):
     assert FINISHED not in stop(leader)
 
 
-def test_leader_gives_up_on_paused_followers(cluster):
+def test_leadership_transfer_fails_when_all_followers_are_paused(cluster):
     leader, followers = roles(cluster)
     for follower in followers:
         follower.pause()

@@ -57,14 +57,14 @@ REQUESTS: dict[str, tuple[str, bytes | None, dict[str, str]]] = {
 }
 
 
-def test_requests_of_strangers_are_refused(cluster: Cluster) -> None:
+def test_peer_requests_from_non_members_are_rejected(cluster: Cluster) -> None:
     for words, (path, body, headers) in REQUESTS.items():
         assert ask(cluster.nodes[0], path, body, **headers) == words
     cluster.check_equal()
 
 
 @pytest.mark.etcd
-def test_etcd_refuses_them_in_the_same_words(tmp_path: Path) -> None:
+def test_etcd_rejects_non_member_requests_with_the_same_errors(tmp_path: Path) -> None:
     kind = Kind(ETCD, "3.6")
     if not kind.is_here:
         pytest.skip(f"no {kind}")
@@ -73,7 +73,7 @@ def test_etcd_refuses_them_in_the_same_words(tmp_path: Path) -> None:
             assert ask(etcd.nodes[0], path, body, **headers) == words
 
 
-def test_garbage_at_the_peer_port_costs_its_own_connection_alone(
+def test_garbage_on_the_peer_port_does_not_disturb_the_cluster(
     cluster: Cluster,
 ) -> None:
     random = Random(1)
@@ -96,7 +96,7 @@ def test_garbage_at_the_peer_port_costs_its_own_connection_alone(
     assert "Traceback" not in cluster.nodes[0].log
 
 
-def test_a_member_with_an_older_data_directory_ends_and_changes_nothing(
+def test_member_with_stale_data_exits_without_affecting_the_cluster(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     cluster.move_leader(cluster.nodes[0])
@@ -127,7 +127,7 @@ def client_term(endpoint: str) -> int:
         return int(client.status().raftTerm)
 
 
-def test_a_removed_member_that_returns_ends_and_changes_nothing(
+def test_restarted_removed_member_exits_without_affecting_the_cluster(
     cluster: Cluster,
 ) -> None:
     removed = cluster.nodes[2]
@@ -149,7 +149,7 @@ def test_a_removed_member_that_returns_ends_and_changes_nothing(
     assert "member count is unequal" in removed.log_end
 
 
-def test_a_member_of_another_cluster_gets_no_answer(cluster: Cluster) -> None:
+def test_member_with_another_cluster_id_is_ignored(cluster: Cluster) -> None:
     stranger = Node("m9", KIND, cluster.nodes[0].server.data_dir.parent)
     token = "--initial-cluster-token=another"
     stranger.configure([*cluster.nodes, stranger], "new", token)

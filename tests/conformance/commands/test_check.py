@@ -121,7 +121,9 @@ def embedded(monkeypatch, etcd_factory):
 
 
 @pytest.mark.extended
-def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, embedded):
+def test_search_continues_after_a_violation_and_saves_it_for_replay(
+    histories, embedded
+):
     embedded(emulate="3.4")
     seeds = range(6, 12)  # at least one of them meets the lost event of etcd 3.4
     histories += [without_races(random_history(Random(n), 30)) for n in seeds]
@@ -189,7 +191,9 @@ def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
         ([], [LOST_DELETION, None], "violated", "etcd issue 18089, an unknown bug"),
     ],
 )
-def test_row_names_only_the_causes_of_its_status(accepted, issues, status, reason):
+def test_property_reason_lists_only_the_issues_behind_its_status(
+    accepted, issues, status, reason
+):
     found, watches = Search(["etcd"], accepted), Property.WATCHES
     found.findings = [
         Finding(Violation(watches, LOST_EVENT, [], [], issue=each)) for each in issues
@@ -228,7 +232,9 @@ def slow_machine(monkeypatch, embedded):
         (["--histories=8", "--time-limit=150"], 2, "inconclusive", 2),
     ],
 )
-def test_pass_needs_the_minimum(slow_machine, arguments, played, status, exit_code):
+def test_too_few_exercises_make_a_property_inconclusive(
+    slow_machine, arguments, played, status, exit_code
+):
     result = check("--json", *arguments)
     found = json.loads(result.stdout)
     assert (found["history_count"], result.exit_code) == (played, exit_code)
@@ -236,13 +242,13 @@ def test_pass_needs_the_minimum(slow_machine, arguments, played, status, exit_co
     assert (restarts["status"], restarts["exercises"]) == (status, played // 3)
 
 
-def test_search_gives_up_on_a_property_that_it_never_reaches(slow_machine, monkeypatch):
+def test_search_stops_when_a_property_is_never_exercised(slow_machine, monkeypatch):
     monkeypatch.setattr(search, "HISTORIES_MAX", 2)
     result = check()
     assert (result.exit_code, "Too few have run" in result.stdout) == (2, True)
 
 
-def test_replay_finds_a_bug_that_shows_now_and_then(embedded, tmp_path):
+def test_replay_finds_an_intermittent_bug(embedded, tmp_path):
     plays = count()
     embedded(
         lambda s: s.failing("Put", "INTERNAL", key="x", times=int(next(plays) % 5 == 4))
@@ -254,14 +260,16 @@ def test_replay_finds_a_bug_that_shows_now_and_then(embedded, tmp_path):
     assert "It failed in 2 of 10 replays." in result.stdout
 
 
-def test_replay_that_the_time_limit_ends_is_no_pass(embedded, monkeypatch, tmp_path):
+def test_replay_stopped_by_the_time_limit_does_not_pass(
+    embedded, monkeypatch, tmp_path
+):
     embedded()
     monkeypatch.setattr(search, "monotonic", count().__next__)
     result = check("--replay", save(tmp_path / "saved.json", [PUT]), "--time-limit=4")
     assert (result.exit_code, "replayed 3 times" in result.stdout) == (2, True)
 
 
-def test_watcher_that_goes_silent_is_a_violation(embedded, monkeypatch, tmp_path):
+def test_watcher_that_misses_its_events_is_a_violation(embedded, monkeypatch, tmp_path):
     embedded()
     receive = remote._Stream._next
 
@@ -277,7 +285,7 @@ def test_watcher_that_goes_silent_is_a_violation(embedded, monkeypatch, tmp_path
     assert (statuses(result)["delivery"], result.exit_code) == ("violated", 1)
 
 
-def test_request_past_a_limit_is_an_error_in_the_file(embedded, tmp_path):
+def test_replay_of_a_request_over_a_server_limit_is_an_input_error(embedded, tmp_path):
     embedded()
     txn = Txn(success=tuple(Put(b"%d" % n) for n in range(129)))
     result = check("--replay", save(tmp_path / "saved.json", [PUT], [txn]))
@@ -286,7 +294,7 @@ def test_request_past_a_limit_is_an_error_in_the_file(embedded, tmp_path):
 
 
 @pytest.mark.extended
-def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
+def test_replay_passes_across_process_kills_and_restarts(tmp_path):
     history = [*LOST_EVENT, Restart(kill=True), Restart(), Range(b"a"), HashKV()]
     result = check(
         "--replay", save(tmp_path / "saved.json", history), "--json", "--histories=1"
@@ -309,7 +317,7 @@ def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
         ("Defragment", "INTERNAL", "defragmentation", "violated", 1),
     ],
 )
-def test_failing_method(
+def test_failing_rpc_sets_the_status_of_its_property(
     histories, embedded, monkeypatch, method, code, name, status, exit_code
 ):
     embedded(lambda server: server.failing(method, code))
@@ -325,7 +333,7 @@ def test_failing_method(
 
 
 @pytest.mark.extended
-def test_watch_that_stays_silent_is_inconclusive(embedded, monkeypatch, tmp_path):
+def test_watch_that_times_out_is_inconclusive(embedded, monkeypatch, tmp_path):
     embedded()
     history = [PUT, Watch(b"a")]
     watch = remote.Remote.watch
@@ -380,7 +388,7 @@ def test_server_that_skips_the_last_batch_of_a_compaction_fails(
     assert statuses(check(*replay))["space"] == "violated"
 
 
-def test_server_that_rejects_large_requests_lacks_only_space(histories, embedded):
+def test_low_request_size_limit_marks_the_space_check_unsupported(histories, embedded):
     embedded(max_request_bytes=100_000)
     histories.append([PUT, LARGE, Compact(3, True), MeasureSpace()])
     result = check("--json")
@@ -398,7 +406,7 @@ def test_server_that_cannot_compact_is_an_error(histories, embedded):
 # ---- saved results
 
 
-def test_saved_histories_are_read_back(tmp_path):
+def test_saved_histories_round_trip(tmp_path):
     saved = [random_history(Random(n), 30) for n in range(5)] + [[Put(b"\xff\0")]]
     saved.append(wide_history(Random(0)))
     path = save(tmp_path / "saved.json", *saved)
@@ -416,7 +424,7 @@ def test_saved_histories_are_read_back(tmp_path):
         "b529ae5e",
     ],
 )
-def test_result_of_a_release_replays(embedded, release):
+def test_results_saved_by_earlier_releases_can_be_replayed(embedded, release):
     embedded(emulate="3.4")
     saved = (
         Path(__file__).parents[2]
@@ -431,13 +439,13 @@ def test_result_of_a_release_replays(embedded, release):
     }
 
 
-def test_watchers_that_could_exhaust_the_memory_are_refused(tmp_path):
+def test_watchers_that_could_exhaust_memory_are_rejected(tmp_path):
     history = [OpenWatcher(1, b"a", count=900), Put(b"a", b"v" * 300_000)]
     result = check("--replay", save(tmp_path / "saved.json", history))
     assert (result.exit_code, "more than 256 MiB" in result.stderr) == (2, True)
 
 
-def test_replay_of_an_unshrunk_history_blames_no_maintenance(tmp_path, embedded):
+def test_unshrunk_replay_does_not_blame_defragmentation(tmp_path, embedded):
     embedded(emulate="3.4")
     path = save(tmp_path / "saved.json", [*[Defragment()] * 20, *LOST_EVENT])
     found = statuses(check("--replay", path, "--json", "--histories=1"))
@@ -494,7 +502,7 @@ MANY_PUTS = [{"type": "Put", "key": str(number)} for number in range(4001)]
     ],
     ids=lambda value: value[-30:],
 )
-def test_bad_replay_file_is_refused(tmp_path, text, problem):
+def test_invalid_replay_file_is_rejected(tmp_path, text, problem):
     (tmp_path / "saved.json").write_text(text)
     result = check("--replay", tmp_path / "saved.json")
     assert result.exit_code == 2
@@ -502,7 +510,7 @@ def test_bad_replay_file_is_refused(tmp_path, text, problem):
 
 
 @pytest.mark.extended
-def test_reading_without_a_watcher_checks_no_delivery(tmp_path):
+def test_delivery_does_not_pass_without_a_watcher(tmp_path):
     (path := tmp_path / "saved.json").write_text(with_request({"type": "ReadEvents"}))
     result = check("--replay", path, "--json", "--histories=1")
     assert statuses(result).get("delivery") != "held"
@@ -515,14 +523,14 @@ def test_reading_without_a_watcher_checks_no_delivery(tmp_path):
     "flag",
     ["--data-dir=/x", "-wal-dir", "--config-file=x", "--auto-compaction-retention=1"],
 )
-def test_flags_that_reach_other_data_are_refused(flag):
+def test_flags_that_could_touch_existing_data_are_rejected(flag):
     result = check("--", "true", flag)
     assert result.exit_code == 2
     assert f"remove --{flag.lstrip('-').partition('=')[0]} " in result.stderr
 
 
 @pytest.mark.parametrize("form", ["{}", "http://{}"])
-def test_endpoint_is_refused(etcd, form):
+def test_endpoint_argument_is_rejected(etcd, form):
     with etcd.recording() as calls:
         result = check(form.format(etcd.endpoint))
     assert (result.exit_code, [*calls]) == (2, [])

@@ -18,12 +18,12 @@ REASON = (
 )
 
 
-def test_a_start_with_tracing_is_refused(tmp_path: Path) -> None:
+def test_compiled_build_rejects_the_memory_trace_flag(tmp_path: Path) -> None:
     said = Served(tmp_path / "data", "--memory-trace").refused()
     assert said.splitlines()[-1].endswith(REASON)
 
 
-def test_tracing_is_not_switched_on(tmp_path: Path) -> None:
+def test_compiled_build_rejects_set_tracing(tmp_path: Path) -> None:
     with Served(tmp_path / "data") as served:
         with pytest.raises(ClientError, match=REASON) as refused:
             set_tracing(served.endpoint, on=True)
@@ -32,7 +32,7 @@ def test_tracing_is_not_switched_on(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("interpreted")
-def test_interpreted_it_traces(tmp_path: Path) -> None:
+def test_interpreted_build_can_toggle_tracing(tmp_path: Path) -> None:
     with Served(tmp_path / "data", "--memory-trace") as served:
         assert read_capture(served.endpoint).traced is not None
         set_tracing(served.endpoint, on=False)

@@ -32,7 +32,7 @@ def etcd(tmp_path: Path) -> Iterator[RealEtcd]:
 
 
 @pytest.mark.extended
-def test_fresh_miniet_is_well(served: Served) -> None:
+def test_fresh_miniet_has_no_findings(served: Served) -> None:
     result = doctor(served.endpoint)
     assert result.exit_code == 0
     assert "No findings. Largest part of RSS: " in result.stdout
@@ -41,7 +41,9 @@ def test_fresh_miniet_is_well(served: Served) -> None:
 class TestRealEtcd:
     pytestmark = NEEDS_ETCD
 
-    def test_fresh_etcd_is_healthy_and_shows_its_ledger(self, etcd: RealEtcd) -> None:
+    def test_fresh_etcd_is_healthy_and_shows_its_memory_breakdown(
+        self, etcd: RealEtcd
+    ) -> None:
         result = doctor(etcd.client_url, f"--pid={etcd.pid}")
         assert result.exit_code == 0
         assert "unexplained" in result.stdout

@@ -13,7 +13,7 @@ from tests.support.real_etcd import RealEtcd
 
 
 @pytest.mark.skipif(not IS_INSTALLED, reason="Prometheus is not installed")
-def test_prometheus_as_an_endpoint_gets_the_right_flag(tmp_path):
+def test_prometheus_url_as_endpoint_suggests_the_prometheus_flag(tmp_path):
     with prometheus(tmp_path) as url:
         result = CliRunner().invoke(main, ["doctor", url])
     assert result.exit_code == 2

@@ -70,7 +70,7 @@ def writes(found):
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
-def test_etcd_files_show_what_miniet_shows(release, tmp_path):
+def test_etcd_files_show_the_same_contents_as_a_live_miniet(release, tmp_path):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
     data, snapshot = tmp_path / "data", tmp_path / "backup.db"
     with RealEtcd(data, binary=binary) as real, EtcdClient(real.client_url) as client:
@@ -95,7 +95,7 @@ def test_etcd_files_show_what_miniet_shows(release, tmp_path):
 
 
 @pytest.mark.extended
-def test_miniet_directory_shows_what_the_server_showed(tmp_path):
+def test_miniet_data_directory_matches_the_live_server(tmp_path):
     with miniet.Server(tmp_path) as etcd:
         write(etcd.client())
         with etcd.hold("commit"):
@@ -109,7 +109,7 @@ def test_miniet_directory_shows_what_the_server_showed(tmp_path):
     assert "watchers    not stored on disk" in run(tmp_path).stdout
 
 
-def test_damaged_snapshot_shows_the_rest_with_a_note(tmp_path):
+def test_damaged_snapshot_shows_readable_records_with_a_note(tmp_path):
     path = tmp_path / "backup.db"
     with miniet.Server() as etcd:
         etcd.load({f"key/{n}": "x" * 500 for n in range(200)})

@@ -109,7 +109,9 @@ def _counts(answer: Mapping[str, Any], *, without: str = "") -> dict[str, Any]:
 
 
 @pytest.mark.extended
-def test_hot_key_among_small_ones_is_named(own_server: Target) -> None:
+def test_hot_key_is_reported_with_control_characters_escaped(
+    own_server: Target,
+) -> None:
     hot = "/registry/leases/ns1/hot\x1b[2J"
     with EtcdClient(own_server.endpoint) as client:
         client.put_all((hot.encode(), bytes(400_000)) for _ in range(60))
@@ -172,7 +174,7 @@ def _read(
 
 
 @pytest.mark.extended
-def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> None:
+def test_scan_reads_one_revision_despite_concurrent_writes(own_server: Target) -> None:
     with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
         revision = client.status().header.revision
@@ -187,7 +189,7 @@ def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> Non
 
 
 @pytest.mark.extended
-def test_reading_survives_compactions(own_server: Target) -> None:
+def test_scan_survives_compactions(own_server: Target) -> None:
     with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
 
@@ -233,7 +235,7 @@ def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> 
 
 
 @pytest.mark.extended
-def test_reading_survives_a_restart(tmp_path: Path) -> None:
+def test_scan_survives_a_server_restart(tmp_path: Path) -> None:
     with (
         ForkedServed(tmp_path / "data", "--unsafe-no-fsync") as served,
         EtcdClient(served.endpoint) as client,
@@ -252,7 +254,7 @@ def test_reading_survives_a_restart(tmp_path: Path) -> None:
     assert tally.root.total().key_count == 100
 
 
-def test_server_rests_after_it_had_to_count_many_keys(
+def test_scan_pauses_after_a_request_that_counts_many_keys(
     server: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_pages, "COUNTED_KEYS", 400)
@@ -282,7 +284,7 @@ def test_server_rests_after_it_had_to_count_many_keys(
         ("a/b", "a/b: no such file"),
     ],
 )
-def test_wrong_target_is_one_line(target: str, message: str) -> None:
+def test_invalid_target_gives_a_one_line_error(target: str, message: str) -> None:
     result = CliRunner().invoke(main, ["keys", target])
     assert result.exit_code == 2
     assert message in result.stderr

@@ -36,7 +36,7 @@ def servers_in(folder: Path) -> list[int]:
         pytest.param(signal.SIGHUP, marks=pytest.mark.slow),  # handled as SIGTERM is
     ],
 )
-def test_lab_that_is_ended_leaves_no_server_and_no_file(
+def test_interrupted_lab_leaves_no_server_and_no_file(
     number: signal.Signals, tmp_path: Path
 ) -> None:
     files = tmp_path / "files"

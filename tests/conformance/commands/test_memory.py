@@ -35,7 +35,7 @@ def served(tmp_path: Path) -> Iterator[Served]:
         yield served
 
 
-def test_prediction_is_made_from_what_a_server_holds(served: Served) -> None:
+def test_predict_uses_the_contents_of_a_running_server(served: Served) -> None:
     put(served.endpoint, 30)
     words = ["predict", "--server", served.endpoint, "--emulate", "3.6"]
     page = CliRunner().invoke(main, words)
@@ -47,7 +47,7 @@ def test_prediction_is_made_from_what_a_server_holds(served: Served) -> None:
 
 
 @needs_proc
-def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
+def test_report_shows_contents_heap_and_rss_within_80_columns(served: Served) -> None:
     put(served.endpoint, 3)
     page = memory(served.endpoint).stdout
     for title in (
@@ -60,7 +60,7 @@ def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
     assert max(map(len, page.splitlines())) <= 80
 
 
-def test_json_is_a_capture_with_its_prediction(served: Served) -> None:
+def test_json_output_has_the_capture_and_its_prediction(served: Served) -> None:
     put(served.endpoint, 3)
     document = json.loads(memory(served.endpoint, "--json").stdout)
     assert document["counts"]["put_total"] == 3
@@ -78,7 +78,9 @@ def test_tracing_is_switched_on_and_off_again(served: Served) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_capture_saves_a_standard_snapshot(served: Served, tmp_path: Path) -> None:
+def test_capture_saves_a_standard_tracemalloc_snapshot(
+    served: Served, tmp_path: Path
+) -> None:
     def take(name: str) -> tracemalloc.Snapshot:
         path = str(tmp_path / name)
         memory("capture", served.endpoint, f"{path}.json", "--tracemalloc", path)
@@ -93,7 +95,7 @@ def test_capture_saves_a_standard_snapshot(served: Served, tmp_path: Path) -> No
     assert largest.size_diff == pytest.approx(8 * MIB, rel=0.01)
 
 
-def test_snapshot_needs_tracing(served: Served, tmp_path: Path) -> None:
+def test_tracemalloc_snapshot_requires_tracing(served: Served, tmp_path: Path) -> None:
     files = [tmp_path / "a.json", tmp_path / "a.tracemalloc"]
     words = ["capture", served.endpoint, str(files[0]), f"--tracemalloc={files[1]}"]
     result = CliRunner().invoke(main, ["memory", *words])
@@ -104,7 +106,9 @@ def test_snapshot_needs_tracing(served: Served, tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_growth_is_told_by_component_and_line(served: Served, tmp_path: Path) -> None:
+def test_diff_reports_growth_by_component_and_line(
+    served: Served, tmp_path: Path
+) -> None:
     a, b = str(tmp_path / "a.json"), str(tmp_path / "b.json")
     memory(served.endpoint, "--trace", "on")
     memory("capture", served.endpoint, a, "--label", "empty")

@@ -140,7 +140,7 @@ def promote(client: EtcdClient) -> bool:
 
 
 @pytest.mark.etcd
-def test_a_page_says_what_a_member_of_the_cluster_holds(etcd: EtcdClient) -> None:
+def test_report_shows_the_keys_stored_in_the_cluster(etcd: EtcdClient) -> None:
     seen = observe(etcd, answer="y\n")
     assert seen.exit_code == 0, seen.output
     assert "(1 member, etcd 3." in seen.stderr
@@ -166,14 +166,14 @@ def test_the_headline_names_a_raft_log_that_the_learner_lacks(tmp_path):
 
 
 @pytest.mark.etcd
-def test_without_consent_nothing_changes(etcd: EtcdClient) -> None:
+def test_declining_the_prompt_leaves_the_cluster_unchanged(etcd: EtcdClient) -> None:
     before = etcd.status().raftIndex
     assert observe(etcd, answer="n\n").exit_code == 1
     assert etcd.status().raftIndex == before
 
 
 @pytest.mark.etcd
-def test_it_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> None:
+def test_observer_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> None:
     with observing(etcd) as process:
         (own,) = learners(etcd)
         assert (own.name, list(own.clientURLs)) == ("miniet-observe", [])
@@ -200,7 +200,7 @@ def test_other_fatal_signals_remove_the_learner_and_the_copy(etcd, name):
 
 
 @pytest.mark.etcd
-def test_signal_does_not_interrupt_leaving(etcd, monkeypatch):
+def test_signal_does_not_interrupt_removal_of_the_learner(etcd, monkeypatch):
     leave = Observer.leave
 
     def signalled(observer):
@@ -213,7 +213,7 @@ def test_signal_does_not_interrupt_leaving(etcd, monkeypatch):
 
 
 @pytest.mark.etcd
-def test_the_next_start_removes_what_a_killed_observer_left(etcd: EtcdClient) -> None:
+def test_next_run_removes_the_learner_of_a_killed_observer(etcd: EtcdClient) -> None:
     with observing(etcd) as process:
         process.kill()
     (left,) = learners(etcd)
@@ -229,7 +229,7 @@ def test_the_next_start_removes_what_a_killed_observer_left(etcd: EtcdClient) ->
 
 
 @pytest.mark.etcd
-def test_a_learner_of_somebody_else_stays(etcd: EtcdClient, closed_url: str) -> None:
+def test_unrelated_learner_is_not_removed(etcd: EtcdClient, closed_url: str) -> None:
     etcd.add_learner(closed_url)
     (other,) = learners(etcd)
     try:
@@ -245,7 +245,7 @@ def test_a_learner_of_somebody_else_stays(etcd: EtcdClient, closed_url: str) -> 
 
 
 @pytest.mark.etcd
-def test_a_peer_url_that_no_member_reaches_is_named(
+def test_unreachable_peer_url_is_reported(
     etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch, closed_url: str
 ) -> None:
     monkeypatch.setattr(observer_module, "_REACHED_S_MAX", 0.5)
@@ -256,7 +256,7 @@ def test_a_peer_url_that_no_member_reaches_is_named(
 
 
 @pytest.mark.etcd
-def test_members_that_use_tls_want_a_certificate(tmp_path: Path) -> None:
+def test_tls_cluster_requires_a_peer_certificate(tmp_path: Path) -> None:
     if ETCD is None:
         pytest.skip("there is no etcd 3.6 here")
     files = Files(tmp_path / "tls")
@@ -280,7 +280,9 @@ def test_members_that_use_tls_want_a_certificate(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_it_leaves_three_miniets_when_the_asked_one_is_gone(tmp_path: Path) -> None:
+def test_observer_leaves_the_cluster_after_its_endpoint_member_stops(
+    tmp_path: Path,
+) -> None:
     with ServerCluster(tmp_path, **STEADY) as cluster:
         asked, other = cluster.followers()
         observer = Observer(cluster.servers[asked].endpoint, NO_CREDENTIALS)

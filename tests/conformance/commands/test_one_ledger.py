@@ -52,7 +52,7 @@ def sizes(ledger):
 
 
 @pytest.mark.parametrize("kind", ["profiled", "scraped"])
-def test_commands_show_the_same_parts(saved, kind):
+def test_commands_show_the_same_memory_breakdown(saved, kind):
     doctor = sizes(json.loads(run("doctor", saved / kind, "--json"))["ledger"])
     memory = json.loads(run("memory", saved / kind, "--json"))
     evidence = collect(saved / kind)

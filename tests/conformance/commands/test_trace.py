@@ -63,7 +63,7 @@ def tracing(*words, launcher=("setsid",), **options):
             process.kill()
 
 
-def test_failed_command_keeps_its_input_its_status_and_its_trace():
+def test_failing_command_keeps_its_stdin_exit_status_and_trace():
     done = trace("--html=t.html", "--", sys.executable, "-c", PUT, "-h", input="hi")
     assert done.returncode == 7, done.stderr
     assert done.stdout.startswith("['-h'] hi\n")
@@ -72,7 +72,7 @@ def test_failed_command_keeps_its_input_its_status_and_its_trace():
     assert os.listdir() == ["t.html"]
 
 
-def test_settings_of_another_etcd_reach_neither_the_server_nor_the_command():
+def test_inherited_etcd_variables_reach_neither_server_nor_command():
     names = "ETCDCTL_ENDPOINTS ETCDCTL_USER ETCDCTL_DISCOVERY_SRV ETCD_DATA_DIR"
     names += " ETCDCTL_CACERT"
     inherited = dict.fromkeys(names.split(), "other") | {"ETCDCTL_API": "3"}
@@ -109,7 +109,7 @@ def test_leftover_processes_are_counted():
     assert "ending 2 processes that the command left behind" in done.stderr
 
 
-def test_config_file_selects_neither_directories_nor_the_advertised_url():
+def test_config_file_directories_and_advertised_url_are_ignored():
     Path("etcd.yaml").write_text(
         "data-dir: data\nwal-dir: wal\nlisten-client-urls: http://127.0.0.1:0\n"
         "advertise-client-urls: http://127.0.0.1:1\n"
@@ -169,7 +169,7 @@ def test_command_does_not_run_after_an_error(words, error):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_signal_gives_the_trace_and_ends_every_process(number):
+def test_signal_prints_the_trace_and_ends_every_process(number):
     with tracing("--", "sh", "-c", "(sleep 600 & echo $!); exec sleep 600") as process:
         orphan = int(process.stdout.readline())
         process.send_signal(number)
@@ -194,7 +194,7 @@ def test_command_reads_the_terminal_and_handles_its_ctrl_c():
     os.close(terminal)
 
 
-def test_only_two_ctrl_cs_in_a_row_kill_the_command_and_the_terminal_is_restored():
+def test_double_ctrl_c_kills_the_command_and_restores_the_terminal():
     script = (
         "trap 'sleep 0.3; echo alive' INT; stty -echo; echo ready; "
         "while :; do sleep 1; done"
@@ -235,7 +235,7 @@ def test_closed_pipe_changes_neither_the_status_nor_the_report():
     assert Path("t.html").exists()
 
 
-def test_without_a_command_it_traces_until_ctrl_c():
+def test_trace_without_a_command_runs_until_ctrl_c():
     with tracing("-data-dir", "data") as process:
         process.send_signal(signal.SIGINT)
         assert "Python heap" in process.stdout.read()

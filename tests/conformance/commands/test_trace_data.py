@@ -66,7 +66,7 @@ def assert_refused(data, peer, *words):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_copy_is_traced_and_removed(release, tmp_path):
+def test_etcd_data_directory_is_traced_through_a_temporary_copy(release, tmp_path):
     real, scratch = tmp_path / "real", tmp_path / "scratch"
     real.mkdir(), scratch.mkdir()
     data, wal = real / "data", f"--wal-dir={real}/wal"
@@ -83,7 +83,7 @@ def test_a_copy_is_traced_and_removed(release, tmp_path):
     assert (fingerprint(real), os.listdir(scratch)) == (before, [])
 
 
-def test_a_wrong_path_or_release_is_refused_before_any_copy(tmp_path):
+def test_wrong_path_or_release_is_rejected_before_copying(tmp_path):
     data, wal = tmp_path / "data", tmp_path / "wal"
     with etcd_with_keys(data, f"--wal-dir={wal}") as (_, client):
         (tmp_path / "saved").write_bytes(b"".join(p.blob for p in client.snapshot()))
@@ -104,7 +104,7 @@ def test_a_wrong_path_or_release_is_refused_before_any_copy(tmp_path):
     assert (fingerprint(data), fingerprint(wal)) == before
 
 
-def test_a_torn_wal_without_its_database_is_copied_too(tmp_path):
+def test_torn_wal_without_a_database_is_traced_through_a_copy(tmp_path):
     with etcd_with_keys(tmp_path / "data"):
         pass
     (segment,) = tmp_path.glob("data/member/wal/*.wal")
@@ -116,7 +116,7 @@ def test_a_torn_wal_without_its_database_is_copied_too(tmp_path):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_cluster_is_refused_and_its_restored_snapshot_is_traced(
+def test_cluster_member_is_rejected_but_its_snapshot_can_be_traced(
     release, peer, tmp_path
 ):
     data, saved, new = (tmp_path / name for name in ("data", "saved", "new"))
@@ -134,7 +134,7 @@ def test_a_cluster_is_refused_and_its_restored_snapshot_is_traced(
     assert not select.select([peer], [], [], 0)[0]
 
 
-def test_a_member_that_is_only_in_the_wal_counts(peer, tmp_path):
+def test_directory_with_a_peer_recorded_only_in_the_wal_is_rejected(peer, tmp_path):
     with etcd_with_keys(tmp_path / "data", *LATE) as (etcd, client):
         add_learner(client, peer)
         etcd.kill()

@@ -169,7 +169,9 @@ def settled(url, expected):
 
 
 @pytest.mark.parametrize(("event", "victim", "alone", "together"), TABLE)
-def test_page_after_an_event(tmp_path, event, victim, alone, together):
+def test_view_shows_each_members_state_after_a_failure(
+    tmp_path, event, victim, alone, together
+):
     with ExitStack() as stack:
         members = Members(tmp_path, stack)
         named = members.all[0]

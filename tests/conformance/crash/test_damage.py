@@ -91,7 +91,7 @@ DAMAGES = pytest.mark.parametrize("damage", [truncated, zeroed])
 
 
 @DAMAGES
-def test_damaged_log_is_refused_or_repaired_without_a_loss(
+def test_damaged_wal_is_rejected_or_repaired_without_data_loss(
     opener: Opener,
     good: Files,
     tmp_path: Path,
@@ -107,7 +107,7 @@ def test_damaged_log_is_refused_or_repaired_without_a_loss(
 
 
 @DAMAGES
-def test_damaged_raft_snapshot_is_put_aside_without_a_loss(
+def test_damaged_raft_snapshot_is_renamed_without_data_loss(
     opener: Opener,
     good: Files,
     tmp_path: Path,
@@ -121,7 +121,7 @@ def test_damaged_raft_snapshot_is_put_aside_without_a_loss(
 
 
 @DAMAGES
-def test_damaged_backend_never_ends_the_process(
+def test_damaged_backend_never_crashes_the_process(
     opener: Opener,
     good: Files,
     tmp_path: Path,
@@ -143,7 +143,7 @@ def copied(good: Files, data_dir: Path) -> Path:
 # As the operator sees it.
 
 
-def test_damaged_log_is_told_by_file_offset_and_remedy(
+def test_damaged_wal_error_gives_file_offset_and_remedy(
     good: Files, tmp_path: Path
 ) -> None:
     files = Files(copied(good, tmp_path / "data"))
@@ -161,7 +161,7 @@ def test_damaged_log_is_told_by_file_offset_and_remedy(
     )
 
 
-def test_damaged_backend_is_told_by_file_offset_and_remedy(
+def test_damaged_backend_error_gives_file_offset_and_remedy(
     good: Files, tmp_path: Path
 ) -> None:
     files = Files(copied(good, tmp_path / "data"))
@@ -172,7 +172,9 @@ def test_damaged_backend_is_told_by_file_offset_and_remedy(
     assert line.endswith("otherwise restore the data directory from a snapshot")
 
 
-def test_backend_of_another_kind_is_refused(good: Files, tmp_path: Path) -> None:
+def test_backend_that_is_not_an_lmdb_file_is_rejected(
+    good: Files, tmp_path: Path
+) -> None:
     files = Files(copied(good, tmp_path / "data"))
     files.db.write_bytes(bytes(65536))
     (line,) = ForkedServed(files.data_dir).refused().splitlines()
@@ -183,9 +185,7 @@ def test_backend_of_another_kind_is_refused(good: Files, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("tear", ["cut off", "last sectors blank"])
-def test_torn_end_of_the_log_is_repaired(
-    good: Files, tmp_path: Path, tear: str
-) -> None:
+def test_torn_wal_tail_is_repaired(good: Files, tmp_path: Path, tear: str) -> None:
     with ForkedServed(tmp_path / "data", "--snapshot-count=5") as server:
         with ApiClient(server.endpoint) as calls:
             for number in range(20):

@@ -74,7 +74,7 @@ def write_three_segments(directory: Path) -> list[Path]:
     return sorted(directory.glob("*.wal"))
 
 
-def test_bit_flipped_anywhere_in_a_log_is_refused_or_harmless(directory: Path) -> None:
+def test_bit_flip_anywhere_in_the_wal_is_rejected_or_harmless(directory: Path) -> None:
     segments = write_three_segments(directory / "wal")
     assert len(segments) == 3
     wal, written = start(directory / "wal")
@@ -123,7 +123,9 @@ def found_in(directory: Path) -> WalContents | None:
 # ---- raft snapshots
 
 
-def test_bit_flipped_anywhere_in_a_raft_snapshot_puts_it_aside(directory: Path) -> None:
+def test_bit_flip_in_a_raft_snapshot_falls_back_to_the_older_snapshot(
+    directory: Path,
+) -> None:
     files = SnapshotFiles(directory / "snap", sync=False)
     older = Snapshot(10, 2, ConfState((1,)), filler(1, 90))
     newer = Snapshot(20, 2, ConfState((1,)), filler(2, 90))
@@ -208,7 +210,7 @@ def good(directory: Path) -> Files:
     "bits_opened",
     [1, pytest.param(8, marks=[pytest.mark.slow, pytest.mark.timeout(900)])],
 )
-def test_bit_flipped_in_a_backend_is_refused_or_loses_no_key(
+def test_bit_flip_in_the_backend_is_rejected_or_loses_no_key(
     good: Files, opener: Opener, bits_opened: int
 ) -> None:
     content = good.db.read_bytes()

@@ -61,7 +61,9 @@ def check_everything_is_there(
         assert state_of(calls) == before
 
 
-def test_log_that_cannot_begin_a_segment_ends_the_server(tmp_path: Path) -> None:
+def test_server_exits_without_data_loss_when_the_wal_disk_is_full(
+    tmp_path: Path,
+) -> None:
     # One segment is reserved whole, so its room is certain; the second has none.
     with small_disk(tmp_path, 70 * MB) as disk:
         flags = (f"--wal-dir={disk.path}/wal", "--backend-batch-interval=1h")
@@ -82,7 +84,9 @@ def test_log_that_cannot_begin_a_segment_ends_the_server(tmp_path: Path) -> None
         check_everything_is_there(server, acknowledged, refused)
 
 
-def test_backend_that_cannot_commit_ends_the_server(tmp_path: Path) -> None:
+def test_server_exits_without_data_loss_when_the_backend_disk_is_full(
+    tmp_path: Path,
+) -> None:
     with small_disk(tmp_path, 4 * MB) as disk:
         server = ForkedServed(disk.path, f"--wal-dir={tmp_path}/wal")
         with server, ApiClient(server.endpoint) as calls:
@@ -101,7 +105,9 @@ def test_backend_that_cannot_commit_ends_the_server(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("full", ["log", "backend"])
-def test_files_that_may_not_grow_end_the_server(tmp_path: Path, full: str) -> None:
+def test_server_exits_without_data_loss_at_the_file_size_limit(
+    tmp_path: Path, full: str
+) -> None:
     # The same without root: a limit that a process may put upon itself.
     server = ForkedServed(tmp_path / "data")
     with server, ApiClient(server.endpoint) as calls:
@@ -120,7 +126,7 @@ def test_files_that_may_not_grow_end_the_server(tmp_path: Path, full: str) -> No
     check_everything_is_there(server, before | acknowledged, refused)
 
 
-def test_defragmentation_without_room_is_refused_and_the_server_goes_on(
+def test_defragmentation_on_a_full_disk_fails_without_a_crash(
     tmp_path: Path,
 ) -> None:
     with small_disk(tmp_path, 4 * MB) as disk:
@@ -149,7 +155,7 @@ def test_defragmentation_without_room_is_refused_and_the_server_goes_on(
             assert state_of(calls) == before
 
 
-def test_raft_snapshot_without_room_is_put_off_and_the_server_goes_on(
+def test_raft_snapshot_on_a_full_disk_is_deferred_without_a_crash(
     tmp_path: Path,
 ) -> None:
     with small_disk(tmp_path, 4 * MB) as disk:
@@ -180,7 +186,7 @@ def test_raft_snapshot_without_room_is_put_off_and_the_server_goes_on(
             assert state_of(calls) == before
 
 
-def test_start_without_room_is_refused_and_harms_nothing(tmp_path: Path) -> None:
+def test_startup_on_a_full_disk_fails_without_data_loss(tmp_path: Path) -> None:
     with small_disk(tmp_path, 4 * MB) as disk:
         server = ForkedServed(disk.path, f"--wal-dir={tmp_path}/wal")
         disk.fill()

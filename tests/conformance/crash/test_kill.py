@@ -97,7 +97,7 @@ def kill_often(data_dir: Path, kills: int, seed: int) -> None:
         pytest.param(200, None, marks=[pytest.mark.slow, pytest.mark.timeout(600)]),
     ],
 )
-def test_killed_server_keeps_every_acknowledged_write_once(
+def test_acknowledged_writes_are_applied_exactly_once_across_kills(
     tmp_path: Path, kills: int, seed: int | None
 ) -> None:
     seed = seed or Random().getrandbits(32)  # only the slow run explores

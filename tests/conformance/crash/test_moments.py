@@ -22,7 +22,7 @@ from tests.support.served import Served, wait_until
 NO_COMMITS = ("--backend-batch-interval=1h", "--backend-batch-limit=1000000")
 
 
-def test_replay_that_is_killed_begins_again(tmp_path: Path) -> None:
+def test_kill_during_wal_replay_loses_no_data(tmp_path: Path) -> None:
     history = History()
     with ForkedServed(tmp_path / "data", *NO_COMMITS) as server:
         client = Client(server.endpoint, 0, history, Random(1))
@@ -38,9 +38,7 @@ def test_replay_that_is_killed_begins_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("moment", ["while it copies", "when it has renamed"])
-def test_defragmentation_that_is_killed_leaves_all_data(
-    tmp_path: Path, moment: str
-) -> None:
+def test_kill_during_defragmentation_loses_no_data(tmp_path: Path, moment: str) -> None:
     with ForkedServed(tmp_path / "data") as server, ApiClient(server.endpoint) as calls:
         for number in range(24):
             calls.put(b"%d" % number, bytes(500_000))
@@ -68,7 +66,7 @@ def ended_by_the_kill(calls: ApiClient) -> None:
             calls.call("Defragment")
 
 
-def test_compaction_that_is_killed_is_carried_out_later(tmp_path: Path) -> None:
+def test_compaction_interrupted_by_a_kill_resumes_after_restart(tmp_path: Path) -> None:
     (metrics_port,) = free_ports(1)
     server = ForkedServed(
         tmp_path / "data",

@@ -14,7 +14,7 @@ from tests.support.served import Served, wait_until
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signal_ends_the_server_with_everything_committed(
+def test_signal_stops_the_server_with_everything_committed(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     with ForkedServed(tmp_path / "data") as server, ApiClient(server.endpoint) as calls:
@@ -29,7 +29,7 @@ def test_signal_ends_the_server_with_everything_committed(
         assert member.engine.store.current_revision == 21
 
 
-def test_signal_ends_a_start_that_takes_long(tmp_path: Path) -> None:
+def test_signal_interrupts_a_slow_startup(tmp_path: Path) -> None:
     server = Served(
         tmp_path / "data",
         "--initial-election-tick-advance=false",
@@ -42,7 +42,7 @@ def test_signal_ends_a_start_that_takes_long(tmp_path: Path) -> None:
     assert "Traceback" not in server.log
 
 
-def test_second_server_on_the_data_is_refused(tmp_path: Path) -> None:
+def test_startup_fails_when_the_data_directory_is_in_use(tmp_path: Path) -> None:
     with ForkedServed(tmp_path / "data") as first, ApiClient(first.endpoint) as calls:
         calls.put(b"a", b"1")
         said = ForkedServed(tmp_path / "data").refused()
@@ -54,7 +54,7 @@ def test_second_server_on_the_data_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("flag", ["--listen-client-urls", "--listen-metrics-urls"])
-def test_second_server_on_a_port_is_refused(tmp_path: Path, flag: str) -> None:
+def test_startup_fails_when_the_port_is_in_use(tmp_path: Path, flag: str) -> None:
     with ForkedServed(tmp_path / "first") as first:
         url = f"{flag}=http://{first.endpoint}"
         said = ForkedServed(tmp_path / "second", url).refused().splitlines()
@@ -64,14 +64,16 @@ def test_second_server_on_a_port_is_refused(tmp_path: Path, flag: str) -> None:
         pass
 
 
-def test_data_directory_that_cannot_be_made_is_refused(tmp_path: Path) -> None:
+def test_startup_fails_when_the_data_directory_cannot_be_created(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "data").write_text("")
     said = ForkedServed(tmp_path / "data").refused()
     assert said.startswith("miniet: ")
     assert str(tmp_path / "data") in said
 
 
-def test_entry_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
+def test_startup_fails_on_an_unreadable_raft_entry(tmp_path: Path) -> None:
     data_dir = tmp_path / "data"
     with Member(data_dir) as member:
         member.put(3)

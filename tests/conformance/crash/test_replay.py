@@ -22,7 +22,7 @@ def files(tmp_path: Path) -> Files:
     return Files(tmp_path / "data")
 
 
-def test_only_entries_behind_the_consistent_index_are_applied(files: Files) -> None:
+def test_only_entries_after_the_consistent_index_are_applied(files: Files) -> None:
     with Member(files.data_dir) as member:
         member.put(10)
         member.backend.commit()
@@ -60,7 +60,7 @@ def test_older_backend_catches_up_from_the_log(files: Files) -> None:
         assert member.state == state
 
 
-def test_missing_backend_is_made_again_from_the_whole_log(files: Files) -> None:
+def test_missing_backend_is_rebuilt_from_the_full_wal(files: Files) -> None:
     with Member(files.data_dir) as member:
         member.put(17)
         state = member.state
@@ -93,7 +93,7 @@ def test_lease_and_compaction_are_replayed(files: Files) -> None:
         assert member.state == state
 
 
-def test_start_continues_at_the_newest_raft_snapshot(files: Files) -> None:
+def test_startup_resumes_from_the_newest_raft_snapshot(files: Files) -> None:
     with Member(files.data_dir, snapshot_count=5) as member:
         member.put(20)
         state = member.state
@@ -105,7 +105,7 @@ def test_start_continues_at_the_newest_raft_snapshot(files: Files) -> None:
 
 
 @pytest.mark.parametrize("damage", ["damaged", "missing"])
-def test_start_without_the_newest_raft_snapshot_takes_an_older_one(
+def test_startup_falls_back_to_an_older_raft_snapshot(
     files: Files, damage: str
 ) -> None:
     with Member(files.data_dir, snapshot_count=5) as member:
@@ -122,7 +122,7 @@ def test_start_without_the_newest_raft_snapshot_takes_an_older_one(
     assert newest.with_name(newest.name + ".broken").exists() == (damage == "damaged")
 
 
-def test_log_without_an_entry_begins_a_new_member(files: Files) -> None:
+def test_wal_without_entries_bootstraps_a_new_member(files: Files) -> None:
     with Member(files.data_dir):
         metadata = metadata_of(files)
     shutil.rmtree(files.data_dir)
@@ -132,7 +132,7 @@ def test_log_without_an_entry_begins_a_new_member(files: Files) -> None:
         assert member.engine.store.current_revision == 2
 
 
-def test_first_start_cut_off_before_it_promised_anything_begins_again(
+def test_interrupted_bootstrap_is_redone_on_restart(
     files: Files,
 ) -> None:
     with Member(files.data_dir):
@@ -182,7 +182,7 @@ def contents(files: Files) -> dict[Path, bytes]:
     }
 
 
-def test_backend_older_than_the_raft_snapshot_is_refused(files: Files) -> None:
+def test_backend_older_than_the_raft_snapshot_is_rejected(files: Files) -> None:
     with Member(files.data_dir) as member:
         member.put(3)
         member.stop()
@@ -196,7 +196,7 @@ def test_backend_older_than_the_raft_snapshot_is_refused(files: Files) -> None:
     assert error.path == str(files.db)
 
 
-def test_backend_missing_beside_a_raft_snapshot_is_refused(files: Files) -> None:
+def test_missing_backend_is_rejected_when_a_raft_snapshot_exists(files: Files) -> None:
     with Member(files.data_dir, snapshot_count=5) as member:
         member.put(20)
     files.db.unlink()
@@ -204,7 +204,7 @@ def test_backend_missing_beside_a_raft_snapshot_is_refused(files: Files) -> None
     assert not files.db.exists()
 
 
-def test_log_that_ends_before_the_backend_is_refused(files: Files) -> None:
+def test_wal_that_ends_before_the_backend_is_rejected(files: Files) -> None:
     # Else new entries would have the indexes of lost ones, and be skipped.
     with Member(files.data_dir) as member:
         member.put(3)
@@ -221,7 +221,7 @@ def test_log_that_ends_before_the_backend_is_refused(files: Files) -> None:
 
 
 @pytest.mark.parametrize("directory", ["missing", "empty"])
-def test_backend_without_a_log_is_refused(files: Files, directory: str) -> None:
+def test_backend_without_a_wal_is_rejected(files: Files, directory: str) -> None:
     with Member(files.data_dir) as member:
         member.put(3)
     shutil.rmtree(files.wal)
@@ -230,14 +230,16 @@ def test_backend_without_a_log_is_refused(files: Files, directory: str) -> None:
     assert "the WAL is missing" in str(refuse(files))
 
 
-def test_missing_first_segment_is_refused(files: Files) -> None:
+def test_missing_first_wal_segment_is_rejected(files: Files) -> None:
     with Member(files.data_dir) as member:
         member.put(3)
     files.last_segment.rename(files.wal / f"{1:016x}-{9:016x}.wal")
     assert "no WAL segment begins at or before raft index 0" in str(refuse(files))
 
 
-def test_member_keeps_its_identity_under_other_settings(files: Files) -> None:
+def test_member_keeps_its_ids_when_initial_cluster_settings_change(
+    files: Files,
+) -> None:
     """As etcd does, which looks at the initial cluster for a new member alone."""
     with Member(files.data_dir) as member:
         member.put(3)
@@ -254,7 +256,7 @@ def test_member_keeps_its_identity_under_other_settings(files: Files) -> None:
         member.put(1)
 
 
-def test_log_of_another_member_is_refused(files: Files, tmp_path: Path) -> None:
+def test_wal_of_another_member_is_rejected(files: Files, tmp_path: Path) -> None:
     with Member(files.data_dir) as member:
         member.put(3)
     with Member(tmp_path / "other", initial_cluster_token="another") as member:

@@ -184,7 +184,7 @@ def check_refused(log: Log) -> DataError:
     return error
 
 
-def test_log_that_ends_at_any_byte_is_whole_up_to_there(log: Log) -> None:
+def test_wal_truncated_at_any_byte_recovers_the_earlier_records(log: Log) -> None:
     started: list[int] = []
     for end in log.offsets:
         log.put(log.content[:end])
@@ -200,7 +200,7 @@ def test_log_that_ends_at_any_byte_is_whole_up_to_there(log: Log) -> None:
     assert started == [end for end in log.offsets if end >= FIRST_RECORDS_BYTES]
 
 
-def test_log_that_is_blank_from_any_byte_on_is_whole_up_to_there(log: Log) -> None:
+def test_wal_zeroed_from_any_byte_recovers_its_prefix_or_is_rejected(log: Log) -> None:
     refused = 0
     for end in log.offsets:
         log.put(log.content[:end] + bytes(SEGMENT_BYTES - end))
@@ -218,7 +218,7 @@ def test_log_that_is_blank_from_any_byte_on_is_whole_up_to_there(log: Log) -> No
     assert 0 < refused < len(log.offsets) - log.end // SECTOR_BYTES
 
 
-def test_log_without_any_of_its_sectors_is_whole_up_to_there_or_refused(
+def test_wal_with_lost_sectors_recovers_its_prefix_or_is_rejected(
     log: Log,
 ) -> None:
     # Sectors of one write may reach the disk in any order. But what a later record
@@ -266,7 +266,7 @@ def committed_beyond(log: Log, content: bytearray, offset: int) -> int:
     return commit
 
 
-def test_segment_that_is_gone_is_refused(log: Log) -> None:
+def test_missing_wal_segment_is_rejected(log: Log) -> None:
     first = min(log.directory.glob("*.wal"))
     aside = first.with_name("aside.tmp")
     log.put(log.content)

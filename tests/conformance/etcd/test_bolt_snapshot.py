@@ -182,7 +182,7 @@ def test_hash_of_the_key_bucket_equals_hash_kv_of_etcd(
     assert answer[0]["HashKV"]["hash"] == checksum
 
 
-def test_backup_has_as_many_keys_as_that_of_etcd(
+def test_snapshot_has_the_same_key_count_per_bucket_as_etcd(
     etcd: RealEtcd, tmp_path: Path
 ) -> None:
     call(etcd, "kv/put", key=b64(b"k"))

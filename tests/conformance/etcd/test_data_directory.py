@@ -53,7 +53,9 @@ def write_history(calls: ApiClient) -> None:
     calls.put(b"large", bytes(1_000_000))
 
 
-def test_directory_tells_what_its_etcd_told(etcd: RealEtcd, release: str) -> None:
+def test_data_directory_counts_match_the_live_etcd(
+    etcd: RealEtcd, release: str
+) -> None:
     with etcd, calls_to(etcd) as calls:
         write_history(calls)
         keys = calls.everything()
@@ -115,7 +117,7 @@ def test_running_etcd_is_read_while_it_writes(etcd: RealEtcd) -> None:
     assert revisions == sorted(revisions)
 
 
-def test_snapshot_file_tells_what_etcdctl_says_of_it(
+def test_snapshot_file_counts_match_etcdctl_snapshot_status(
     etcd: RealEtcd, release: str, tmp_path: Path
 ) -> None:
     etcdctl = find_binary("etcdctl", release)

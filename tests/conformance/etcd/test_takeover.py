@@ -70,7 +70,7 @@ def told(calls: ApiClient) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("release", RESTORES)
-def test_member_goes_on_with_the_data_of_an_etcd(
+def test_miniet_converts_and_serves_an_etcd_data_directory(
     release: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "miniet.server.member.takeover")
@@ -113,7 +113,7 @@ def test_member_goes_on_with_the_data_of_an_etcd(
     assert f"original={killed}/member/snap/db.bbolt" in lines[0]
 
 
-def test_directory_that_miniet_may_not_open_is_left_as_it_was(tmp_path: Path) -> None:
+def test_rejected_data_directory_is_left_unchanged(tmp_path: Path) -> None:
     etcd = RealEtcd(tmp_path / "data", *SOON, binary=program("etcd", "3.6"))
     with etcd:
         pass
@@ -123,7 +123,7 @@ def test_directory_that_miniet_may_not_open_is_left_as_it_was(tmp_path: Path) ->
     assert fingerprint(etcd.data_dir / "member" / "snap") == before
 
 
-def test_one_of_two_members_goes_on_alone_if_it_is_forced_to(tmp_path: Path) -> None:
+def test_force_new_cluster_starts_one_of_two_members_alone(tmp_path: Path) -> None:
     etcd = RealEtcd(tmp_path / "data", *SOON, binary=program("etcd", "3.6"))
     restore = program("etcdutl", "3.6")
     with etcd:

@@ -103,7 +103,7 @@ def test_whole_log_of_etcd_is_read(member: Path) -> None:
     assert puts_in(contents.entries) == list(PUTS.items())
 
 
-def test_every_snapshot_of_etcd_matches_its_mark(member: Path) -> None:
+def test_newest_etcd_snapshot_matches_its_wal_record(member: Path) -> None:
     valid = valid_snapshots(member / "wal")
     files = SnapshotFiles(member / "snap")
     assert len(valid) >= 4
@@ -120,7 +120,7 @@ def test_every_snapshot_of_etcd_matches_its_mark(member: Path) -> None:
     assert rest.hard_state == whole.hard_state
 
 
-def test_our_writer_makes_the_same_bytes(member: Path) -> None:
+def test_reencoded_wal_is_byte_identical_to_etcds(member: Path) -> None:
     paths = sorted((member / "wal").glob("*.wal"))
     for path in paths:
         content = path.read_bytes()
@@ -151,7 +151,7 @@ def encode_again(kind: RecordType, data: memoryview) -> bytes | None:
     return None if kind == RecordType.CRC else bytes(data)
 
 
-def test_snapshot_files_are_the_same_when_saved_again(
+def test_resaved_snapshot_file_is_byte_identical_to_etcds(
     member: Path, tmp_path: Path
 ) -> None:
     theirs = SnapshotFiles(member / "snap")
@@ -176,7 +176,9 @@ def test_log_of_a_running_etcd_can_be_read_but_not_opened(tmp_path: Path) -> Non
             repair(directory)
 
 
-def test_etcd_goes_on_with_a_log_that_we_wrote(data_dir: Path, tmp_path: Path) -> None:
+def test_etcd_starts_from_a_wal_written_by_miniet(
+    data_dir: Path, tmp_path: Path
+) -> None:
     # The whole log through our writer, in many segments, beside etcd's own database.
     copy = shutil.copytree(data_dir, tmp_path / "data")
     directory = copy / "member" / "wal"

@@ -58,7 +58,7 @@ def wait_for(server: Target, count: int) -> None:
     "command",
     [("lock", "name", "--ttl=4"), ("elect", "name", "value")],
 )
-def test_killed_holder_is_followed_by_the_client_that_came_next(
+def test_next_waiter_takes_over_from_a_killed_holder(
     server: Target, command: tuple[str, ...]
 ) -> None:
     with ExitStack() as stack:

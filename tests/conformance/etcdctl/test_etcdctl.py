@@ -59,14 +59,16 @@ def differences(wanted: Sequence[Step], got: Sequence[Step]) -> str:
 
 
 @pytest.mark.parametrize("path", PATHS, ids=name_of)
-def test_script_waits_for_all_that_a_command_writes(path: Path) -> None:
+def test_script_wait_steps_match_their_output_line_count(path: Path) -> None:
     for step in Script.read(path).steps:
         if step.sign == "." and step.text:
             assert int(step.text) == len(step.output), step.command
 
 
 @scripts(slow=False)
-def test_etcdctl_gets_the_answers_of_etcd(path: Path, tmp_path: Path) -> None:
+def test_etcdctl_output_against_miniet_matches_the_etcd_recording(
+    path: Path, tmp_path: Path
+) -> None:
     got = run_script(path, server_for(path), tmp_path)
     wanted = Script.read(path).steps
     difference = differences(wanted, got)
@@ -74,7 +76,7 @@ def test_etcdctl_gets_the_answers_of_etcd(path: Path, tmp_path: Path) -> None:
 
 
 @scripts(slow=True)
-def test_record_is_what_etcd_answers(path: Path, tmp_path: Path) -> None:
+def test_recorded_output_matches_a_real_etcd(path: Path, tmp_path: Path) -> None:
     etcd = find_binary("etcd", releases_of(path)[0])
     assert etcd is not None
     answers = run_script(path, server_for(path, etcd), tmp_path)

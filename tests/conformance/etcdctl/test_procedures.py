@@ -332,7 +332,7 @@ def test_case_study_leaves_one_value_on_each_member(tmp_path):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_rolling_restart_ends_as_on_etcd(release, tmp_path):
+def test_rolling_restart_has_the_same_result_as_on_etcd(release, tmp_path):
     compare(rolling_restart, TINY, release, 3, tmp_path)
 
 
@@ -367,5 +367,7 @@ def test_rolling_restart_fails_no_request(tmp_path):
 @pytest.mark.parametrize(
     ("release", "size"), [("3.6", 3), ("3.4", 1), ("3.5", 1), ("3.7", 1)]
 )
-def test_procedure_ends_as_on_etcd(procedure, load, release, size, tmp_path):
+def test_procedure_has_the_same_result_as_on_etcd(
+    procedure, load, release, size, tmp_path
+):
     compare(procedure, load, release, size, tmp_path)

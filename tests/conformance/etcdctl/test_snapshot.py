@@ -51,7 +51,7 @@ def contents(endpoint: str) -> dict[str, Any]:
     }
 
 
-def test_etcd_goes_on_from_a_restored_snapshot(tmp_path: Path) -> None:
+def test_etcd_serves_a_restored_miniet_snapshot(tmp_path: Path) -> None:
     snapshot = str(tmp_path / "snapshot.db")
     with servers.miniet(tmp_path / "miniet", ()) as miniet:
         for number in range(20):

@@ -73,7 +73,7 @@ def without_passwords(contents: Contents) -> Contents:
     return contents
 
 
-def test_users_go_to_a_real_etcd_and_come_back(tmp_path: Path) -> None:
+def test_users_survive_a_snapshot_round_trip_through_etcd(tmp_path: Path) -> None:
     config = Config(listen_client_urls=("http://127.0.0.1:0",), bcrypt_cost=4)
     with Server(config=config) as server, ApiClient(server.endpoint) as client:
         set_up(client)
@@ -101,7 +101,7 @@ def test_users_go_to_a_real_etcd_and_come_back(tmp_path: Path) -> None:
     assert store.roles_of("ann") == []
 
 
-def test_the_same_calls_leave_the_same_bytes(tmp_path: Path) -> None:
+def test_auth_buckets_match_etcd_after_the_same_calls(tmp_path: Path) -> None:
     config = Config(listen_client_urls=("http://127.0.0.1:0",), bcrypt_cost=4)
     with Server(config=config) as server, ApiClient(server.endpoint) as client:
         set_up(client)

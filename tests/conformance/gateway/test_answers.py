@@ -49,9 +49,7 @@ def ask(gateway: Gateway, name: str) -> Answer:
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_request_is_answered_as_by_etcd(
-    answers: list[dict[str, Answer]], name: str
-) -> None:
+def test_response_matches_etcd(answers: list[dict[str, Answer]], name: str) -> None:
     ours, theirs = answers
     assert ours[name] == theirs[name]
 
@@ -65,7 +63,7 @@ def test_malformed_request_has_etcds_status(gateways: list[Gateway], name: str) 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
 @pytest.mark.parametrize("path", ["/v3/kv/range", "/v3/watch", "/v3/nothing"])
-def test_other_method_is_refused_as_by_etcd(
+def test_wrong_http_method_is_rejected_as_by_etcd(
     gateways: list[Gateway], method: str, path: str
 ) -> None:
     found = []
@@ -76,7 +74,7 @@ def test_other_method_is_refused_as_by_etcd(
 
 
 @pytest.mark.usefixtures("answers")  # first, or they show this lock and its leases
-def test_old_prefix_and_timeout_are_understood_as_by_etcd(
+def test_v3beta_prefix_and_timeout_header_work_as_in_etcd(
     gateways: list[Gateway],
 ) -> None:
     lock = {"name": "bG9jaw=="}

@@ -37,7 +37,7 @@ def stored(endpoint, text):
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
-def test_base64_is_read_as_by_the_emulated_release(tmp_path, release):
+def test_base64_decoding_matches_the_emulated_release(tmp_path, release):
     binary, random = find_binary("etcd", release), Random(release)
     if binary is None:
         pytest.skip(f"needs etcd {release}")
@@ -63,7 +63,7 @@ def test_base64_is_read_as_by_the_emulated_release(tmp_path, release):
         ("+/-_", None),
     ],
 )
-def test_line_breaks_and_padding(server, text, value):
+def test_base64_line_breaks_and_padding_are_validated(server, text, value):
     assert stored(server.endpoint, text) == (200 if value else 400, value)
 
 

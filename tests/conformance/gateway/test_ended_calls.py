@@ -48,7 +48,9 @@ def assert_calls_freed(server):
 
 
 @PADDINGS
-def test_gateway_calls(server, assert_calls_freed, padding):
+def test_gateway_calls_are_freed_without_the_cyclic_gc(
+    server, assert_calls_freed, padding
+):
     gateway = Gateway(server.endpoint)
     for name, (path, body) in REQUESTS.items():
         text = body if isinstance(body, str) else json.dumps(body)
@@ -62,7 +64,9 @@ def test_gateway_calls(server, assert_calls_freed, padding):
 
 @PADDINGS
 @pytest.mark.parametrize("path", ["kv/put", "watch", "lease/keepalive"])
-def test_malformed_bodies(server, assert_calls_freed, path, padding):
+def test_malformed_calls_are_freed_without_the_cyclic_gc(
+    server, assert_calls_freed, path, padding
+):
     for name in ("text", "unfinished", "deep", "not UTF-8"):
         with Gateway(server.endpoint).begin(
             f"/v3/{path}",
@@ -74,7 +78,7 @@ def test_malformed_bodies(server, assert_calls_freed, path, padding):
     assert_calls_freed()
 
 
-def test_grpc_watch(server, assert_calls_freed):
+def test_grpc_watch_is_freed_without_the_cyclic_gc(server, assert_calls_freed):
     request = rpc_pb2.WatchRequest(create_request={"key": b"a"})
     with grpc.insecure_channel(server.endpoint) as channel:
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch")

@@ -81,7 +81,7 @@ def is_whole(blobs):
 
 
 @pytest.mark.extended
-def test_endless_calls_end_as_unavailable(member):
+def test_streams_and_blocked_calls_end_as_unavailable(member):
     gateway = Gateway(member.endpoint)
     with ExitStack() as stack:
         client = stack.enter_context(ApiClient(member.endpoint))
@@ -125,7 +125,7 @@ def test_endless_calls_end_as_unavailable(member):
 
 
 @pytest.mark.extended
-def test_backups_finish(member):
+def test_running_backups_finish_during_a_graceful_stop(member):
     with ExitStack() as stack:
         fill(stack.enter_context(ApiClient(member.endpoint)))
         parts = backup(stack, member.endpoint)

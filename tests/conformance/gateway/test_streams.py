@@ -30,7 +30,7 @@ def server(
         yield target
 
 
-def test_events_come_as_they_happen_each_message_in_a_chunk(server: Target) -> None:
+def test_watch_events_are_streamed_one_message_per_chunk(server: Target) -> None:
     create = json.dumps({"create_request": {"key": b64("live")}}).encode()
     with Gateway(server.endpoint).begin("/v3/watch", create) as line:
         head, _, rest = line.recv(65536).partition(b"\r\n\r\n")
@@ -54,7 +54,7 @@ def test_snapshot_ends_with_its_checksum(server: Target) -> None:
     assert blob == digest.digest()
 
 
-def test_client_that_leaves_waits_for_the_lock_no_more(server: Target) -> None:
+def test_disconnected_lock_waiter_is_removed_from_the_queue(server: Target) -> None:
     gateway = Gateway(server.endpoint)
     assert gateway.post("lock/lock", {"name": b64("busy")})[0] == 200
 
@@ -84,7 +84,7 @@ def test_message_has_the_same_limit_as_over_grpc(server: Target) -> None:
     assert (status, answer["code"], answer["message"]) == (429, 8, text)
 
 
-def test_large_answer_is_whole(server: Target) -> None:
+def test_large_response_is_not_truncated(server: Target) -> None:
     for number in range(20):
         server.put(b"many/%02d" % number, bytes(10_000))
     request = {"key": b64("many/"), "range_end": b64("many0")}

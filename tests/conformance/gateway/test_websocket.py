@@ -41,14 +41,14 @@ def test_watch_is_bidirectional(server):
         assert json.loads(socket.recv(10))["result"]["canceled"]
 
 
-def test_keep_alive(server):
+def test_lease_can_be_renewed_repeatedly_on_one_socket(server):
     lease = server.grant(60)
     with connect(server, "lease/keepalive") as socket:
         for _ in range(3):
             assert ask(socket, ID=str(lease))["result"]["TTL"] == "60"
 
 
-def test_watch_ends_with_its_client_or_its_server(tmp_path):
+def test_watch_ends_when_the_client_or_the_server_closes(tmp_path):
     """The threaded client can hang in a TLS 1.3 handshake, so this uses asyncio's."""
     files = Files(tmp_path / "tls")
 

@@ -27,7 +27,9 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
 
 
 @pytest.mark.parametrize(("name", "attack"), ATTACKS.items(), ids=ATTACKS)
-def test_attack_is_borne(server: Served, name: str, attack: Attack) -> None:
+def test_server_stays_bounded_and_responsive_under_attack(
+    server: Served, name: str, attack: Attack
+) -> None:
     report = assault(
         name,
         attack,

@@ -34,7 +34,7 @@ def connect(port: int) -> socket.socket:
     return socket.create_connection(("127.0.0.1", port), timeout=10)
 
 
-def test_abandoned_watch_streams_are_forgotten(
+def test_abandoned_watch_streams_release_their_watchers(
     server: Served, calls: ApiClient
 ) -> None:
     create = rpc_pb2.WatchRequest()
@@ -63,7 +63,7 @@ def metric(server: Served, name: str) -> float:
     return float(line.split()[1])
 
 
-def test_connections_leave_descriptors_for_the_files(tmp_path: Path) -> None:
+def test_connection_limit_reserves_descriptors_for_data_files(tmp_path: Path) -> None:
     server = FewDescriptors(tmp_path / "data", "--snapshot-count=10")
     with server, ExitStack() as held:
         clients = [
@@ -124,7 +124,7 @@ PAGES_NONSENSE = {
 
 
 @pytest.mark.parametrize("nonsense", PAGES_NONSENSE.values(), ids=PAGES_NONSENSE)
-def test_nonsense_on_the_status_port_is_answered_with_an_error(
+def test_garbage_on_the_status_port_gets_an_error_response(
     server: Served, calls: ApiClient, nonsense: bytes
 ) -> None:
     port = int(server.metrics_url.rpartition(":")[2])
@@ -138,7 +138,7 @@ def test_nonsense_on_the_status_port_is_answered_with_an_error(
     assert is_healthy(server)
 
 
-def test_slow_clients_of_the_status_port_hold_up_nobody(
+def test_slow_status_clients_do_not_block_other_clients(
     server: Served, calls: ApiClient
 ) -> None:
     port = int(server.metrics_url.rpartition(":")[2])

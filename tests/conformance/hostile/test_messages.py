@@ -61,7 +61,7 @@ def send(calls: ApiClient, path: str, requests: list[bytes]) -> None:
     path=st.sampled_from(FUZZED),
     requests=st.lists(st.binary(max_size=40), min_size=1, max_size=3),
 )
-def test_any_bytes_are_answered(
+def test_arbitrary_bytes_get_a_response_or_an_error(
     calls: ApiClient, path: str, requests: list[bytes]
 ) -> None:
     send(calls, path, requests)
@@ -73,7 +73,7 @@ def test_any_bytes_are_answered(
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(path=st.sampled_from(FUZZED), seed=st.integers(0, 2**32))
-def test_any_message_is_answered_spoilt_or_not(
+def test_fuzzed_message_gets_a_response_or_an_error(
     calls: ApiClient, path: str, seed: int
 ) -> None:
     send(calls, path, [fuzzed(path, Random(seed))])
@@ -103,7 +103,7 @@ def lasting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiClient]:
 
 @settings(max_examples=150, deadline=None)
 @given(path=st.sampled_from(FUZZED), seed=st.integers(0, 2**32))
-def test_refused_message_changes_nothing(
+def test_rejected_message_changes_nothing(
     lasting: ApiClient, path: str, seed: int
 ) -> None:
     if path in STREAMS or path.endswith((*READS, "LeaseGrant")):
@@ -118,7 +118,9 @@ UNREADABLE = "grpc: error unmarshalling request: "
 
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCD is None, reason="no etcd on this machine")
-def test_what_etcd_cannot_read_is_refused_in_its_words(tmp_path: Path) -> None:
+def test_undecodable_request_gets_the_same_error_code_as_from_etcd(
+    tmp_path: Path,
+) -> None:
     # What can be read may be answered differently: the two have other histories.
     seed = 1
     random = Random(seed)
@@ -200,7 +202,7 @@ def nested_groups(depth: int) -> bytes:
     ],
     ids=["txn", "unknown groups"],
 )
-def test_what_a_client_may_nest_can_be_read_from_the_log(
+def test_requests_accepted_at_the_nesting_limit_replay_from_the_wal(
     tmp_path: Path, path: str, request_of: Callable[[int], bytes], depths: range
 ) -> None:
     # In the log a request is one level deeper than in its call: what is just within
@@ -221,7 +223,7 @@ def test_what_a_client_may_nest_can_be_read_from_the_log(
             assert state_of(calls) == before
 
 
-def test_alarms_of_any_kind_can_be_seen_and_lifted_after_a_restart(
+def test_alarms_of_any_type_can_be_listed_and_cleared_after_a_restart(
     tmp_path: Path,
 ) -> None:
     kinds = [1, 2, 3, 77, -1, 2**31 - 1, -(2**31)]

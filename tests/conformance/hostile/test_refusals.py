@@ -163,7 +163,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_refused_call_changes_nothing(any_calls: ApiClient, case: Case) -> None:
+def test_rejected_call_changes_nothing(any_calls: ApiClient, case: Case) -> None:
     before = state_of(any_calls)
     refusal = any_calls.attempt(case.path, case.request)
     assert refusal == Refusal(case.code, case.text)
@@ -179,7 +179,7 @@ def test_undecodable_request_changes_nothing(any_calls: ApiClient) -> None:
     assert state_of(any_calls) == before
 
 
-def test_message_of_many_times_the_limit_is_refused(calls: ApiClient) -> None:
+def test_message_far_above_the_size_limit_is_rejected(calls: ApiClient) -> None:
     request = put(key=b"huge", value=bytes(20_000_000))
     refusal = calls.attempt(KV + "Put", request)
     assert refusal is not None
@@ -187,7 +187,7 @@ def test_message_of_many_times_the_limit_is_refused(calls: ApiClient) -> None:
     assert calls.range(b"huge").count == 0
 
 
-def test_compressed_message_is_unpacked_up_to_the_limit(calls: ApiClient) -> None:
+def test_size_limit_applies_to_the_decompressed_message(calls: ApiClient) -> None:
     call = calls.channel.unary_unary(KV + "Put")
 
     def put_zipped(size: int) -> None:

@@ -72,7 +72,7 @@ def test_watcher_that_never_reads_holds_a_bounded_number_of_responses(
     ],
     ids=["watch", "range"],
 )
-def test_client_that_leaves_its_answers_behind_is_no_error(
+def test_disconnect_with_unread_responses_logs_no_error(
     server: Served, calls: ApiClient, path: str, request_bytes: bytes
 ) -> None:
     for _ in range(3):
@@ -85,7 +85,7 @@ def test_client_that_leaves_its_answers_behind_is_no_error(
     assert "ERROR" not in server.log
 
 
-def test_paused_http_clients_block_no_maintenance():
+def test_paused_http_clients_do_not_block_maintenance():
     with miniet.Server() as server, ApiClient(server.endpoint) as calls:
         gateway = Gateway(server.endpoint)
         for number in range(10):

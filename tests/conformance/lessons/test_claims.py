@@ -96,7 +96,7 @@ def put(client, key, size, count):
     client.put_all([(key, bytes(size))] * count, in_flight=1)
 
 
-def test_what_survives_a_crash_at_each_stage(release):
+def test_put_survives_a_crash_only_after_it_reaches_the_wal(release):
     with running(release, "--backend-batch-interval=1h") as etcds:
         member = etcds.leader
         # No file may grow, so etcd dies as it writes the entry to the WAL.
@@ -117,7 +117,7 @@ def test_what_survives_a_crash_at_each_stage(release):
         assert (pair.value, pair.mod_revision) == (b"value", revision)
 
 
-def test_large_values_wait_for_the_timer_like_others(release):
+def test_large_values_do_not_trigger_an_early_backend_commit(release):
     commits = "etcd_disk_backend_commit_duration_seconds_count"
     flags = "--backend-batch-interval=1h", "--snapshot-count=1000"  # snapshots commit
     with running(release, *flags) as etcds:
@@ -126,7 +126,7 @@ def test_large_values_wait_for_the_timer_like_others(release):
         assert metric(etcds.leader, commits) == before
 
 
-def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
+def test_restart_resets_the_ttl_and_expiry_appends_a_raft_entry(release):
     with running(release) as etcds:
         member, client = etcds.leader, etcds.client
         client.put("lock", lease=(lease := client.grant(60)))
@@ -143,7 +143,7 @@ def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
         assert member.client().ttl(lease) >= 60 - (time.monotonic() - killed_s)
 
 
-def test_checkpoints_do_not_save_a_short_lease(release):
+def test_restart_resets_a_short_ttl_even_with_lease_checkpoints(release):
     flag = "--feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true"
     if release == "3.4":
         pytest.skip("etcd 3.4.23 panics at startup with lease checkpoints")
@@ -161,7 +161,7 @@ def disk_usage(member):
     return sum(512 * path.stat().st_blocks for path in member.data_dir.rglob("*"))
 
 
-def test_files_are_as_the_backend_lesson_draws_them(release):
+def test_etcd_files_match_the_backend_lesson(release):
     """Empty, compacted, defragmented, and after a raft snapshot."""
     with untraced_explorer(release) as explorer:
         explorer.act({"action": "lesson", "lesson": "backend"})
@@ -250,7 +250,7 @@ def test_compaction_is_replicated_and_defragmentation_is_not(release):
         assert is_small == [False, True, False]
 
 
-def test_only_a_retention_makes_etcd_compact_and_the_file_stays(release):
+def test_auto_compaction_needs_a_retention_and_keeps_the_file_size(release):
     with (
         running(release) as default,
         running(release, "--auto-compaction-retention=1s") as periodic,
@@ -269,7 +269,7 @@ def test_only_a_retention_makes_etcd_compact_and_the_file_stays(release):
         assert "--auto-compaction-retention '0'" in usage.stdout + usage.stderr
 
 
-def test_version_starts_again_and_old_revisions_stay_readable(release):
+def test_delete_resets_the_version_and_keeps_old_revisions_readable(release):
     with running(release) as etcds:
         client = etcds.client
         client.put("foo", "1")
@@ -285,7 +285,7 @@ def test_version_starts_again_and_old_revisions_stay_readable(release):
         assert (pair.version, pair.create_revision) == (1, old + 2)
 
 
-def test_each_holder_is_freed_by_what_its_line_names(release):
+def test_each_structure_is_freed_by_the_action_the_lesson_names(release):
     """Also: free pages are reused, and count toward the quota."""
     with running(release, "--snapshot-count=40") as etcds:
         member, client = etcds.leader, etcds.client
@@ -347,7 +347,7 @@ def test_stalled_watchers_of_one_key_share_its_events(release, size, count):
     assert shown == pytest.approx(measured, abs=0.15 * measured + noise)
 
 
-def test_go_client_that_is_not_read_buffers_the_events_itself(release):
+def test_unread_go_client_buffers_watch_events_itself(release):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("no etcdctl 3.6")
     with running(release) as etcds:
         member = etcds.leader
@@ -368,7 +368,7 @@ def test_go_client_that_is_not_read_buffers_the_events_itself(release):
                 watch.kill()
 
 
-def test_range_takes_twice_its_size_and_rss_stays_high(release):
+def test_range_allocates_twice_its_size_and_rss_stays_high(release):
     allocated = "go_memstats_alloc_bytes_total"
     with running(release) as etcds:
         member, client = etcds.leader, etcds.client
@@ -403,7 +403,7 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
     "step", LESSONS["raft-log"].steps[-3:-1], ids=["default", "fix"]
 )
 @pytest.mark.parametrize("version", CURRENT)
-def test_graph_of_1000_puts_is_that_of_etcd(version, step):
+def test_graph_of_1000_puts_matches_etcd(version, step):
     load = step.settings
     flags = [f"--{n}={v}" for n, v in load.raft_flags(release_of(version)).items()]
     if load.catch_up < 5000 and not flags:

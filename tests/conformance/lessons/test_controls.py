@@ -106,7 +106,7 @@ def errors(binary, settings):
 
 
 @pytest.mark.timeout(1_800)
-def test_peak_and_final_rss_follow_etcd(binary):
+def test_predicted_peak_and_final_rss_match_etcd(binary):
     drawn = map(settings_of, range(FIRST_SEED, FIRST_SEED + SEED_COUNT))
     with ThreadPoolExecutor(2) as pool:
         found = list(pool.map(lambda each: errors(binary, each), drawn))
@@ -127,7 +127,7 @@ def limited(binary, settings, directory, **options):
 
 
 @pytest.mark.timeout(300)
-def test_member_is_killed_near_the_marked_put(binary, tmp_path):
+def test_member_is_oom_killed_near_the_predicted_put(binary, tmp_path):
     settings, done = Settings(limit_bytes=512 * MIB), []
     marked = int(re.search(r"near put (\d+)", project(settings)["outcome"])[1])
     with limited(binary, settings, tmp_path) as (group, member):
@@ -139,7 +139,7 @@ def test_member_is_killed_near_the_marked_put(binary, tmp_path):
 
 
 @pytest.mark.timeout(300)
-def test_mapped_pages_above_the_limit_kill_nothing(binary, tmp_path):
+def test_mapped_pages_above_the_limit_cause_no_oom_kill(binary, tmp_path):
     settings = Settings(catch_up=100, gogc=50, limit_bytes=512 * MIB)
     assert peak_and_end(Settings(catch_up=100, gogc=50))[0] > 2 * settings.limit_bytes
     assert not project(settings)["is_killed"]

@@ -23,7 +23,7 @@ SEED_COUNT, RUN_COUNT = 36, 3
 OTHER_SEED_COUNT, OTHER_RUN_COUNT = 12, 2
 
 
-def test_histories_have_every_action():
+def test_random_histories_cover_every_action():
     histories = map(history_of, range(FIRST_SEED, FIRST_SEED + SEED_COUNT))
     drawn = {action["action"] for each in histories for action in each.actions}
     assert drawn == set(_ACTIONS)
@@ -33,7 +33,7 @@ def test_histories_have_every_action():
 @pytest.mark.slow
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("release", CURRENT)
-def test_page_follows_etcd(release):
+def test_displayed_rss_tracks_a_real_etcd(release):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
     is_shown = release == DEFAULT_RELEASE
     count = SEED_COUNT if is_shown else OTHER_SEED_COUNT

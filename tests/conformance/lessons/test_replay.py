@@ -42,7 +42,7 @@ def contents(found):
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("release", "name", "rests"), RUNS)
-def test_etcd_has_what_the_page_shows(release, name, rests):
+def test_each_lesson_step_matches_a_real_etcd(release, name, rests):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
     readings = replay(binary, name, rests=rests)
     for reading in readings:

@@ -87,7 +87,7 @@ def test_a_member_follows_an_etcd_and_votes_with_it(
         asyncio.run(follow())
 
 
-def test_a_member_takes_a_database_of_an_etcd_and_hears_of_its_removal(
+def test_member_receives_an_etcd_snapshot_and_detects_its_removal(
     etcd: RealEtcd, tmp_path: Path
 ) -> None:
     async def follow() -> None:

@@ -24,25 +24,25 @@ FILE = CaseFile("log.json")
 
 
 @FILE.rows("TestFindConflict")
-def test_find_conflict(case: Case) -> None:
+def test_find_conflict_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     assert log.find_conflict(entries_of(case["entries"])) == case["want"]
 
 
 @FILE.rows("TestFindConflictByTerm")
-def test_find_conflict_by_term(case: Case) -> None:
+def test_find_conflict_by_term_matches_etcd(case: Case) -> None:
     found = log_of(case["setup"]).find_conflict_by_term(case["index"], case["term"])
     assert (found.index, found.term) == (case["want_index"], case["want_term"])
 
 
 @FILE.rows("TestIsUpToDate")
-def test_is_up_to_date(case: Case) -> None:
+def test_is_up_to_date_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     assert log.is_up_to_date(entry_id(case["last"])) is case["want"]
 
 
 @FILE.rows("TestAppend")
-def test_append(case: Case) -> None:
+def test_append_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     assert log.append(entries_of(case["entries"])) == case["want_last_index"]
     assert pairs_of(log.entries(1)) == case["want_entries_from_1"]
@@ -51,7 +51,7 @@ def test_append(case: Case) -> None:
 
 
 @FILE.rows("TestLogMaybeAppend")
-def test_maybe_append(case: Case) -> None:
+def test_maybe_append_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     new = entries_of(case["entries"])
     prev = entry_id(case["prev"])
@@ -71,7 +71,7 @@ def test_maybe_append(case: Case) -> None:
 SIDE_EFFECTS = FILE.group("TestCompactionSideEffects")
 
 
-def test_compaction_side_effects() -> None:
+def test_compaction_keeps_later_entries_readable() -> None:
     setup, cases = SIDE_EFFECTS
     log = log_of(setup)
     known = range(500, 1001)
@@ -102,7 +102,7 @@ def _applying(case: Case) -> RaftLog:
 
 
 @FILE.rows("TestHasNextCommittedEnts")
-def test_has_next_committed_entries(case: Case) -> None:
+def test_has_next_committed_entries_matches_etcd(case: Case) -> None:
     has = _applying(case).has_next_committed_entries(
         allow_unstable=case["allow_unstable"]
     )
@@ -110,7 +110,7 @@ def test_has_next_committed_entries(case: Case) -> None:
 
 
 @FILE.rows("TestNextCommittedEnts")
-def test_next_committed_entries(case: Case) -> None:
+def test_next_committed_entries_matches_etcd(case: Case) -> None:
     found = _applying(case).next_committed_entries(
         allow_unstable=case["allow_unstable"]
     )
@@ -118,7 +118,7 @@ def test_next_committed_entries(case: Case) -> None:
 
 
 @FILE.rows("TestAcceptApplying")
-def test_accept_applying(case: Case) -> None:
+def test_accept_applying_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     log.accept_applying(
         case["index"], case["size"], allow_unstable=case["allow_unstable"]
@@ -127,7 +127,7 @@ def test_accept_applying(case: Case) -> None:
 
 
 @FILE.rows("TestAppliedTo")
-def test_applied_to(case: Case) -> None:
+def test_applied_to_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     log.applied_to(case["index"], case["size"])
     assert log.applied == case["want_applied"]
@@ -137,7 +137,7 @@ def test_applied_to(case: Case) -> None:
 
 
 @FILE.rows("TestNextUnstableEnts")
-def test_next_unstable_entries(case: Case) -> None:
+def test_next_unstable_entries_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     found = log.next_unstable_entries()
     if found:
@@ -147,7 +147,7 @@ def test_next_unstable_entries(case: Case) -> None:
 
 
 @FILE.rows("TestCommitTo")
-def test_commit_to(case: Case) -> None:
+def test_commit_to_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     got = outcome(log.commit_to, case["commit"])
     if "want" in case:
@@ -157,14 +157,14 @@ def test_commit_to(case: Case) -> None:
 
 
 @FILE.rows("TestStableTo")
-def test_stable_to(case: Case) -> None:
+def test_stable_to_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     log.stable_to(entry_id(case["id"]))
     assert log.unstable.offset == case["want_unstable_offset"]
 
 
 @FILE.rows("TestStableToWithSnap")
-def test_stable_to_over_a_snapshot(case: Case) -> None:
+def test_stable_to_after_a_snapshot_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     log.append(entries_of(case["append"]))
     log.stable_to(entry_id(case["id"]))
@@ -172,7 +172,7 @@ def test_stable_to_over_a_snapshot(case: Case) -> None:
 
 
 @FILE.rows("TestCompaction")
-def test_compaction(case: Case) -> None:
+def test_compaction_leaves_the_expected_number_of_entries(case: Case) -> None:
     log = log_of(case["setup"])
     log.commit_to(log.last_index())
     log.applied_to(log.committed, 0)
@@ -184,7 +184,7 @@ def test_compaction(case: Case) -> None:
 
 
 @FILE.rows("TestLogRestore")
-def test_log_over_a_snapshot(case: Case) -> None:
+def test_log_restored_from_a_snapshot_starts_after_its_index(case: Case) -> None:
     log = log_of(case["setup"])
     count = len(log.entries(log.first_index()))
     assert count == case["want_all_entries_count"]
@@ -196,26 +196,26 @@ def test_log_over_a_snapshot(case: Case) -> None:
 
 
 @FILE.rows("TestIsOutOfBounds")
-def test_bounds_of_a_slice(case: Case) -> None:
+def test_slice_bounds_checks_match_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     got = outcome(log.slice, case["lo"], case["hi"], NO_LIMIT)
     assert ("ok" if isinstance(got, list) else got) == case["want"]
 
 
 @FILE.rows("TestTerm")
-def test_term(case: Case) -> None:
+def test_term_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     assert outcome(log.term, case["index"]) == case["want"]
 
 
 @FILE.rows("TestTermWithUnstableSnapshot")
-def test_term_with_unstable_snapshot(case: Case) -> None:
+def test_term_with_unstable_snapshot_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     assert outcome(log.term, case["index"]) == case["want"]
 
 
 @FILE.rows("TestSlice")
-def test_slice(case: Case) -> None:
+def test_slice_matches_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     got = outcome(log.slice, case["lo"], case["hi"], limit(case["max_size"]))
     want = case["want"]
@@ -228,7 +228,7 @@ def test_slice(case: Case) -> None:
 
 
 @FILE.rows("TestScan", keep=lambda case: "page_sizes" in case)
-def test_scan_gives_what_slice_gives(case: Case) -> None:
+def test_scan_returns_the_same_entries_as_slice(case: Case) -> None:
     log = log_of(case["setup"])
     for size in case["page_sizes"]:
         for lo in range(48, 67):
@@ -241,7 +241,7 @@ def test_scan_gives_what_slice_gives(case: Case) -> None:
 
 
 @FILE.rows("TestScan", keep=lambda case: case.get("page_size") == 0)
-def test_scan_ends_with_its_caller(case: Case) -> None:
+def test_scan_stops_when_its_caller_raises(case: Case) -> None:
     log = log_of(case["setup"])
     calls = 0
 

@@ -42,19 +42,19 @@ def _matches(progress: Progress, case: Case) -> None:
 
 
 @FILE.rows("TestProgressString")
-def test_progress_in_words(case: Case) -> None:
+def test_progress_str_matches_etcd(case: Case) -> None:
     assert str(_progress(case["progress"])) == case["want"]
 
 
 @FILE.rows("TestProgressIsPaused")
-def test_is_paused(case: Case) -> None:
+def test_is_paused_matches_etcd(case: Case) -> None:
     assert _progress(case).is_paused is case["want"]
 
 
 RESUME = FILE.group("TestProgressResume")
 
 
-def test_answers_resume_a_stalled_progress() -> None:
+def test_append_responses_resume_a_stalled_progress() -> None:
     _, (rejected, accepted) = RESUME
     progress = _progress(rejected["progress"])
     progress.maybe_decrease(*rejected["call"][1:])
@@ -65,35 +65,35 @@ def test_answers_resume_a_stalled_progress() -> None:
 
 
 @FILE.rows("TestProgressBecomeProbe")
-def test_become_probe(case: Case) -> None:
+def test_become_probe_matches_etcd(case: Case) -> None:
     progress = _progress(case["progress"])
     progress.become_probe()
     _matches(progress, case)
 
 
 @FILE.rows("TestProgressBecomeReplicate")
-def test_become_replicate(case: Case) -> None:
+def test_become_replicate_matches_etcd(case: Case) -> None:
     progress = _progress(case["progress"])
     progress.become_replicate()
     _matches(progress, case)
 
 
 @FILE.rows("TestProgressBecomeSnapshot")
-def test_become_snapshot(case: Case) -> None:
+def test_become_snapshot_matches_etcd(case: Case) -> None:
     progress = _progress(case["progress"])
     progress.become_snapshot(case["snapshot_index"])
     _matches(progress, case)
 
 
 @FILE.rows("TestProgressUpdate")
-def test_maybe_update(case: Case) -> None:
+def test_maybe_update_matches_etcd(case: Case) -> None:
     progress = _progress(case["progress"])
     assert progress.maybe_update(case["update"]) is case["want"]
     _matches(progress, case)
 
 
 @FILE.rows("TestProgressMaybeDecr")
-def test_maybe_decrease(case: Case) -> None:
+def test_maybe_decrease_matches_etcd(case: Case) -> None:
     progress = _progress(case["progress"])
     moved = progress.maybe_decrease(case["rejected"], case["match_hint"])
     assert moved is case["want"]
@@ -105,7 +105,7 @@ FREED = FILE.group("TestInflightFreeTo")
 
 
 @pytest.mark.parametrize(("setup", "cases"), [ADDED, FREED], ids=["add", "free"])
-def test_window_follows_what_is_sent_and_acknowledged(
+def test_inflights_tracks_sent_and_acknowledged_messages(
     setup: Case, cases: list[Case]
 ) -> None:
     inflights = _inflights(setup)
@@ -122,7 +122,7 @@ def test_window_follows_what_is_sent_and_acknowledged(
 
 
 @FILE.rows("TestInflightsFull")
-def test_full_window_takes_no_more(case: Case) -> None:
+def test_adding_to_full_inflights_raises(case: Case) -> None:
     inflights = Inflights(case["size"], case["max_bytes"])
 
     def fill(begin: int, end: int) -> None:
@@ -141,7 +141,7 @@ def test_full_window_takes_no_more(case: Case) -> None:
 RESET = FILE.group("TestInflightsReset")
 
 
-def test_cleared_window_counts_from_zero() -> None:
+def test_clear_resets_the_inflights_count_and_bytes() -> None:
     inflights = _inflights(RESET[0])
     index = 0
     for _ in range(100):

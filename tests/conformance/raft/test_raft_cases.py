@@ -52,7 +52,7 @@ def _propose(raft: Raft, count: int = 1, size: int = 8) -> None:
 
 
 @FILE.rows("TestCommit")
-def test_commit(case: Case) -> None:
+def test_maybe_commit_matches_etcd(case: Case) -> None:
     matches = case["match_of_voters_1_to_n"]
     entries = entries_of(case["stored_entries"])
     state = HardState(term=case["term"])
@@ -64,7 +64,7 @@ def test_commit(case: Case) -> None:
 
 
 @FILE.rows("TestPastElectionTimeout")
-def test_past_election_timeout(case: Case) -> None:
+def test_election_timeout_probability_matches_etcd(case: Case) -> None:
     raft = make_raft([1])
     count = 0
     for _ in range(10_000):
@@ -75,13 +75,13 @@ def test_past_election_timeout(case: Case) -> None:
 
 
 @FILE.rows("TestPromotable")
-def test_promotable(case: Case) -> None:
+def test_is_promotable_matches_etcd(case: Case) -> None:
     assert make_raft(case["voters"]).is_promotable is case["want"]
 
 
 @pytest.mark.parametrize("kind", [MessageType.VOTE, MessageType.PRE_VOTE])
 @FILE.rows("testRecvMsgVote (run for MsgVote and for MsgPreVote)")
-def test_vote(case: Case, kind: MessageType) -> None:
+def test_vote_request_handling_matches_etcd(case: Case, kind: MessageType) -> None:
     raft = make_raft([1], entries_of(case["setup"]["log"][1:]))
     [raft.state] = [s for s in StateType if state_name(s) == case["state"]]
     raft.vote = case["voted_for"]
@@ -100,7 +100,7 @@ def test_vote(case: Case, kind: MessageType) -> None:
 
 
 @FILE.rows("TestHandleMsgApp")
-def test_append_from_leader(case: Case) -> None:
+def test_append_handling_matches_etcd(case: Case) -> None:
     raft = make_raft([1], entries_of(case["setup"]["stored_entries"]))
     raft.become_follower(2, 0)
     fields = case["msg"] | {"entries": entries_of(case["msg"]["entries"])}
@@ -112,7 +112,7 @@ def test_append_from_leader(case: Case) -> None:
 
 
 @FILE.rows("TestHandleHeartbeat")
-def test_heartbeat_from_leader(case: Case) -> None:
+def test_heartbeat_handling_matches_etcd(case: Case) -> None:
     raft = make_raft([1, 2], entries_of(case["setup"]["stored_entries"]))
     raft.become_follower(2, 2)
     raft.log.commit_to(case["setup"]["committed"])
@@ -143,7 +143,7 @@ def test_snapshot_replaces_an_older_log() -> None:
     assert state_name(raft.state) == ticks["want_state"]
 
 
-def test_snapshot_of_entries_that_are_there_only_commits() -> None:
+def test_snapshot_of_existing_entries_only_advances_the_commit_index() -> None:
     _, cases = IGNORED
     raft = make_raft([1, 2])
     raft.log.append([Entry(1, index) for index in (1, 2, 3)])
@@ -157,7 +157,7 @@ def test_snapshot_of_entries_that_are_there_only_commits() -> None:
 
 
 @FILE.rows("TestLeaderAppResp")
-def test_answer_to_append(case: Case) -> None:
+def test_append_response_handling_matches_etcd(case: Case) -> None:
     raft = lead(make_raft([1, 2, 3], entries_of(case["setup"]["log"][1:])))
     step(
         raft,
@@ -180,7 +180,7 @@ def test_answer_to_append(case: Case) -> None:
 
 
 @FILE.rows("TestLeaderIncreaseNext")
-def test_next_moves_with_what_is_sent(case: Case) -> None:
+def test_next_index_after_a_proposal_matches_etcd(case: Case) -> None:
     raft = make_raft([1, 2])
     raft.log.append(entries_of(case["setup"]["log_append"]))
     lead(raft)
@@ -272,7 +272,7 @@ def test_acknowledgement_makes_room_for_one_message() -> None:
             assert raft.progress[2].is_paused
 
 
-def test_heartbeat_answer_sends_one_empty_message_over_a_full_window() -> None:
+def test_heartbeat_response_sends_one_empty_append_on_a_full_window() -> None:
     raft = _full_window()
     for rounds in range(1, 5):
         for _ in range(rounds):
@@ -327,7 +327,7 @@ def _ask_for_compacted(raft: Raft) -> None:
     ],
     ids=["needed", "failed", "succeeded", "no longer needed"],
 )
-def test_snapshot_to_a_follower(
+def test_progress_during_a_snapshot_transfer_matches_etcd(
     group: tuple[Case, list[Case]], event: Callable[[Raft], None]
 ) -> None:
     [case] = group[1]
@@ -364,7 +364,7 @@ def test_pending_snapshot_pauses_replication() -> None:
     ],
     ids=["safe", "lease based", "one voter and a learner"],
 )
-def test_read_point_reaches_the_node_that_asked(
+def test_read_index_is_returned_to_the_requesting_node(
     group: tuple[Case, list[Case]], voters: list[int], lease: bool
 ) -> None:
     setup, cases = group
@@ -394,7 +394,7 @@ def test_read_point_reaches_the_node_that_asked(
 NEW_LEADER = FILE.group("TestReadOnlyForNewLeader")
 
 
-def test_new_leader_answers_after_its_first_commit() -> None:
+def test_new_leader_defers_reads_until_its_first_commit() -> None:
     setup, (before, after, again) = NEW_LEADER
     entries = entries_of(setup["stored_entries"])
     network = Network(
@@ -429,7 +429,7 @@ def test_new_leader_answers_after_its_first_commit() -> None:
 DUPLICATE = FILE.group("TestReadOnlyDuplicateRequest")
 
 
-def test_stale_leader_does_not_confirm_a_read_by_old_answers() -> None:
+def test_stale_leader_does_not_confirm_a_read_with_old_responses() -> None:
     network = Network(*(make_raft([1, 2, 3], id=node_id) for node_id in (1, 2, 3)))
     old_leader = network.elect(1)
     held: list[Message] = []
@@ -463,7 +463,7 @@ def test_stale_leader_does_not_confirm_a_read_by_old_answers() -> None:
 FREES = FILE.group("TestRaftFreesReadOnlyMem")
 
 
-def test_confirmed_read_is_forgotten() -> None:
+def test_confirmed_read_is_removed_from_the_queue() -> None:
     raft = lead(make_raft([1, 2]))
     raft.log.commit_to(raft.log.last_index())
     step(raft, read_request(b"ctx", sender=2))

@@ -37,21 +37,21 @@ def _scripts(folder: str) -> pytest.MarkDecorator:
 
 
 @_scripts("interaction")
-def test_interaction(path: Path) -> None:
+def test_interaction_script_output_matches_etcd(path: Path) -> None:
     _run(path, Environment().run)
 
 
 @_scripts("confchange")
-def test_configuration_changes(path: Path) -> None:
+def test_conf_change_script_output_matches_etcd(path: Path) -> None:
     _run(path, Configurations().run)
 
 
 @_scripts("quorum")
-def test_quorums(path: Path) -> None:
+def test_quorum_script_output_matches_etcd(path: Path) -> None:
     _run(path, quorum)
 
 
-def test_scripts_are_the_original_ones() -> None:
+def test_scripts_match_their_recorded_checksums() -> None:
     """Golden output is worth nothing if someone adapts it."""
     lines = Path(__file__).with_name("SHA256SUMS").read_text().splitlines()
     sums = {name: digest for digest, name in map(str.split, lines)}

@@ -32,26 +32,26 @@ def _snapshot(spec: Case) -> Snapshot:
 
 
 @FILE.rows("TestStorageTerm")
-def test_term(case: Case) -> None:
+def test_term_matches_etcd(case: Case) -> None:
     assert outcome(storage_of(case["setup"]).term, case["index"]) == case["want"]
 
 
 @FILE.rows("TestStorageEntries")
-def test_entries(case: Case) -> None:
+def test_entries_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     got = outcome(storage.entries, case["lo"], case["hi"], limit(case["max_size"]))
     assert (pairs_of(got) if isinstance(got, list) else got) == case["want"]
 
 
 @FILE.rows("TestStorageLastIndex")
-def test_last_index(case: Case) -> None:
+def test_last_index_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     storage.append(entries_of(case.get("append", [])))
     assert storage.last_index() == case["want"]
 
 
 @FILE.rows("TestStorageFirstIndex")
-def test_first_index(case: Case) -> None:
+def test_first_index_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     if "compact" in case:
         storage.compact(case["compact"])
@@ -59,7 +59,7 @@ def test_first_index(case: Case) -> None:
 
 
 @FILE.rows("TestStorageCompact")
-def test_compact(case: Case) -> None:
+def test_compact_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     assert outcome(storage.compact, case["compact"]) == case["want_error"]
     array = _array(storage)
@@ -69,7 +69,7 @@ def test_compact(case: Case) -> None:
 
 
 @FILE.rows("TestStorageCreateSnapshot")
-def test_create_snapshot(case: Case) -> None:
+def test_create_snapshot_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     conf_state = ConfState(tuple(case["conf_state"]["voters"]))
     data = case["data"].encode()
@@ -80,7 +80,7 @@ def test_create_snapshot(case: Case) -> None:
 
 
 @FILE.rows("TestStorageAppend")
-def test_append(case: Case) -> None:
+def test_append_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     assert outcome(storage.append, entries_of(case["append"])) == case["want_error"]
     assert _array(storage) == case["want_array"]
@@ -88,7 +88,7 @@ def test_append(case: Case) -> None:
 
 
 @FILE.rows("TestStorageApplySnapshot")
-def test_apply_snapshot(case: Case) -> None:
+def test_apply_snapshot_matches_etcd(case: Case) -> None:
     storage = storage_of(case["setup"])
     errors = [
         outcome(storage.apply_snapshot, _snapshot(spec)) for spec in case["snapshots"]

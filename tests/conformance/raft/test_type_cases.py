@@ -18,13 +18,13 @@ FILE = CaseFile("types_util.json")
 
 
 @FILE.rows("TestEntryID")
-def test_entry_id(case: Case) -> None:
+def test_entry_id_matches_etcd(case: Case) -> None:
     [entry] = entries_of([case["entry"]])
     assert EntryId.of(entry) == EntryId(**case["want"])
 
 
 @FILE.rows("TestLogSlice")
-def test_log_slice(case: Case) -> None:
+def test_log_slice_validation_matches_etcd(case: Case) -> None:
     run = LogSlice(
         case["leader_term"], entry_id(case["prev"]), entries_of(case["entries"])
     )
@@ -35,26 +35,26 @@ def test_log_slice(case: Case) -> None:
 
 
 @FILE.rows("TestLimitSize")
-def test_limit_size(case: Case) -> None:
+def test_limit_size_matches_etcd(case: Case) -> None:
     entries = entries_of(case["setup"]["entries"])
     kept = limit_size(entries, limit(case["max_size"]))
     assert kept == entries[: case["want_count"]]
 
 
 @FILE.rows("TestIsLocalMsg + TestIsResponseMsg")
-def test_message_class(case: Case) -> None:
+def test_local_and_response_message_types_match_etcd(case: Case) -> None:
     kind = message_type(case["type"])
     assert (kind in LOCAL_MESSAGE_TYPES) is case["want_local"]
     assert (kind in RESPONSE_MESSAGE_TYPES) is case["want_response"]
 
 
 @FILE.rows("TestPayloadSizeOfEmptyEntry", keep=lambda case: "entry" in case)
-def test_payload_of_empty_entry(case: Case) -> None:
+def test_payload_size_of_an_empty_entry_matches_etcd(case: Case) -> None:
     assert payload_bytes([Entry(**case["entry"])]) == case["want"]
 
 
 @FILE.rows("TestDescribeEntry")
-def test_entry_in_words(case: Case) -> None:
+def test_entry_text_matches_etcd(case: Case) -> None:
     assert case["entry"]["type"] == "EntryNormal"
     data = bytes.fromhex(case["entry"]["data_hex"])
     entry = Entry(case["entry"]["term"], case["entry"]["index"], data=data)

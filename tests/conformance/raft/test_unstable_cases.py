@@ -29,22 +29,22 @@ def _pair(snapshot: Snapshot | None) -> list[int] | None:
 
 
 @FILE.rows("TestUnstableMaybeFirstIndex")
-def test_maybe_first_index(case: Case) -> None:
+def test_maybe_first_index_matches_etcd(case: Case) -> None:
     assert _unstable(case).maybe_first_index() == case["want"]
 
 
 @FILE.rows("TestMaybeLastIndex")
-def test_maybe_last_index(case: Case) -> None:
+def test_maybe_last_index_matches_etcd(case: Case) -> None:
     assert _unstable(case).maybe_last_index() == case["want"]
 
 
 @FILE.rows("TestUnstableMaybeTerm")
-def test_maybe_term(case: Case) -> None:
+def test_maybe_term_matches_etcd(case: Case) -> None:
     assert _unstable(case).maybe_term(case["index"]) == case["want"]
 
 
 @FILE.rows("TestUnstableRestore")
-def test_restore(case: Case) -> None:
+def test_restore_matches_etcd(case: Case) -> None:
     unstable = _unstable(case)
     unstable.restore(Snapshot(*case["restore"]))
     assert unstable.offset == case["want_offset"]
@@ -56,17 +56,17 @@ def test_restore(case: Case) -> None:
 
 
 @FILE.rows("TestUnstableNextEntries")
-def test_next_entries(case: Case) -> None:
+def test_next_entries_matches_etcd(case: Case) -> None:
     assert pairs_of(_unstable(case).next_entries()) == (case["want"] or [])
 
 
 @FILE.rows("TestUnstableNextSnapshot")
-def test_next_snapshot(case: Case) -> None:
+def test_next_snapshot_matches_etcd(case: Case) -> None:
     assert _pair(_unstable(case).next_snapshot()) == case["want"]
 
 
 @FILE.rows("TestUnstableAcceptInProgress")
-def test_accept_in_progress(case: Case) -> None:
+def test_accept_in_progress_matches_etcd(case: Case) -> None:
     unstable = _unstable(case)
     unstable.accept_in_progress()
     assert unstable.offset_in_progress == case["want_offset_in_progress"]
@@ -74,7 +74,7 @@ def test_accept_in_progress(case: Case) -> None:
 
 
 @FILE.rows("TestUnstableStableTo")
-def test_stable_to(case: Case) -> None:
+def test_stable_to_matches_etcd(case: Case) -> None:
     unstable = _unstable(case)
     unstable.stable_to(entry_id(case["id"]))
     assert unstable.offset == case["want_offset"]
@@ -84,7 +84,7 @@ def test_stable_to(case: Case) -> None:
 
 
 @FILE.rows("TestUnstableTruncateAndAppend")
-def test_truncate_and_append(case: Case) -> None:
+def test_truncate_and_append_matches_etcd(case: Case) -> None:
     unstable = _unstable(case)
     unstable.truncate_and_append(entries_of(case["append"]))
     assert unstable.offset == case["want_offset"]

@@ -36,7 +36,9 @@ def _cases() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize(("situation", "kind"), list(_cases()))
-def test_advice_helps(situation: Situation, kind: str, tmp_path: Path) -> None:
+def test_following_the_advice_resolves_the_finding(
+    situation: Situation, kind: str, tmp_path: Path
+) -> None:
     with situation.patient(kind, tmp_path, *situation.flags) as patient:
         with patient.client() as client:
             situation.load(client)

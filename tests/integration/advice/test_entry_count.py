@@ -94,7 +94,9 @@ def guarded_txn(compare_count, key_count, size_bytes, *, succeeds, lease=0):
 
 @pytest.mark.parametrize("release", RELEASES[1:])  # 3.4 does not log its revision
 @pytest.mark.parametrize(("compare_count", "key_count"), [(2, 20), (1, 20), (2, 1)])
-def test_log_tells_failed_txns_from_writes(release, compare_count, key_count, tmp_path):
+def test_log_distinguishes_failed_txns_from_writes(
+    release, compare_count, key_count, tmp_path
+):
     write = guarded_txn(compare_count, key_count, TXN_BYTES, succeeds=True)
     failure = guarded_txn(compare_count, 1, 10, succeeds=False)
     with cluster_of(1, release, "--unsafe-no-fsync") as cluster:
@@ -170,7 +172,7 @@ def findings_under(limit_mib, member):
     return [(each.kind, each.title) for each in miniet.diagnose(limited).findings]
 
 
-def test_filling_log_is_found_only_once_the_large_writes_are_usual():
+def test_filling_raft_log_is_reported_only_for_frequent_large_writes():
     with cluster_of(1, "3.5") as cluster:
         client = cluster.client()
         client.put_all([(b"small", b"")] * 1000 + [(b"large", bytes(MIB))] * 5)

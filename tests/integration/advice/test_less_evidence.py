@@ -50,7 +50,7 @@ def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(seed, tmp_pat
 @pytest.mark.skipif(not can_create_cgroups(), reason="cannot create a cgroup")
 @pytest.mark.skipif(not ETCDCTL, reason="needs etcdctl 3.6")
 @pytest.mark.parametrize("seed", [133, *slow([*BULK_SEEDS, *MIXED_SEEDS])])
-def test_defragmentation_survives_the_limit_from_another_host(seed, tmp_path):
+def test_defragmentation_fits_in_the_limit_advised_from_remote_data(seed, tmp_path):
     with new_cgroup() as cgroup, filled_etcd(seed, tmp_path, cgroup) as etcd:
         etcd.flags = [*etcd.flags, "--unsafe-no-fsync=false"]
         restart(etcd)

@@ -55,7 +55,7 @@ def read(etcd, **options):
 
 
 @pytest.mark.parametrize("plan", list(cases()))
-def test_steps_end_nospace(plan, tmp_path):
+def test_advised_steps_clear_the_nospace_alarm(plan, tmp_path):
     require(plan.release)
     patient = (Patient if plan.member_count == 1 else Cluster)(plan.release, tmp_path)
     prepare(plan, patient)
@@ -100,7 +100,7 @@ def test_steps_end_nospace(plan, tmp_path):
             assert all(" alarm " in step.text for step in again.steps)
 
 
-def test_live_keys_beside_history_get_a_quota_and_regular_compaction(tmp_path):
+def test_quota_and_auto_compaction_are_advised_before_alarm_disarm(tmp_path):
     require("3.6")
     # The quota applies to the committed size, so periodic commits would decide how much
     # history there is.

@@ -40,7 +40,7 @@ def defragmentation(etcd):
     return begin, end, etcd.client_url
 
 
-def test_pasted_page_fixes_only_the_examined_cluster(cluster, tmp_path, monkeypatch):
+def test_pasted_commands_fix_only_the_examined_cluster(cluster, tmp_path, monkeypatch):
     with Patient("3.6", tmp_path) as other:
         for _ in range(5):
             cluster.write()
@@ -75,7 +75,7 @@ def test_compaction_finds_the_revision_that_a_status_table_lacks(tmp_path):
         assert patient.capture().counts.compact_revision == 4
 
 
-def test_false_corrupt_alarm_without_a_member_replaces_nobody(cluster):
+def test_corrupt_alarm_for_member_0_advises_only_backup_and_disarm(cluster):
     cluster.raise_alarm("CORRUPT", 0)
     backup, disarm = cluster.diagnose()["corrupt"]["steps"]
     cluster.follow(backup)
@@ -110,7 +110,7 @@ def test_member_with_an_unreachable_client_url_is_not_down(tmp_path):
 
 
 @pytest.mark.parametrize("form", [Form.VARIABLE, Form.CONFIG_FILE])
-def test_etcd_applies_settings_in_its_own_form(form, tmp_path):
+def test_etcd_applies_the_advice_in_each_configuration_format(form, tmp_path):
     etcd = RealEtcd(tmp_path / "data", binary=find_binary("etcd", "3.5"))
     current = {"snapshot-count": Setting("10000", form)}
     advised = {"snapshot-count": 123, "experimental-snapshot-catchup-entries": 456}

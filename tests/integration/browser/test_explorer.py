@@ -86,7 +86,7 @@ def test_first_screen_has_two_boxes_and_few_words_until_free_play(explorer):
     assert (len(shown(".box")), len(shown("input"))) == (7, 7)
 
 
-def test_raft_log_lesson_shows_why_the_memory_is_still_there(command_url, page):
+def test_raft_log_lesson_shows_why_memory_is_retained(command_url, page):
     page.set_viewport_size(DESKTOP)
     explorer = ExplorerPage(page, command_url)
     explorer.toggle_free_play()
@@ -209,7 +209,7 @@ def test_reload_and_link_keep_the_sliders(explorer, url, place):
 
 
 @pytest.mark.parametrize(("lesson", "step"), [("raft-log", 4), ("range", 4)])
-def test_graph_takes_the_stage_when_rss_is_the_subject(explorer, lesson, step):
+def test_graph_is_enlarged_in_steps_about_rss(explorer, lesson, step):
     explorer.act("open", {"lesson": lesson, "step": step})
     plot = explorer.page.locator(".focus .plot").bounding_box()
     assert (plot["width"] > 700, plot["height"] > 200) == (True, True)
@@ -217,7 +217,7 @@ def test_graph_takes_the_stage_when_rss_is_the_subject(explorer, lesson, step):
     assert explorer.rss()["Live heap"] >= explorer.rss()["empty server"] > 4
 
 
-def test_each_step_has_a_url_and_the_browser_goes_back(explorer, url):
+def test_each_step_has_a_url_and_supports_browser_history(explorer, url):
     page = explorer.page
 
     def check(place, title):
@@ -399,7 +399,7 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     check_views(explorer)
 
 
-def test_compaction_cancels_a_victim(explorer):
+def test_compaction_cancels_a_victim_watcher(explorer):
     explorer.play("Raft log")
     # The buffers, the queue and the victim's batch can hold about 200 events.
     for button in ("Watch", "Stall", "Put", "Put"):
@@ -436,7 +436,7 @@ def test_range_lesson_shows_a_response_for_each_client(explorer):
     check_views(explorer)
 
 
-def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
+def test_followers_lesson_shows_the_cost_of_a_short_log(explorer):
     def standing():
         return explorer.members(".standing > span")[2]
 
@@ -526,7 +526,7 @@ def test_crash_lesson_shows_what_survives(explorer):
     check_views(explorer)
 
 
-def test_graph_marks_collections_and_a_point_shows_its_moment(explorer):
+def test_graph_marks_gc_runs_and_each_point_opens_its_state(explorer):
     explorer.play("Raft log")
     explorer.press("Put", count=16)
     loaded = explorer.rss()["total"]
@@ -613,7 +613,7 @@ def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
 
 
 @pytest.mark.etcd
-def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
+def test_etcdctl_write_updates_the_diagram_after_a_restart(explorer):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("etcdctl 3.6 is missing")
     explorer.play("Raft log")
     explorer.press("Put")

@@ -76,7 +76,7 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
 
 
 @pytest.mark.parametrize("width", [1280, 390])
-def test_each_row_of_keys_has_a_line_with_its_name_as_text(page, tmp_path, width):
+def test_each_key_prefix_has_a_chart_line_with_an_escaped_label(page, tmp_path, width):
     counts = {"/<b>x</b>&amp;%{y}<br>/": 6, "/registry" + "/long" * 10 + "/": 60}
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for prefix, count in counts.items():
@@ -98,7 +98,7 @@ def test_each_row_of_keys_has_a_line_with_its_name_as_text(page, tmp_path, width
 
 
 @pytest.mark.parametrize("width", [1280, 390])
-def test_margin_shows_what_the_last_moment_left(page, tmp_path, width):
+def test_chart_margin_shows_the_final_sizes(page, tmp_path, width):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for _ in range(10):
             etcd.client().put("key", bytes(2**20))

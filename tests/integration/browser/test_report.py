@@ -133,7 +133,7 @@ def test_moments_and_members_can_be_selected(page, show):
     expect(total(page)).to_have_text("44.0 MiB")
 
 
-def test_period_is_readable_on_a_phone(page, show):
+def test_time_series_chart_is_readable_on_a_phone(page, show):
     def load(now):
         return Load(watchers=300 + 800_000 * (now > 100), value_bytes=500_000)
 
@@ -179,7 +179,7 @@ def test_lab_report_shows_each_stage_and_variant(page, show, monkeypatch, has_pl
 
 @pytest.mark.etcd
 @pytest.mark.skipif(not find_binary("etcd", "3.6"), reason="etcd 3.6 is not installed")
-def test_view_follows_an_etcd_and_predicts(page, tmp_path):
+def test_view_tracks_a_live_etcd_and_predicts_its_memory(page, tmp_path):
     etcd = RealEtcd(tmp_path / "data", binary=find_binary("etcd", "3.6"))
     with etcd, EtcdClient(etcd.client_url) as client:
         client.put_all((f"/{MARKUP}/{n}".encode(), bytes(999 * n)) for n in range(40))
@@ -216,7 +216,7 @@ def test_view_follows_an_etcd_and_predicts(page, tmp_path):
 
 
 @pytest.mark.etcd
-def test_live_page_keeps_updating_under_the_readers_hands(page, tmp_path):
+def test_live_page_keeps_updating_during_user_interaction(page, tmp_path):
     def assert_updates():
         latest = page.locator("#totals small").first
         expect(latest).not_to_have_text(latest.text_content())

@@ -24,7 +24,7 @@ def test_cause_is_printed_even_if_the_run_with_the_fix_fails(monkeypatch):
     assert done.exit_code == 2
 
 
-def test_screens_server_measures_only_at_marks_and_ends():
+def test_demo_server_samples_only_at_marks_and_trace_boundaries():
     with new_server() as etcd:
         trace_only_marks(etcd)
         with etcd.trace_memory() as trace:

@@ -82,7 +82,7 @@ def test_readme_names_every_screen():
         ("expensive-request", "range"),
     ],
 )
-def test_etcds_name_selects_its_screen(name, structure, monkeypatch):
+def test_etcd_structure_name_selects_its_screen(name, structure, monkeypatch):
     monkeypatch.setattr(demo.screens, "draw", lambda screen: screen.name)
     assert CliRunner().invoke(demo.command, [name]).output == f"{structure}\n"
 
@@ -107,7 +107,7 @@ def test_lab_accepts_the_demos_names(name, experiment, monkeypatch, tmp_path):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", SCREENS)
-def test_screen(name):
+def test_screen_fits_the_terminal_and_quotes_the_allocating_line(name):
     done = CliRunner().invoke(demo.command, [name])
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()

@@ -90,7 +90,7 @@ def test_blocking_client_on_a_thread_uses_a_server_on_the_loop() -> None:
     run(main)
 
 
-def test_server_can_be_started_again_on_another_loop(tmp_path: Path) -> None:
+def test_server_can_be_restarted_on_another_loop(tmp_path: Path) -> None:
     etcd = miniet.AsyncServer(tmp_path)
 
     async def main() -> None:
@@ -103,7 +103,7 @@ def test_server_can_be_started_again_on_another_loop(tmp_path: Path) -> None:
     assert revisions == [2, 3, 4]
 
 
-def test_start_twice_and_stop_twice_do_no_harm() -> None:
+def test_second_start_raises_and_stop_is_idempotent() -> None:
     async def main() -> None:
         etcd = miniet.AsyncServer()
         await etcd.stop()
@@ -122,7 +122,7 @@ def test_start_twice_and_stop_twice_do_no_harm() -> None:
     run(main)
 
 
-def test_start_that_is_cancelled_leaves_nothing() -> None:
+def test_cancelled_start_leaves_the_server_restartable() -> None:
     """However far it came when the cancellation arrives."""
 
     async def main() -> None:
@@ -157,7 +157,7 @@ def test_server_can_stop_right_after_a_client_has_left() -> None:
     run(main)
 
 
-def test_answers_that_nobody_reads_do_not_pile_up_in_the_transport() -> None:
+def test_unread_responses_do_not_accumulate_in_the_transport() -> None:
     """Answers in the transport's buffer count as taken; it must ask to pause."""
     window = setting(INITIAL_WINDOW_SIZE, 2**31 - 1)
     opening = (
@@ -188,7 +188,7 @@ def test_answers_that_nobody_reads_do_not_pile_up_in_the_transport() -> None:
     run(main)
 
 
-def test_calls_in_flight_at_a_stop_are_answered() -> None:
+def test_in_flight_calls_succeed_or_fail_as_unavailable_on_stop() -> None:
     async def main() -> None:
         etcd = miniet.AsyncServer()
         await etcd.start()

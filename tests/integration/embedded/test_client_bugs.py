@@ -39,12 +39,12 @@ def test_write_with_a_lost_response_is_applied(frozen):
     assert lost.count == 1
 
 
-def test_rejection_is_lost_too(frozen):
+def test_losing_responses_also_drops_error_responses(frozen):
     with frozen.losing_responses("Put"), pytest.raises(ClientError, match="timed out"):
         frozen.client().put("a", lease=123)
 
 
-def test_stream_cannot_lose_its_response(frozen):
+def test_losing_responses_rejects_streaming_methods(frozen):
     with (
         pytest.raises(ValueError, match="black_hole"),
         frozen.losing_responses("Watch"),
@@ -82,7 +82,7 @@ def test_black_hole_holds_back_events_and_requests(frozen):
         assert put.getresponse().status == 200
 
 
-def test_black_hole_with_tls(etcd_factory):
+def test_black_hole_stalls_tls_connections(etcd_factory):
     etcd = etcd_factory(tls=True)
     client = etcd.client()
     with client.watch("a") as events:
@@ -157,7 +157,7 @@ def test_recording_lists_calls_with_their_requests_and_codes(frozen):
     assert ranges == [calls[1]]
 
 
-def test_results_outlast_a_stop(frozen):
+def test_recorded_calls_and_failure_counts_survive_a_restart(frozen):
     with frozen.recording() as calls, frozen.failing("Put") as failure:
         with pytest.raises(ClientError):
             frozen.client().put("a")
