@@ -99,7 +99,7 @@ def test_server_closes_without_waiting_for_the_client(serve):
 
 
 @pytest.mark.parametrize("way", ["close", "reset", "half-close"])
-def test_server_closes_when_the_client_leaves(serve, way):
+def test_server_closes_when_the_client_disconnects(serve, way):
     def run(server):
         before = sockets()
         for case in [*((each, b"") for each in LASTING), (GET, PUT), (GET, PUT[:-1])]:
@@ -150,7 +150,7 @@ def test_stop_at_any_step_of_an_accept_logs_no_error(factory, caplog):
     [(b"kv/range", b'"count":"8"}'), (b"maintenance/snapshot", b"\r\n0\r\n\r\n")],
     ids=["whole", "streamed"],
 )
-def test_last_response_outlasts_the_buffers(serve, path, end):
+def test_large_final_response_is_fully_sent_before_closing(serve, path, end):
     def run(server):
         before = sockets()
         request = last_call(path, b'{"key":"AA==","range_end":"AA=="}')

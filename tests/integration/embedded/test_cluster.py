@@ -50,7 +50,7 @@ def keys(member: Member, *, serializable: bool = False) -> list[bytes]:
         return [each.key for each in found]
 
 
-def test_each_member_answers_with_what_another_has_taken(
+def test_writes_to_one_member_are_readable_on_another(
     cluster: miniet.Cluster,
 ) -> None:
     first, second, third = cluster.members
@@ -59,7 +59,7 @@ def test_each_member_answers_with_what_another_has_taken(
     assert keys(third) == [b"a", b"b"]
 
 
-def test_others_elect_a_leader_when_it_stops(cluster: miniet.Cluster) -> None:
+def test_new_leader_is_elected_when_the_leader_stops(cluster: miniet.Cluster) -> None:
     old = cluster.leader
     old.stop()
     new = cluster.leader
@@ -69,7 +69,7 @@ def test_others_elect_a_leader_when_it_stops(cluster: miniet.Cluster) -> None:
     assert keys(old) == [b"meanwhile"]
 
 
-def test_paused_leader_is_replaced_and_follows_when_it_goes_on(
+def test_paused_leader_is_replaced_and_catches_up_after_resume(
     cluster: miniet.Cluster,
 ) -> None:
     old = cluster.leader
@@ -80,7 +80,7 @@ def test_paused_leader_is_replaced_and_follows_when_it_goes_on(
     assert keys(old) == [b"meanwhile"]
 
 
-def test_member_that_is_cut_off_serves_no_more_until_the_partition_heals(
+def test_partitioned_member_stops_serving_until_the_partition_heals(
     cluster: miniet.Cluster,
 ) -> None:
     alone = cluster.leader
@@ -93,7 +93,7 @@ def test_member_that_is_cut_off_serves_no_more_until_the_partition_heals(
     assert keys(alone) == [b"meanwhile"]
 
 
-def test_without_a_majority_there_is_no_leader_and_a_start_does_not_wait(
+def test_without_quorum_leader_raises_and_start_does_not_block(
     cluster: miniet.Cluster,
 ) -> None:
     first, second, third = cluster.members
@@ -107,7 +107,7 @@ def test_without_a_majority_there_is_no_leader_and_a_start_does_not_wait(
     assert cluster.leader in (first, second)
 
 
-def test_member_that_crashes_says_how(cluster: miniet.Cluster) -> None:
+def test_crashed_member_reports_its_signal(cluster: miniet.Cluster) -> None:
     member = cluster.members[0]
     assert member.pid is not None
     os.kill(member.pid, signal.SIGKILL)
@@ -130,7 +130,7 @@ def test_member_that_crashes_says_how(cluster: miniet.Cluster) -> None:
         ("MemoryError", ""),
     ],
 )
-def test_last_words_are_the_reason_for_the_exit(tmp_path, reason, rest):
+def test_last_words_returns_the_exit_reason_from_the_log(tmp_path, reason, rest):
     member = Member("infra1", ["etcd"], "127.0.0.1:0", tmp_path, {}, 0, bool)
     member.log_path.write_text(
         '{"level":"info","msg":"failed to detect default host","error":"no route"}\n'
@@ -140,7 +140,7 @@ def test_last_words_are_the_reason_for_the_exit(tmp_path, reason, rest):
     assert member.last_words() == reason
 
 
-def test_member_that_another_thread_kills_during_a_probe_has_no_status(monkeypatch):
+def test_raft_status_is_none_if_the_member_is_killed_during_the_probe(monkeypatch):
     with miniet.Cluster(1, has_gates=False) as cluster:
         member = cluster.members[0]
         pipe = member._process.pipe
@@ -157,7 +157,7 @@ def test_reset_removes_keys_and_leases(cluster: miniet.Cluster) -> None:
         assert not client.range(b"\0", b"\0").kvs
 
 
-def test_member_of_a_stopped_cluster_says_why_it_cannot_start() -> None:
+def test_starting_a_member_of_a_stopped_cluster_raises() -> None:
     with miniet.Cluster(1, has_gates=False) as cluster:
         member = cluster.members[0]
     with pytest.raises(miniet.StartError, match="stopped or replaced"):
@@ -180,7 +180,7 @@ if sys.argv[2] != "0":
 
 
 @pytest.mark.parametrize("ended_by", [0, signal.SIGKILL])
-def test_members_end_with_their_program_and_leave_data_and_ports(
+def test_members_exit_with_their_parent_and_keep_their_data_and_ports(
     tmp_path: Path, ended_by: int
 ) -> None:
     done = subprocess.run(
@@ -197,12 +197,12 @@ def test_members_end_with_their_program_and_leave_data_and_ports(
         assert keys(again.members[0]) == [b"key"]
 
 
-def test_flag_of_a_single_member_is_refused() -> None:
+def test_per_member_flag_is_rejected() -> None:
     with pytest.raises(miniet.ConfigError, match="the cluster sets --name"):
         miniet.Cluster(flags=["--name=me"])
 
 
-def test_member_that_does_not_start_ends_the_others() -> None:
+def test_failed_member_startup_stops_all_members() -> None:
     cluster = miniet.Cluster(3, flags=["--no-such-flag"])
     with pytest.raises(miniet.StartError, match="no-such-flag"):
         cluster.start()
@@ -229,7 +229,7 @@ def new_cluster():
         yield cluster
 
 
-def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
+def test_lagging_follower_gets_a_snapshot_that_shows_in_the_metrics(
     new_cluster: miniet.Cluster,
 ) -> None:
     cluster = new_cluster
@@ -251,7 +251,7 @@ def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
     assert received.get("etcd_network_known_peers") == 3
 
 
-def test_memory_of_each_member_is_told(cluster: miniet.Cluster) -> None:
+def test_each_member_returns_a_memory_capture(cluster: miniet.Cluster) -> None:
     put(cluster.members[0], b"key")
     for member in cluster.members:
         assert keys(member) == [b"key"]
@@ -261,7 +261,7 @@ def test_memory_of_each_member_is_told(cluster: miniet.Cluster) -> None:
         assert capture.process is not None
 
 
-def test_leader_tells_what_it_keeps_for_a_follower_that_does_not_read(
+def test_leader_reports_inflight_bytes_for_a_paused_follower(
     cluster: miniet.Cluster,
 ) -> None:
     leader = cluster.leader

@@ -53,7 +53,9 @@ def read_until(process: "subprocess.Popen[str]", pattern: str) -> list[str]:
 
 
 @pytest.mark.extended
-def test_it_tells_each_event_in_a_line_and_ends_all_by_ctrl_c(tmp_path: Path) -> None:
+def test_command_prints_each_event_and_stops_all_members_on_ctrl_c(
+    tmp_path: Path,
+) -> None:
     with running(tmp_path / "data", "--snapshot-count", "100") as process:
         assert process.stdin is not None
         (pid,) = read_until(process, r"one serves http://127.0.0.1:\d+ \(process (\d+)")
@@ -74,7 +76,7 @@ def test_it_tells_each_event_in_a_line_and_ends_all_by_ctrl_c(tmp_path: Path) ->
         assert not Path(f"/proc/{pid}").exists()
 
 
-def test_flag_that_differs_between_members_is_refused() -> None:
+def test_per_member_flag_is_rejected() -> None:
     result = CliRunner().invoke(main, ["cluster", "--listen-client-urls=http://x"])
     assert result.exit_code == 1
     assert result.stderr == (
@@ -83,7 +85,7 @@ def test_flag_that_differs_between_members_is_refused() -> None:
     )
 
 
-def test_data_of_another_number_of_members_is_refused(tmp_path: Path) -> None:
+def test_data_dir_with_a_different_member_count_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "cluster.json").write_text("[]")
     result = CliRunner().invoke(main, ["cluster", f"--data-dir={tmp_path}"])
     assert result.exit_code == 1

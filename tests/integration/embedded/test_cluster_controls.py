@@ -56,7 +56,7 @@ def test_users_and_tls_survive_a_failover_and_a_reset(cluster):
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_users_and_tls_on_etcd(release):
+def test_users_and_tls_survive_a_failover_on_real_etcd(release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     with miniet.Cluster(3, command=binary, **SECURE) as cluster:
         check_security_and_failover(cluster)
@@ -100,7 +100,7 @@ def test_pause_returns_after_all_threads_have_stopped(cluster):
         member.resume()
 
 
-def test_blocks_outlast_a_pause_or_a_crash(cluster):
+def test_fault_and_recording_blocks_survive_a_pause_or_a_crash(cluster):
     member = follower_of(cluster)
     with member.failing("Put"):
         member.pause()

@@ -80,7 +80,7 @@ def refused_controls(etcd, path):
     ("stage", "refused"),
     [("wal", WRITING), ("apply", WRITING | {"save"}), ("commit", set())],
 )
-def test_controls_work_or_are_refused_under_a_hold(etcd, tmp_path, stage, refused):
+def test_controls_work_or_are_rejected_under_a_hold(etcd, tmp_path, stage, refused):
     with etcd.hold(stage) as held:
         held.put("new", "1")
         assert refused_controls(etcd, tmp_path) == refused
@@ -104,7 +104,7 @@ def test_reset_and_restart_end_a_hold(etcd, stage, control):
         etcd.load({"after": "1"})
 
 
-def test_dump_shows_what_is_applied(etcd):
+def test_dump_omits_unapplied_writes(etcd):
     with etcd.hold("apply") as held:
         held.put("new", "1")
         assert etcd.dump() == {"old": "1"}
@@ -118,7 +118,7 @@ def test_no_space_may_end_inside_a_hold(etcd):
     etcd.load({"a": "1"})
 
 
-def test_only_the_holding_task_is_refused():
+def test_hold_rejects_writes_only_from_the_holding_task():
     async def run():
         async with miniet.AsyncServer() as etcd:
             async with etcd.hold("wal"):
@@ -174,7 +174,7 @@ def test_advance_fails_when_held_followers_leave_no_quorum(cluster):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("end", ["kill", "stop"])
-def test_no_space_ends_with_its_member(cluster, end):
+def test_no_space_is_cleared_when_its_member_stops(cluster, end):
     cluster.reset()
     member = next(each for each in cluster.members if each is not cluster.leader)
     with member.no_space():

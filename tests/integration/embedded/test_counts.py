@@ -41,9 +41,7 @@ def counts(etcd: miniet.Server) -> Counts:
     return Counts.of(etcd.statistics(), connection_count=1)
 
 
-def test_counts_equal_what_a_load_implies(
-    etcd: miniet.Server, client: ApiClient
-) -> None:
+def test_counts_match_the_workload(etcd: miniet.Server, client: ApiClient) -> None:
     before = counts(etcd)
     for _ in range(10):
         client.put(b"overwritten", b"v" * 100)
@@ -63,7 +61,7 @@ def test_counts_equal_what_a_load_implies(
     assert now.backend_uncommitted_count > before.backend_uncommitted_count + 11
 
 
-def test_maxima_outlive_what_they_counted(
+def test_peak_lease_counts_remain_after_revocation(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     for number in range(3):
@@ -92,7 +90,7 @@ def test_compaction_is_counted_and_reads_values_only_for_its_hash(release: str) 
     assert (now.backend_read_bytes > 20_000) == (release == "3.6")
 
 
-def test_only_values_that_were_read_since_the_start_count(tmp_path: Path) -> None:
+def test_backend_read_bytes_counts_only_reads_since_startup(tmp_path: Path) -> None:
     with miniet.Server(tmp_path / "data") as etcd, ApiClient(etcd.endpoint) as client:
         for number in range(5):
             client.put(b"%d" % number, bytes(1000))
@@ -105,7 +103,9 @@ def test_only_values_that_were_read_since_the_start_count(tmp_path: Path) -> Non
     assert 1000 < now.backend_read_bytes < 1100
 
 
-def test_last_commit_is_counted(etcd: miniet.Server, client: ApiClient) -> None:
+def test_last_commit_size_and_count_are_reported(
+    etcd: miniet.Server, client: ApiClient
+) -> None:
     client.commit()
     for _ in range(7):
         client.put(b"key", bytes(1000))
@@ -117,7 +117,7 @@ def test_last_commit_is_counted(etcd: miniet.Server, client: ApiClient) -> None:
     assert 7000 < now.backend_last_commit_bytes < 8000
 
 
-def test_response_is_in_flight_until_its_client_has_taken_it(
+def test_response_is_in_flight_until_its_client_has_read_it(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     client.put(b"large", bytes(MIB))
@@ -136,7 +136,7 @@ def test_response_is_in_flight_until_its_client_has_taken_it(
     assert now.range_response_bytes_max == held.response_in_flight_bytes
 
 
-def test_responses_wait_where_they_are_counted_until_their_turn_comes(
+def test_unsent_watch_responses_are_counted_as_pending(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     create = rpc_pb2.WatchCreateRequest(key=b"large")
@@ -150,7 +150,7 @@ def test_responses_wait_where_they_are_counted_until_their_turn_comes(
         assert etcd.statistics().watch.pending_response_count >= 17
 
 
-def test_small_responses_are_not_followed(
+def test_small_responses_are_not_counted_as_in_flight(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     client.put(b"small", bytes(1000))

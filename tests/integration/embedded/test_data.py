@@ -8,7 +8,7 @@ from tests.support.binaries import find_binary
 
 
 @pytest.mark.extended
-def test_load_and_dump(frozen):
+def test_load_and_dump_round_trip(frozen):
     data = {f"/a/{n:04}": "x" * n for n in range(1200)}
     with frozen.unreachable(), frozen.failing("Put"):
         frozen.load({**data, "/a0": "", b"\xff\xff": b"\x80"})
@@ -54,7 +54,7 @@ def check_history(path):
     assert [*path.parent.iterdir()] == [path]
 
 
-def test_own_snapshot(frozen, tmp_path):
+def test_server_starts_from_its_own_snapshot(frozen, tmp_path):
     write_history(frozen.client())
     with frozen.no_space():
         frozen.save(tmp_path / "backup.db")
@@ -66,7 +66,7 @@ def test_own_snapshot(frozen, tmp_path):
     "release",
     ["3.6", *(pytest.param(r, marks=pytest.mark.slow) for r in ("3.4", "3.5", "3.7"))],
 )
-def test_snapshot_of_etcd(release, tmp_path):
+def test_server_starts_from_an_etcd_snapshot(release, tmp_path):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     with miniet.Cluster(1, command=[binary], snapshot_count=500) as real:
         write_history(real.client())
@@ -75,7 +75,7 @@ def test_snapshot_of_etcd(release, tmp_path):
     check_history(tmp_path / "backup.db")
 
 
-def test_unusable_snapshots_are_named(frozen, tmp_path):
+def test_unusable_snapshot_error_names_the_file(frozen, tmp_path):
     path = tmp_path / "backup.db"
     with pytest.raises(miniet.StartError, match="backup"):
         miniet.Server(snapshot=path).start()

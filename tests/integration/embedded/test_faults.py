@@ -81,22 +81,22 @@ def server(request, frozen):
         yield RealFaults(real.members[0])
 
 
-def test_unreachable(server):
+def test_unreachable_fails_calls_as_unavailable(server):
     with server.unreachable():
         assert status(server).startswith("UNAVAILABLE")
 
 
-def test_slow(server):
+def test_slow_makes_calls_exceed_their_deadline(server):
     with server.slow(30):
         assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
 
 
-def test_black_hole(server):
+def test_black_hole_makes_calls_exceed_their_deadline(server):
     with server.black_hole():
         assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
 
 
-def test_no_space(server):
+def test_no_space_rejects_puts_but_allows_reads_and_deletes(server):
     with server.no_space():
         assert (
             status(server)
@@ -105,7 +105,7 @@ def test_no_space(server):
         assert status(server, "Range") == status(server, "DeleteRange") == "OK"
 
 
-def test_drop_connections(server):
+def test_drop_connections_ends_watches_and_allows_new_calls(server):
     with connect(server) as channel:
         watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(iter([WATCH]))
         next(watch)
@@ -117,7 +117,7 @@ def test_drop_connections(server):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["miniet", ON_ETCD])
-def test_without_quorum(kind):
+def test_without_quorum_fails_puts_until_the_block_ends(kind):
     stale = rpc_pb2.RangeRequest(key=b"a", serializable=True).SerializeToString()
     with miniet.Cluster(
         command=etcd_command() if kind == "etcd" else MINIET
@@ -176,7 +176,7 @@ def test_delayed_calls_complete(frozen):
     assert client.result(reading).count == 1
 
 
-def test_own_client_reconnects_immediately(frozen):
+def test_built_in_client_reconnects_immediately(frozen):
     client = frozen.client()
     events = client.watch("a")
     frozen.drop_connections()

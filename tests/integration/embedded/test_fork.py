@@ -36,7 +36,7 @@ def run(code: str, *arguments: object) -> str:
     return done.stdout
 
 
-def test_process_pool_ends_and_its_processes_reach_the_server() -> None:
+def test_forked_pool_reaches_the_server_and_exits_cleanly() -> None:
     printed = run("""
 etcd = miniet.Server()
 
@@ -51,7 +51,7 @@ with etcd, multiprocessing.get_context("fork").Pool(2) as pool:
     assert printed == "[200, 200, 200, 200]\n"
 
 
-def test_child_that_leaves_the_block_does_no_harm_to_the_server() -> None:
+def test_child_exiting_the_with_block_does_not_stop_the_server() -> None:
     printed = run("""
 with miniet.Server() as etcd:
     files = etcd._server._member.temporary_directory.name
@@ -64,7 +64,7 @@ print(os.path.exists(files))
     assert printed == "7 True 200\nFalse\n"
 
 
-def test_child_is_told_that_the_server_is_not_its_own() -> None:
+def test_controls_raise_not_running_error_in_a_forked_child() -> None:
     printed = run("""
 with miniet.Server() as etcd:
     pid = os.fork()
@@ -81,7 +81,7 @@ with miniet.Server() as etcd:
     assert printed == "the server is not running; call start() first\n200\n"
 
 
-def test_server_starts_again_while_a_child_lives(tmp_path: Path) -> None:
+def test_server_restarts_while_a_forked_child_is_alive(tmp_path: Path) -> None:
     printed = run(
         """
 etcd = miniet.Server(sys.argv[1])

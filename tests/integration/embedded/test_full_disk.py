@@ -42,7 +42,7 @@ with etcd, ApiClient(etcd.endpoint) as client:
 
 
 @pytest.mark.extended
-def test_member_on_a_full_disk_stops_and_keeps_what_it_acknowledged(
+def test_member_on_a_full_disk_stops_and_keeps_acknowledged_writes(
     tmp_path: Path,
 ) -> None:
     done = subprocess.run(
@@ -65,7 +65,7 @@ def test_member_on_a_full_disk_stops_and_keeps_what_it_acknowledged(
         assert found in (int(count), int(count) + 1)
 
 
-def test_server_that_could_not_write_at_its_stop_starts_again(tmp_path: Path) -> None:
+def test_server_restarts_after_a_write_failure_during_stop(tmp_path: Path) -> None:
     etcd = miniet.Server(tmp_path)
     etcd.start()
     with ApiClient(etcd.endpoint) as client:

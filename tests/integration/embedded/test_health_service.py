@@ -27,7 +27,7 @@ def watch(client: ApiClient, service: str) -> Any:
     )(health_pb2.HealthCheckRequest(service=service), timeout=ANSWER_SECONDS_MAX)
 
 
-def test_check_of_the_server_says_serving(client: ApiClient) -> None:
+def test_check_of_the_server_returns_serving(client: ApiClient) -> None:
     assert client.call("Check").status == STATUS.SERVING
 
 
@@ -39,7 +39,7 @@ def test_check_of_another_service_is_not_found(client: ApiClient) -> None:
 @pytest.mark.parametrize(
     ("service", "status"), [("", STATUS.SERVING), ("other", STATUS.SERVICE_UNKNOWN)]
 )
-def test_watch_tells_the_status_and_stays_open(
+def test_watch_sends_the_status_and_stays_open(
     client: ApiClient, service: str, status: int
 ) -> None:
     call = watch(client, service)
@@ -48,7 +48,7 @@ def test_watch_tells_the_status_and_stays_open(
     call.cancel()
 
 
-def test_watch_ends_with_the_server() -> None:
+def test_watch_ends_when_the_server_stops() -> None:
     with miniet.Server() as etcd, ApiClient(etcd.endpoint) as client:
         call = watch(client, "")
         next(call)

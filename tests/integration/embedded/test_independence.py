@@ -25,7 +25,7 @@ def run(code):
 
 
 @pytest.mark.extended
-def test_no_global_state_changes():
+def test_server_and_cluster_change_no_global_state():
     assert run("""
 import gc, logging, os, random, resource, signal, socket, sys
 
@@ -60,7 +60,7 @@ def test_mocked_asyncio_sleep_is_not_called(etcd_factory):
 @pytest.mark.extended
 @pytest.mark.parametrize("years", [-10, 10])
 @pytest.mark.parametrize("travel", [freezegun.freeze_time, time_machine.travel])
-def test_another_date_moves_no_lease_and_no_timeout(etcd, travel, years):
+def test_mocked_date_affects_neither_leases_nor_timeouts(etcd, travel, years):
     client = etcd.client()
     before = client.lease(3600)
     with travel(datetime.now(UTC) + timedelta(days=365 * years)):
@@ -117,7 +117,7 @@ GEVENT = "from gevent import monkey; monkey.patch_all()\n"
     ids=["gevent", "gevent with grpcio", "eventlet"],
 )
 @pytest.mark.extended
-def test_green_threads_get_a_child_process(patch, watch):
+def test_server_runs_in_a_child_process_under_green_threads(patch, watch):
     data, watched, refusal = run(patch + GREEN)
     assert data == "{'a': '1'} 0"
     assert watch in watched
@@ -137,7 +137,7 @@ with miniet.Cluster(3) as cluster:
 
 
 @pytest.mark.slow
-def test_documented_calls_have_types(tmp_path):
+def test_documented_calls_pass_strict_type_checking(tmp_path):
     (tmp_path / "use.py").write_text("""
 from typing import assert_type
 import miniet

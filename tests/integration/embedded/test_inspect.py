@@ -102,7 +102,7 @@ def test_server_and_its_directory_list_the_same_files(tmp_path, frozen):
     assert frozen.inspect().disk is None
 
 
-def test_revisions_are_unknown_after_many_entries_without_one(frozen):
+def test_revision_is_unknown_after_many_entries_without_a_revision(frozen):
     client = frozen.client()
     client.put("foo")
     client.grant_all(60, range(1, 301))
@@ -112,7 +112,7 @@ def test_revisions_are_unknown_after_many_entries_without_one(frozen):
 
 
 @needs_proc
-def test_large_values_do_not_become_resident(frozen):
+def test_inspect_does_not_make_large_values_resident(frozen):
     with frozen.hold("commit"):
         frozen.load({f"large/{n}": bytes(MIB) for n in range(20)})
     found = frozen.inspect("large/", prefix=True, limit=20)
@@ -164,7 +164,7 @@ def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
 
 
 @pytest.mark.extended
-def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
+def test_etcd_size_estimate_includes_the_whole_watch_backlog(frozen):
     """Measured on 3.6.14 with 900 values of 128 KiB: from 20 to 116 MiB."""
 
     def sizes():
@@ -186,7 +186,7 @@ def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
     assert in_etcd == pytest.approx(stalled + 150, rel=0.2)
 
 
-def test_every_form_has_no_values(frozen):
+def test_no_output_format_contains_values(frozen):
     frozen.client().txn(compare={"a": "secret"}, failure={"a": "secret"})
     frozen.client().put("a", "secret")
     found = frozen.inspect("a")
@@ -357,7 +357,7 @@ def test_rejected_put_does_not_hide_an_error_of_the_block(frozen):
 
 
 @pytest.mark.extended
-def test_hold_on_a_follower_in_another_process():
+def test_hold_works_on_a_follower_in_another_process():
     with miniet.Cluster(3) as cluster:
         leader = cluster.leader
         follower = next(each for each in cluster.members if each is not leader)

@@ -71,7 +71,7 @@ CHANGES = [add_root, enable_auth, raise_alarm, add_voter, move_member, downgrade
 
 @pytest.mark.extended
 @pytest.mark.parametrize("change", CHANGES)
-def test_server_reset(etcd_factory, change):
+def test_server_reset_undoes_every_change(etcd_factory, change):
     etcd = etcd_factory(bcrypt_cost=4)
     check_reset(etcd, etcd.endpoint, change)
     assert etcd.client().put("a") == 2
@@ -79,14 +79,14 @@ def test_server_reset(etcd_factory, change):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_cluster_reset():
+def test_cluster_reset_undoes_every_change():
     with miniet.Cluster(strict_reconfig_check=False) as cluster:
         for change in [*CHANGES, lambda _: cluster.stop()]:
             check_reset(cluster, cluster.endpoints[0], change)
 
 
 @pytest.mark.extended
-def test_cluster_with_a_data_dir_is_never_replaced(tmp_path):
+def test_reset_raises_rather_than_replace_a_cluster_with_a_data_dir(tmp_path):
     with miniet.Cluster(1, tmp_path) as cluster:
         with ApiClient(cluster.endpoints[0]) as client:
             enable_auth(client)
@@ -95,7 +95,7 @@ def test_cluster_with_a_data_dir_is_never_replaced(tmp_path):
 
 
 @pytest.mark.extended
-def test_reset_during_a_snapshot_download(frozen):
+def test_reset_works_during_a_snapshot_download(frozen):
     frozen.load({str(n): bytes(1 << 20) for n in range(20)})
     parts = frozen.client().snapshot()
     next(parts)
@@ -120,7 +120,7 @@ def test_1000_shuffled_tests_leave_nothing_behind(tmp_path, process):
 
 
 @pytest.mark.extended
-def test_an_unclosed_client_does_not_pass_its_backoff_on(etcd):
+def test_new_channel_does_not_inherit_an_unclosed_channels_backoff(etcd):
     def status(channel):
         return channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=10)
 

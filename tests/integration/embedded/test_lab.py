@@ -48,7 +48,7 @@ def study(request: pytest.FixtureRequest) -> Run:
     return run(case_study, request.param, 0.02)
 
 
-def test_case_study_shows_the_log_keeping_what_compaction_does_not_reach(
+def test_case_study_shows_that_compaction_does_not_free_the_raft_log(
     study: Run,
 ) -> None:
     stages = {stage.name: stage for stage in study.variants[0].stages}
@@ -62,7 +62,7 @@ def test_case_study_shows_the_log_keeping_what_compaction_does_not_reach(
         assert stage.prediction is not None
 
 
-def test_case_study_shows_what_frees_the_log(study: Run) -> None:
+def test_case_study_shows_which_variants_free_the_raft_log(study: Run) -> None:
     held = {
         variant.name: variant.stages[-1].capture.counts.raft_payload_bytes >> 20
         for variant in study.variants
@@ -83,7 +83,7 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
 @pytest.mark.etcd
 @pytest.mark.slow
 @NEEDS_ETCD[1]
-def test_variant_that_an_etcd_cannot_have_is_left_out_with_the_reason() -> None:
+def test_variant_unsupported_by_etcd_is_skipped_with_a_reason() -> None:
     result = run(case_study, ETCD, 0.002)
     left_out = [text for text in result.not_shown if "was skipped" in text]
     assert "--emulate=3.6 applies only to miniet" in left_out[0]
@@ -108,7 +108,7 @@ def test_live_heap_of_an_etcd_is_predicted() -> None:
 
 @pytest.mark.slow
 @TARGETS
-def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
+def test_raft_log_experiment_shows_truncated_and_untruncated_logs(target: str) -> None:
     result = run(raft_log, target, 0.02)
     by_name = {variant.name: variant for variant in result.variants}
     whole = by_name["1.0 KiB"].stages[-1].capture.counts
@@ -122,7 +122,9 @@ def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
 
 @pytest.mark.slow
 @TARGETS
-def test_write_path_follows_one_put_and_books_what_python_pays(target: str) -> None:
+def test_write_path_traces_one_put_and_attributes_its_python_memory(
+    target: str,
+) -> None:
     result = run(write_path, target, 0.1)
     before, put = (stage.capture.counts for stage in result.variants[0].stages[:2])
     assert put.raft_entry_count == before.raft_entry_count + 1
@@ -149,7 +151,7 @@ def test_scenario_runs_on_three_members(name):
 
 @pytest.mark.slow
 @TARGETS
-def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
+def test_expensive_range_shows_peaks_and_savings_of_smaller_requests(
     target: str,
 ) -> None:
     result = run(expensive_range, target, 0.05)
@@ -183,9 +185,7 @@ class TestRunningServer:
         with miniet.Server() as server:
             yield server
 
-    def test_keys_are_below_a_prefix_and_gone_at_the_end(
-        self, server: miniet.Server
-    ) -> None:
+    def test_experiment_removes_only_its_own_keys(self, server: miniet.Server) -> None:
         with EtcdClient(server.endpoint) as client:
             client.put(b"mine", b"1")
             result = run(write_path, server.endpoint, 0.01)
@@ -194,7 +194,7 @@ class TestRunningServer:
         assert result.target.startswith("miniet ")
         assert "Totals include this server's other data" in result.verdict[-1]
 
-    def test_variants_that_need_flags_are_left_out(self, server: miniet.Server) -> None:
+    def test_variants_that_need_flags_are_skipped(self, server: miniet.Server) -> None:
         result = run(case_study, server.endpoint, 0.002)
         assert [variant.name for variant in result.variants] == ["default"]
         assert (
@@ -204,7 +204,7 @@ class TestRunningServer:
     @pytest.mark.etcd
     @pytest.mark.slow
     @NEEDS_ETCD[1]
-    def test_real_etcd_is_seen_with_its_process(self, tmp_path: Path) -> None:
+    def test_real_etcd_capture_includes_process_memory(self, tmp_path: Path) -> None:
         with RealEtcd(tmp_path / "data", binary=ETCD) as etcd:
             options = Options(target=target_of(etcd.client_url, etcd.pid), scale=0.002)
             result = run_scenario(case_study, options)
@@ -240,7 +240,7 @@ class Question:
         )
 
 
-def test_server_that_does_not_start_ends_the_run_in_a_line() -> None:
+def test_failed_server_startup_gives_a_one_line_error() -> None:
     with pytest.raises(miniet.StartError, match="exited") as refusal:
         run(Question(Setup("plain")), "/bin/false", 1.0)
     assert "\n" not in str(refusal.value)
@@ -257,7 +257,7 @@ def kill_under_load(folder: Path) -> None:
 
 
 @pytest.mark.extended
-def test_server_that_ends_under_the_load_is_told_by_what_it_said(
+def test_server_killed_under_load_is_reported_with_its_last_log_line(
     tmp_path: Path,
 ) -> None:
     with pytest.raises(LabError, match=r"ended by SIGKILL: .* serving version="):
@@ -265,13 +265,13 @@ def test_server_that_ends_under_the_load_is_told_by_what_it_said(
 
 
 @pytest.mark.parametrize("scale", [0.0, -1.0, float("nan"), float("inf")])
-def test_scale_that_is_none_is_refused(scale: float) -> None:
+def test_non_positive_scale_is_rejected(scale: float) -> None:
     with pytest.raises(LabError, match="--scale must be greater than 0"):
         run(Question(), MINIET, scale)
 
 
 @pytest.mark.extended
-def test_flag_that_is_refused_leaves_the_other_variants() -> None:
+def test_rejected_flag_skips_only_its_variant() -> None:
     result = run(
         Question(Setup("bad", ("--no-such-flag",)), Setup("plain")), MINIET, 1.0
     )
@@ -285,7 +285,7 @@ def test_flag_that_is_refused_leaves_the_other_variants() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # four clusters, and etcd's 30 s wait after a snapshot
 @TARGETS
-def test_member_that_comes_back_gets_what_it_has_missed(target: str) -> None:
+def test_slow_follower_reports_the_entries_a_member_missed(target: str) -> None:
     result = run(slow_follower, target, 0.05)
     few, many = result.tables[0].rows[:2]
     assert few[0] == many[0]

@@ -16,7 +16,7 @@ FILE_BYTES = 10_000_000
 
 @pytest.mark.slow
 @TARGETS
-def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
+def test_backend_is_resident_after_a_read_and_after_a_restart(target: str) -> None:
     result = run(backend, target, SCALE)
     (variant,) = result.variants
     loaded = stage_of(variant, "loaded").capture.counts
@@ -44,7 +44,7 @@ def defragmentation_peak(result):
 
 @pytest.mark.slow
 @TARGETS
-def test_compaction_frees_half_and_residency_is_really_predicted(target):
+def test_compaction_frees_half_and_mapped_size_is_predicted_not_copied(target):
     (variant,) = run(backend, target, 0.02).variants
     counts = stage_of(variant, "compacted").capture.counts
     assert counts.backend_in_use_bytes < 0.6 * counts.backend_size_bytes

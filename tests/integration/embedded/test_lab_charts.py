@@ -43,7 +43,7 @@ def test_highest_point_of_each_chart_is_the_measured_peak(name):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_report_has_a_short_answer_a_chart_and_the_structures(name):
+def test_report_has_a_short_verdict_charts_and_inspections(name):
     result = experiment(name)
     assert len(result.verdict[0].split()) <= 70
     assert result.charts
@@ -62,7 +62,7 @@ def test_range_spike_is_charted_as_range_responses():
     assert max(grown, key=grown.get) is Part.RANGES
 
 
-def test_sawtooth_has_the_extremes_that_the_flags_set():
+def test_raft_log_sawtooth_extremes_match_the_flags():
     snapshots, _, in_memory = experiment("raft-log").charts[0].series
     for series, period in ((snapshots, 250), (in_memory, 100)):
         assert max(series.values) in (250 + period, 250 + period + 1)

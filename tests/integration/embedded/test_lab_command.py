@@ -33,7 +33,7 @@ def lab(*words: str, answer: str = "") -> Result:
     return CliRunner().invoke(main, ["lab", *words], input=answer)
 
 
-def test_list_names_every_scenario_with_its_question_and_its_needs() -> None:
+def test_list_shows_each_scenario_with_its_question_and_requirements() -> None:
     text = " ".join(lab("list").output.split())
     for name, scenario in SCENARIOS.items():
         assert f"{name} " in text
@@ -66,7 +66,7 @@ def test_run_prints_the_verdict_and_leaves_a_report(
     assert f"Full report: {left.name}/report.html" in result.stderr
 
 
-def test_somebody_s_server_is_written_to_only_after_a_yes(
+def test_existing_server_is_not_written_to_without_confirmation(
     directory: Path, server: miniet.Server
 ) -> None:
     result = lab("run", "write-path", f"--target={server.endpoint}", answer="n\n")
@@ -122,7 +122,7 @@ def refusals() -> Iterator[tuple[str, list[str], str]]:
 @pytest.mark.parametrize(
     ("words", "said"), [pytest.param(w, s, id=name) for name, w, s in refusals()]
 )
-def test_mistake_is_told_in_a_line(
+def test_invalid_arguments_give_a_one_line_error(
     directory: Path, words: list[str], said: str
 ) -> None:
     result = lab("run", *words)

@@ -12,7 +12,7 @@ LEASES = 20
 
 @pytest.mark.slow
 @TARGETS
-def test_leases_and_keys_come_and_go(target: str) -> None:
+def test_leases_experiment_counts_leases_and_reports_their_cost(target: str) -> None:
     result = run(leases, target, SCALE)
     assert len(result.variants) == len(leases.KEYS_EACH)
     for variant, keys_each in zip(result.variants, leases.KEYS_EACH, strict=True):

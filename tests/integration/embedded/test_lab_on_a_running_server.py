@@ -32,7 +32,9 @@ def scenario(module: Scenario, *marks: pytest.MarkDecorator) -> object:
         scenario(watchers, pytest.mark.slow),
     ],
 )
-def test_only_what_was_there_is_left(endpoint: str, scenario: Scenario) -> None:
+def test_experiment_leaves_only_preexisting_data(
+    endpoint: str, scenario: Scenario
+) -> None:
     with EtcdClient(endpoint) as client:
         client.put(b"somebody's", b"value")
         result = run(scenario, endpoint, 0.01)

@@ -16,7 +16,7 @@ KEYS = 100
 
 @pytest.mark.slow
 @TARGETS
-def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
+def test_compaction_frees_deleted_keys_but_not_go_revision_arrays(
     target: str,
 ) -> None:
     result = run(tree_index, target, SCALE)
@@ -40,6 +40,6 @@ def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
 
 
 @pytest.mark.slow
-def test_compaction_frees_deleted_keys_where_the_last_tombstones_stay():
+def test_compaction_on_3_6_frees_deleted_keys_except_the_last_tombstone():
     result = run_scenario(tree_index, Options(scale=SCALE, emulate="3.6"))
     assert counts_of(result.variants[0], "compacted").index_key_count == 1

@@ -12,7 +12,9 @@ SCALE = 0.05
 
 @pytest.mark.slow
 @TARGETS
-def test_costs_are_fitted_and_a_backlog_is_bounded(target: str) -> None:
+def test_watchers_experiment_fits_costs_and_shows_a_bounded_backlog(
+    target: str,
+) -> None:
     result = run(watchers, target, SCALE)
     variants = {variant.name: variant for variant in result.variants}
     assert (TRACED in variants) == (target == MINIET)

@@ -107,7 +107,9 @@ def test_lost_response_is_retransmitted(link, server, closed, monkeypatch):
         expect_new_sockets(1, before, "the acknowledgment")
 
 
-def test_vanished_client_is_given_up_early(link, server, monkeypatch):
+def test_connection_to_a_vanished_client_closes_after_the_ack_timeout(
+    link, server, monkeypatch
+):
     monkeypatch.setattr(closing, "_ACK_S_MAX", 0.05)
     before = sockets()
     with link.far.run(connect, server, GET) as client:
@@ -124,7 +126,7 @@ def test_end_of_the_response_does_not_wait_for_a_poll(link, server, monkeypatch)
     monkeypatch.undo()
 
 
-def test_local_client_is_not_awaited(link, server, monkeypatch):
+def test_close_does_not_wait_for_the_ack_of_a_local_client(link, server, monkeypatch):
     monkeypatch.setattr(closing, "_FIRST_POLL_S", 60)
     before = sockets()
     with link.near.run(connect, server, GET) as client:

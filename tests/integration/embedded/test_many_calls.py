@@ -36,13 +36,13 @@ async def codes_of_puts(endpoint: str) -> list[grpc.StatusCode]:
 
 
 @pytest.mark.extended
-def test_none_of_many_calls_at_once_is_cancelled() -> None:
+def test_many_concurrent_calls_all_succeed() -> None:
     with miniet.Server() as etcd:
         codes = asyncio.run(codes_of_puts(etcd.endpoint))
     assert codes == [grpc.StatusCode.OK] * CALLS
 
 
-def test_large_requests_that_arrive_in_turns_are_all_answered() -> None:
+def test_interleaved_large_requests_all_get_responses() -> None:
     # As Go's client sends them: a frame of each call in turn, so that all are
     # incomplete until the last round.
     value, frame_bytes = bytes(1 << 20), 1 << 18

@@ -114,7 +114,7 @@ def test_capture_holds_counts_process_and_flags(
 
 @pytest.mark.extended
 @pytest.mark.parametrize("data", ["data", None])
-def test_process_is_told_apart_from_the_mapped_file(
+def test_capture_reports_mapped_backend_memory_separately(
     tmp_path: Path, data: str | None
 ) -> None:
     directory = tmp_path / data if data else None
@@ -146,7 +146,9 @@ def test_baseline_is_the_memory_before_the_first_request(apart: ApiClient) -> No
 
 
 @pytest.mark.extended
-def test_what_a_cut_of_the_log_has_freed_is_gone_at_once(tmp_path: Path) -> None:
+def test_raft_log_truncation_returns_memory_to_the_os_immediately(
+    tmp_path: Path,
+) -> None:
     flags = ("--emulate=3.5", "--snapshot-count=60", "--snapshot-catchup-entries=5")
     with (
         ForkedServed(tmp_path / "data", *flags) as server,
@@ -186,14 +188,14 @@ def test_replayed_raft_log_is_attributed_to_the_raft_log(tmp_path: Path) -> None
     assert traced.bytes_by_component[Component.RAFT] == pytest.approx(2000 * KIB, 0.05)
 
 
-def test_release_and_its_defaults_are_told() -> None:
+def test_capture_reports_the_emulated_release_and_its_defaults() -> None:
     with miniet.Server(emulate="3.5", config=config()) as etcd:
         taken = etcd.capture()
     assert (taken.profile, taken.flags["snapshot-count"]) == ("3.5", "100000")
 
 
 @pytest.mark.extended
-def test_peak_begins_anew_when_asked(apart: ApiClient) -> None:
+def test_reset_peak_resets_the_peak_rss(apart: ApiClient) -> None:
     for _ in range(40):
         revision = apart.put(b"k", bytes(MIB))
     # The pages of the old file are resident once they are read, and go with that file.
@@ -207,7 +209,7 @@ def test_peak_begins_anew_when_asked(apart: ApiClient) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_capture_over_grpc_is_the_page_of_debug_memory(
+def test_grpc_capture_has_the_same_shape_as_debug_memory(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     def shape(value: Any) -> Any:
@@ -235,7 +237,7 @@ def test_capture_over_grpc_is_the_page_of_debug_memory(
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_traced_bytes_are_booked_to_the_component_that_keeps_them(
+def test_traced_bytes_are_attributed_to_the_owning_component(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     etcd.set_tracing(True)
@@ -252,9 +254,7 @@ def test_traced_bytes_are_booked_to_the_component_that_keeps_them(
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_switching_on_or_off_twice_changes_nothing(
-    etcd: miniet.Server, client: ApiClient
-) -> None:
+def test_set_tracing_is_idempotent(etcd: miniet.Server, client: ApiClient) -> None:
     set_tracing(client, False)
     set_tracing(client, True, 5)
     first = etcd.capture()
@@ -270,7 +270,9 @@ def test_switching_on_or_off_twice_changes_nothing(
 
 
 @pytest.mark.parametrize("frame_count", [101, 2**32 - 1])
-def test_too_many_frames_are_refused(client: ApiClient, frame_count: int) -> None:
+def test_frame_count_above_the_limit_is_rejected(
+    client: ApiClient, frame_count: int
+) -> None:
     refusal = client.refusal("SetTracing", on=True, frame_count=frame_count)
     assert refusal.code == "INVALID_ARGUMENT"
     assert "the limit is 100" in refusal.text
@@ -279,7 +281,7 @@ def test_too_many_frames_are_refused(client: ApiClient, frame_count: int) -> Non
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_server_may_trace_from_its_start(tmp_path: Path) -> None:
+def test_memory_trace_setting_enables_tracing_at_startup(tmp_path: Path) -> None:
     with (
         miniet.Server(tmp_path, config=config(memory_trace=True)) as etcd,
         ApiClient(etcd.endpoint) as client,
@@ -295,7 +297,7 @@ def test_server_may_trace_from_its_start(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_server_leaves_on_what_another_one_switched_on() -> None:
+def test_stop_keeps_tracing_that_another_server_enabled() -> None:
     with miniet.Server() as first:
         first.set_tracing(True)
         with miniet.Server() as second:
@@ -317,7 +319,7 @@ def test_failed_start_switches_tracing_off(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
+def test_requests_are_served_during_a_traced_capture(tmp_path: Path) -> None:
     flags = "--memory-trace", "--unsafe-no-fsync"  # one sync can outlast the capture
     with (
         ForkedServed(tmp_path / "data", *flags) as server,
@@ -337,7 +339,7 @@ def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_captures_asked_for_at_once_are_all_answered(
+def test_concurrent_captures_all_succeed(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     etcd.set_tracing(True)
@@ -362,7 +364,7 @@ def test_stop_lets_a_capture_finish() -> None:
 
 
 @pytest.mark.traced
-def test_stop_beside_captures_ends_them_or_lets_them_finish() -> None:
+def test_captures_racing_with_stop_finish_or_raise_not_running() -> None:
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         begun = threading.Event()
@@ -384,7 +386,7 @@ def test_stop_beside_captures_ends_them_or_lets_them_finish() -> None:
             assert counting.result(30) >= 0
 
 
-def test_what_needs_a_running_server_says_so() -> None:
+def test_capture_and_set_tracing_require_a_running_server() -> None:
     etcd = miniet.Server()
     for ask in (etcd.capture, lambda: etcd.set_tracing(True)):
         with pytest.raises(miniet.NotRunningError):
@@ -392,7 +394,7 @@ def test_what_needs_a_running_server_says_so() -> None:
 
 
 @pytest.mark.traced
-def test_reset_begins_the_counts_anew_and_keeps_tracing() -> None:
+def test_reset_clears_the_counts_and_keeps_tracing() -> None:
     with miniet.Server() as etcd, ApiClient(etcd.endpoint) as client:
         etcd.set_tracing(True)
         lease = client.grant(60)

@@ -77,7 +77,7 @@ def test_cancelled_block_keeps_its_trace_and_does_not_wait_for_a_compaction():
 
 
 @pytest.mark.traced
-def test_compiled_build_refuses_tracing_from_the_startup(monkeypatch):
+def test_compiled_build_rejects_tracing_at_startup(monkeypatch):
     monkeypatch.setattr("miniet.memory.tracing.is_compiled", lambda: True)
     with pytest.raises(miniet.StartError, match="MINIET_INTERPRETED"):
         miniet.Server(memory_trace=True).start()
@@ -108,7 +108,7 @@ def test_interrupted_budget_does_not_pass(etcd_factory):
 
 
 @pytest.mark.extended
-def test_marker(pytester):
+def test_etcd_memory_marker_enforces_a_budget(pytester):
     pytester.makepyfile(
         """
         import pytest, unittest
@@ -163,7 +163,7 @@ def test_other_growth_of_a_trace_agrees_with_its_snapshots(frozen):
     assert any(line.function.startswith("TreeIndex.") for line in lines)
 
 
-def test_function_of_each_line_is_the_one_that_python_parses():
+def test_function_name_of_each_line_matches_the_ast():
     def visit(node, names):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             names = [*names, node.name]

@@ -31,7 +31,7 @@ def test_the_table_has_every_method_of_its_services(table: dict[str, Method]) ->
 
 
 @pytest.mark.parametrize("path", DEFINED)
-def test_a_method_has_its_types_and_its_kind(
+def test_method_types_and_kind_match_the_proto_definition(
     path: str, table: dict[str, Method]
 ) -> None:
     method, defined = table[path], DEFINED[path]

@@ -556,13 +556,13 @@ def server(_running):
     [pytest.param(each, marks=getattr(each, "pytestmark", ())) for each in CHECKS],
 )
 @pytest.mark.parametrize("_running", MINIET, indirect=True)
-def test_control(server, run):
+def test_control_works_in_every_server_mode(server, run):
     run(server)
 
 
 @pytest.mark.parametrize("run", ON_ETCD)
 @pytest.mark.parametrize("_running", [REAL], indirect=True)
-def test_control_on_etcd(server, run):
+def test_control_works_on_a_real_etcd(server, run):
     run(server)
 
 
@@ -636,7 +636,7 @@ def test_table_covers_every_control():
 
 @pytest.mark.extended
 @pytest.mark.parametrize("mode", [*MINIET, REAL])
-def test_second_endpoint_with_tls_and_users(mode):
+def test_second_endpoint_works_with_tls_and_users(mode):
     secure = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}
     with started(mode, **secure, **FAST) as (etcd, _), etcd.second_endpoint() as second:
         assert second.url == f"https://{second.endpoint}"

@@ -56,7 +56,7 @@ def run_pytest(directory, source, *, is_child):
     subprocess.run(command, cwd=directory, env=environment, check=True, timeout=100)
 
 
-def test_every_control_is_used():
+def test_mock_tests_cover_every_control():
     public = [name for name in vars(Controls) if not name.startswith("_")]
     assert [name for name in public if f"etcd.{name}(" not in USES] == []
 
@@ -193,7 +193,7 @@ def test_later(etcd, etcd_factory, tmp_path):
         ),
     ],
 )
-def test_start_under_pyfakefs_names_it_and_stops_nothing(server, calls):
+def test_start_under_pyfakefs_names_pyfakefs_and_keeps_servers_running(server, calls):
     script = f"""
 import asyncio, sys, pytest
 from pyfakefs.fake_filesystem_unittest import Patcher

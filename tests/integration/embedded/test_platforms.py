@@ -126,7 +126,7 @@ except miniet.MinietError as error:
 
 
 @pytest.mark.extended
-def test_windows_diagnoses_and_points_to_wsl(frozen, tmp_path):
+def test_windows_can_diagnose_and_suggests_wsl_for_servers(frozen, tmp_path):
     metrics, snapshot = tmp_path / "metrics.txt", tmp_path / "backup.db"
     with urlopen(f"http://{frozen.endpoint}/metrics") as page:
         metrics.write_bytes(page.read())

@@ -56,7 +56,7 @@ def test_idle_connection_has_a_tcp_keepalive_timer(etcd, line):
     wait_until(has_timer, "a keepalive probe is due within 30 s")
 
 
-def test_both_kinds_of_client_are_served_at_once(
+def test_grpc_and_http1_clients_are_served_concurrently(
     etcd: miniet.Server, line: socket.socket
 ) -> None:
     with ApiClient(etcd.endpoint) as client:
@@ -68,13 +68,13 @@ def test_both_kinds_of_client_are_served_at_once(
         assert line.recv(1000).endswith(VERSION)
 
 
-def test_request_is_understood_byte_by_byte(line: socket.socket) -> None:
+def test_http1_request_sent_byte_by_byte_is_parsed(line: socket.socket) -> None:
     for byte in GET:
         line.sendall(bytes([byte]))
     assert line.recv(1000).endswith(VERSION)
 
 
-def test_preface_is_understood_byte_by_byte(etcd: miniet.Server) -> None:
+def test_http2_preface_sent_byte_by_byte_is_parsed(etcd: miniet.Server) -> None:
     with Wire(etcd.port) as wire:
         for byte in PREFACE + frame(SETTINGS):
             wire.send(bytes([byte]))
@@ -86,7 +86,7 @@ def test_preface_is_understood_byte_by_byte(etcd: miniet.Server) -> None:
     "begin",
     [b"PRI", b"PRI / HTTP/1.1\r\n", b"P", b"G", b"\0", b"\x16\x03\x01", b"\r\n"],
 )
-def test_what_differs_from_the_preface_is_taken_as_http1(
+def test_bytes_that_differ_from_the_preface_are_parsed_as_http1(
     line: socket.socket, begin: bytes
 ) -> None:
     line.sendall(begin)
@@ -94,7 +94,7 @@ def test_what_differs_from_the_preface_is_taken_as_http1(
     assert read_all(line).startswith(BAD_REQUEST)
 
 
-def test_connection_that_ends_before_a_choice_is_forgotten(
+def test_connection_closed_before_protocol_detection_is_dropped(
     etcd: miniet.Server, line: socket.socket
 ) -> None:
     line.sendall(PREFACE[:10])
@@ -104,20 +104,20 @@ def test_connection_that_ends_before_a_choice_is_forgotten(
         client.put(b"k")
 
 
-def test_half_a_request_is_a_bad_one(line: socket.socket) -> None:
+def test_incomplete_request_gets_400(line: socket.socket) -> None:
     line.sendall(b"GET /version HTTP/1.1\r\nHost:")
     line.shutdown(socket.SHUT_WR)
     assert read_all(line).startswith(BAD_REQUEST)
 
 
-def test_requests_sent_together_are_answered_in_turn(line: socket.socket) -> None:
+def test_pipelined_requests_get_responses_in_order(line: socket.socket) -> None:
     line.sendall(3 * (GET + GET.replace(b"/version", b"/nope")))
     line.shutdown(socket.SHUT_WR)
     answers = read_all(line).split(b"HTTP/1.1 ")[1:]
     assert [answer[:3] for answer in answers] == 3 * [b"200", b"404"]
 
 
-def test_half_closed_connection_still_gets_its_answer(line: socket.socket) -> None:
+def test_half_closed_connection_still_gets_its_response(line: socket.socket) -> None:
     line.sendall(GET.replace(b"/version", b"/health"))
     line.shutdown(socket.SHUT_WR)
     assert read_all(line).endswith(b'{"health":"true","reason":""}')
@@ -134,7 +134,7 @@ def test_half_closed_connection_still_gets_its_answer(line: socket.socket) -> No
         b"GET /version HTTP/3.0\r\nHost: x\r\n\r\n" + GET,
     ],
 )
-def test_last_request_is_answered_and_the_connection_closed(
+def test_connection_is_closed_after_the_response_to_a_final_request(
     line: socket.socket, request_text: bytes
 ) -> None:
     line.sendall(request_text)
@@ -148,12 +148,12 @@ def test_last_request_is_answered_and_the_connection_closed(
     [b"GET /" + b"a" * 20_000, b"GET / HTTP/1.1\r\n" + b"a: b\r\n" * 4000],
     ids=["line", "headers"],
 )
-def test_headers_have_an_end(line: socket.socket, text: bytes) -> None:
+def test_oversized_headers_get_431(line: socket.socket, text: bytes) -> None:
     line.sendall(text)
     assert read_all(line).startswith(b"HTTP/1.1 431 ")
 
 
-def test_stop_ends_connections_that_have_said_nothing(etcd: miniet.Server) -> None:
+def test_stop_closes_connections_before_protocol_detection(etcd: miniet.Server) -> None:
     with miniet.Server() as other:
         lines = [socket.create_connection(("127.0.0.1", other.port)) for _ in range(3)]
         lines[1].sendall(PREFACE[:3])
@@ -163,7 +163,7 @@ def test_stop_ends_connections_that_have_said_nothing(etcd: miniet.Server) -> No
             assert read_all(line) == b""
 
 
-def test_clients_come_through_a_file(tmp_path: Path) -> None:
+def test_unix_socket_serves_grpc_and_http(tmp_path: Path) -> None:
     path = tmp_path / "etcd.sock"
     with socket.socket(socket.AF_UNIX) as killed:  # leaves its file
         killed.bind(str(path))
@@ -180,7 +180,7 @@ def test_clients_come_through_a_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_libraries_of_pages_are_imported_when_they_are_asked_for() -> None:
+def test_http_and_metrics_libraries_are_imported_lazily() -> None:
     code = """
 import sys, urllib.request
 import miniet

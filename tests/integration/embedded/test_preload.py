@@ -44,7 +44,7 @@ def test_defragmentation_and_restart_preload_even_free_pages(tmp_path, directory
         assert most_resident(restart) >= VALUES
 
 
-def test_server_works_where_the_kernel_refuses(monkeypatch):
+def test_server_works_when_the_kernel_rejects_madv_populate_read(monkeypatch):
     monkeypatch.setattr(system, "_MADV_POPULATE_READ", -1)
     with miniet.Server() as etcd:
         fill(etcd)

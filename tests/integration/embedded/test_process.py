@@ -79,7 +79,7 @@ def test_calls_of_several_threads_overlap(etcd):
         assert [*dumps] == [{"a": "1"}, {}] * 50
 
 
-def test_interrupted_call_does_not_confuse_the_next(etcd):
+def test_interrupted_call_does_not_affect_the_next_call(etcd):
     pipe = etcd._link()._process.pipe
     with ExitStack() as holds, ThreadPoolExecutor(1) as other:
         other.submit(holds.enter_context, etcd.hold("wal")).result()
@@ -91,7 +91,7 @@ def test_interrupted_call_does_not_confuse_the_next(etcd):
     assert etcd.dump() == {}
 
 
-def test_reply_that_is_handled_late_closes_no_new_connection(etcd, monkeypatch):
+def test_late_reply_does_not_close_a_new_connection(etcd, monkeypatch):
     """The restart ends the other thread's wait, and that thread is then starved."""
     pipe, main = etcd._link()._process.pipe, threading.current_thread()
     send, ask, is_waiting, may_go_on = pipe.send, pipe.ask, Event(), Event()
@@ -148,7 +148,7 @@ def test_tracing_stays_in_the_child(etcd):
     assert 1_000_000 < trace["raft log"] < 1_100_000
 
 
-def test_killed_server_is_reported_and_starts_again(etcd):
+def test_killed_server_is_reported_and_can_be_restarted(etcd):
     endpoint = etcd.endpoint
     with etcd.failing("Put"):
         os.kill(pid_of(etcd), signal.SIGKILL)

@@ -79,7 +79,7 @@ def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.extended
-def test_fixtures_are_there_without_any_setting(
+def test_fixtures_are_available_without_configuration(
     project: Path, pytester: pytest.Pytester
 ) -> None:
     pytester.makepyfile(USING_TESTS)
@@ -87,7 +87,7 @@ def test_fixtures_are_there_without_any_setting(
 
 
 @pytest.mark.extended
-def test_fixtures_are_listed_with_what_they_are_for(
+def test_fixtures_are_listed_with_descriptions(
     project: Path, pytester: pytest.Pytester
 ) -> None:
     result = pytester.runpytest_subprocess("--fixtures")
@@ -146,7 +146,7 @@ class TestDeliberateOverride:
 
 
 @pytest.mark.extended
-def test_fixture_clash_is_reported_with_the_way_out(
+def test_fixture_name_clash_is_reported_with_a_fix(
     project: Path, pytester: pytest.Pytester
 ) -> None:
     pytester.makepyfile(CLASHING_TESTS)
@@ -161,7 +161,7 @@ def test_fixture_clash_is_reported_with_the_way_out(
     )
 
 
-def test_a_run_that_asks_for_no_server_does_not_import_one(
+def test_run_without_etcd_fixtures_does_not_import_the_server(
     project: Path, pytester: pytest.Pytester
 ) -> None:
     pytester.makepyfile(
@@ -289,7 +289,7 @@ def test_server_stops_when_a_test_is_interrupted(
 
 
 @pytest.mark.extended
-def test_public_names_are_those_that_can_be_imported() -> None:
+def test_every_name_in_dunder_all_is_importable() -> None:
     code = """
 import miniet
 assert set(miniet.__all__) <= set(dir(miniet))
@@ -336,7 +336,7 @@ def test_failed_test_shows_the_end_of_each_log(pytester):
 
 
 @pytest.mark.extended
-def test_pytest_6_runs_other_tests_and_refuses_the_fixtures(project, pytester):
+def test_pytest_6_runs_other_tests_and_rejects_the_fixtures(project, pytester):
     pytester.makepyfile(
         pytest_6="""
         import pytest
@@ -469,7 +469,7 @@ def test_law(etcd):
 
 
 @pytest.mark.extended
-def test_assertion_abbreviates_only_our_statistics(project, pytester):
+def test_assertion_output_abbreviates_only_miniet_statistics(project, pytester):
     pytester.makepyfile(FALSE_LAW)
     lines = [
         "E * where 0 = StoreStatistics(...).key_count",
@@ -480,7 +480,7 @@ def test_assertion_abbreviates_only_our_statistics(project, pytester):
 
 
 @pytest.mark.extended
-def test_error_ends_at_the_users_line(project, pytester):
+def test_traceback_ends_at_the_users_line(project, pytester):
     pytester.makepyfile(MISTAKES)
     result = pytester.runpytest_subprocess("-k", "not test_bug and not callback")
     result.assert_outcomes(failed=16, errors=1)
@@ -497,7 +497,7 @@ def test_error_ends_at_the_users_line(project, pytester):
         (["-k", "callback"], "position = 0"),
     ],
 )
-def test_traceback_stays_whole_where_it_is_needed(project, pytester, options, line):
+def test_traceback_is_not_shortened_when_it_is_needed(project, pytester, options, line):
     pytester.makepyfile(MISTAKES)
     pytester.runpytest_subprocess(*options).stdout.fnmatch_lines([line])
 
@@ -539,7 +539,7 @@ def test_unrelated_errors_are_left_alone(project, pytester):
 
 
 @pytest.mark.extended
-def test_error_without_a_frame_of_the_user_is_short(project, pytester):
+def test_traceback_without_a_user_frame_is_shortened(project, pytester):
     pytester.makepyfile("""
         import unittest
 

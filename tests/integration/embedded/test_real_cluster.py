@@ -108,7 +108,9 @@ def test_probe_needs_a_quorum_and_commits_no_entry(tmp_path, release, setup):
         (("3.5", "3.6", "3.7"), ["--snapshot-count=1"], ""),
     ],
 )
-def test_two_rolling_upgrades_end_as_on_plain_etcds(tmp_path, releases, flags, panic):
+def test_two_rolling_upgrades_have_the_same_result_as_without_miniet(
+    tmp_path, releases, flags, panic
+):
     first, second, third = releases
     program = tmp_path / "etcd"
     program.symlink_to(binary_of(first))

@@ -158,7 +158,7 @@ def test_missing_binary_is_a_usage_error(pytester):
 
 
 @pytest.mark.extended
-def test_own_server_does_not_pass_for_the_real_etcd(pytester):
+def test_custom_etcd_server_fixture_is_skipped_with_etcd_binary(pytester):
     pytester.makepyfile("""
         import pytest
         import miniet

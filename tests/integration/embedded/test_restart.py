@@ -43,7 +43,7 @@ def test_reset_empties_a_restarted_server_and_may_precede_a_restart(frozen):
     assert frozen.dump() == {"b": "2"}
 
 
-def test_users_and_the_snapshot_are_kept_apart(tmp_path):
+def test_restart_keeps_users_and_does_not_reload_the_snapshot(tmp_path):
     with miniet.Server(users={"app": "x"}) as etcd:
         etcd.load({"saved": "1"})
         etcd.save(tmp_path / "backup.db")

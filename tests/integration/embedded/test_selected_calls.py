@@ -63,7 +63,7 @@ def failed_calls(client):
         ({"method": "Watch", "key": "/b"}, {"watch"}),
     ],
 )
-def test_failing_selects_calls(frozen, selection, expected):
+def test_failing_affects_only_selected_calls(frozen, selection, expected):
     with frozen.failing(**selection) as failure:
         assert failed_calls(frozen.client()) == expected
     assert failure.count == len(expected)
@@ -155,7 +155,7 @@ def test_calls_that_reach_no_handler_are_recorded(frozen):
     ]
 
 
-def test_recorded_call_stays_current_after_its_block(frozen):
+def test_recorded_call_is_still_updated_after_its_block(frozen):
     with frozen.recording("Watch") as calls:
         watch = frozen.client().watch("a")
         kept = calls[0]
@@ -205,7 +205,7 @@ def has_key(message, depth=3):
     )
 
 
-def test_each_method_with_a_key_can_be_selected_by_it(etcd_factory):
+def test_every_method_with_a_key_can_be_selected_by_key(etcd_factory):
     etcd = etcd_factory(emulate="3.7")
     services = rpc_pb2.DESCRIPTOR.services_by_name.values()
     methods = [method for service in services for method in service.methods]
@@ -230,7 +230,9 @@ def test_second_endpoint_needs_a_tcp_port(etcd_factory, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("fault", ["holding_calls", "slow"])
-def test_waiting_gateway_call_ends_with_its_tls_client(etcd_factory, fault):
+def test_waiting_gateway_call_is_cancelled_when_its_tls_client_closes(
+    etcd_factory, fault
+):
     etcd = etcd_factory(tls=True)
     context = ssl.create_default_context(cafile=etcd.certificates.ca)
     waiting = etcd.slow(600) if fault == "slow" else etcd.holding_calls()

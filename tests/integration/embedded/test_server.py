@@ -81,7 +81,7 @@ def test_server_can_be_started_and_stopped_many_times(temporary: Path) -> None:
         assert list(temporary.iterdir()) == []
 
 
-def test_two_servers_do_not_see_each_other() -> None:
+def test_two_servers_have_separate_ports_and_data() -> None:
     with miniet.Server() as one, miniet.Server() as other:
         assert one.port != other.port
         with ApiClient(one.endpoint) as client, ApiClient(other.endpoint) as elsewhere:
@@ -89,7 +89,7 @@ def test_two_servers_do_not_see_each_other() -> None:
             assert elsewhere.get(b"k") is None
 
 
-def test_start_of_a_running_server_is_refused_and_does_no_harm() -> None:
+def test_second_start_raises_and_the_server_keeps_running() -> None:
     with miniet.Server() as etcd:
         with pytest.raises(miniet.StartError, match="already running"):
             etcd.start()
@@ -98,7 +98,7 @@ def test_start_of_a_running_server_is_refused_and_does_no_harm() -> None:
 
 
 @pytest.mark.extended
-def test_start_imports_nothing_of_the_status_pages() -> None:
+def test_start_does_not_import_the_status_page_libraries() -> None:
     code = """
 import sys, miniet
 with miniet.Server():
@@ -107,7 +107,7 @@ with miniet.Server():
     subprocess.run([sys.executable, "-c", code], check=True, timeout=30)
 
 
-def test_stop_of_a_server_that_does_not_run_is_nothing() -> None:
+def test_stop_is_idempotent() -> None:
     etcd = miniet.Server()
     etcd.stop()
     etcd.start()
@@ -115,7 +115,7 @@ def test_stop_of_a_server_that_does_not_run_is_nothing() -> None:
     etcd.stop()
 
 
-def test_what_needs_a_running_server_says_so() -> None:
+def test_stopped_server_raises_not_running_error() -> None:
     etcd = miniet.Server()
     with etcd:
         assert etcd.endpoint == f"127.0.0.1:{etcd.port}"
@@ -126,7 +126,9 @@ def test_what_needs_a_running_server_says_so() -> None:
     assert etcd.client_urls == etcd.metrics_urls == ()
 
 
-def test_exception_in_the_block_comes_out_and_the_server_stops(temporary: Path) -> None:
+def test_exception_in_the_block_propagates_and_stops_the_server(
+    temporary: Path,
+) -> None:
     etcd = miniet.Server()
     with pytest.raises(ZeroDivisionError), etcd:
         1 / 0  # noqa: B018
@@ -144,7 +146,7 @@ def test_port_is_free_after_a_stop() -> None:
         client.put(b"k")
 
 
-def test_clients_find_a_restarted_server_again(tmp_path: Path) -> None:
+def test_clients_reconnect_to_a_restarted_server(tmp_path: Path) -> None:
     etcd = miniet.Server(tmp_path, config=config(listen_metrics_urls=(ANY_PORT,)))
     with etcd, ApiClient(etcd.endpoint) as client:
         client.put(b"k")
@@ -156,7 +158,7 @@ def test_clients_find_a_restarted_server_again(tmp_path: Path) -> None:
         assert client.put(b"k") == 4
 
 
-def test_clients_that_come_before_the_server_wait_for_it() -> None:
+def test_connection_opened_before_startup_is_served() -> None:
     listening = listen([ANY_PORT])
     address = ("127.0.0.1", listening[0].port)
 
@@ -184,7 +186,7 @@ print([name for name in ("lmdb", "google", "miniet.engine") if name in sys.modul
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
-def test_any_address_is_any_of_ipv4_and_ipv6(host: str) -> None:
+def test_wildcard_address_listens_on_ipv4_and_ipv6(host: str) -> None:
     if not socket.has_dualstack_ipv6():
         pytest.skip("there is no IPv6 here")
     settings = miniet.Config(listen_client_urls=(f"http://{host}:0",))
@@ -194,7 +196,7 @@ def test_any_address_is_any_of_ipv4_and_ipv6(host: str) -> None:
                 client.put(b"k")
 
 
-def test_server_listens_on_ipv6_too() -> None:
+def test_server_listens_on_an_ipv6_address() -> None:
     settings = miniet.Config(
         listen_client_urls=("http://[::1]:0",), listen_metrics_urls=("http://[::1]:0",)
     )
@@ -211,7 +213,7 @@ def test_server_listens_on_ipv6_too() -> None:
 # ---- starts that fail
 
 
-def test_port_in_use_fails_the_start_and_leaves_nothing(temporary: Path) -> None:
+def test_port_in_use_fails_startup_and_leaves_no_files(temporary: Path) -> None:
     taken, port = listener()
     with taken, pytest.raises(miniet.StartError, match=str(port)):
         miniet.Server(config=config(port)).start()
@@ -219,7 +221,7 @@ def test_port_in_use_fails_the_start_and_leaves_nothing(temporary: Path) -> None
 
 
 @pytest.mark.parametrize("flag", ["listen_client_urls", "listen_metrics_urls"])
-def test_failed_start_gives_the_other_ports_back(temporary: Path, flag: str) -> None:
+def test_failed_startup_releases_the_other_ports(temporary: Path, flag: str) -> None:
     taken, port = listener()
     free, free_port = listener()
     free.close()
@@ -233,7 +235,7 @@ def test_failed_start_gives_the_other_ports_back(temporary: Path, flag: str) -> 
     socket.create_server(("127.0.0.1", free_port)).close()
 
 
-def test_data_directory_that_is_a_file_fails_the_start(tmp_path: Path) -> None:
+def test_data_directory_that_is_a_file_fails_startup(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_text("mine")
     etcd = miniet.Server(file)
@@ -245,7 +247,7 @@ def test_data_directory_that_is_a_file_fails_the_start(tmp_path: Path) -> None:
         client.put(b"k")
 
 
-def test_memory_only_start_that_fails_takes_its_directory_along(
+def test_failed_memory_only_startup_removes_its_temporary_directory(
     temporary: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make = tempfile.mkdtemp
@@ -261,7 +263,7 @@ def test_memory_only_start_that_fails_takes_its_directory_along(
     assert list(temporary.iterdir()) == []
 
 
-def test_second_server_on_one_data_directory_is_refused(tmp_path: Path) -> None:
+def test_second_server_on_one_data_directory_is_rejected(tmp_path: Path) -> None:
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
         with pytest.raises(miniet.DataError, match="another"):
             miniet.Server(tmp_path).start()
@@ -269,7 +271,7 @@ def test_second_server_on_one_data_directory_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_log_that_cannot_be_written_fails_the_start(tmp_path: Path) -> None:
+def test_unwritable_wal_fails_startup(tmp_path: Path) -> None:
     with miniet.Server(tmp_path):
         pass
     code = """
@@ -308,7 +310,7 @@ def test_data_directory_keeps_data_from_one_server_to_the_next(tmp_path: Path) -
         assert client.get(b"k") == b"4"
 
 
-def test_statistics_count_what_each_component_holds(tmp_path: Path) -> None:
+def test_statistics_count_the_contents_of_each_component(tmp_path: Path) -> None:
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
         before = etcd.statistics()
         watch = client.watch(key=b"k")
@@ -329,7 +331,9 @@ def test_statistics_count_what_each_component_holds(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("release", "is_cut"), [("3.5", False), ("3.6", True)])
-def test_release_decides_when_the_log_is_cut(release: str, is_cut: bool) -> None:
+def test_raft_log_truncation_depends_on_the_emulated_release(
+    release: str, is_cut: bool
+) -> None:
     settings = config(emulate=release, snapshot_catchup_entries=5)
     with miniet.Server(config=settings) as etcd, ApiClient(etcd.endpoint) as client:
         for _ in range(150):
@@ -338,7 +342,7 @@ def test_release_decides_when_the_log_is_cut(release: str, is_cut: bool) -> None
         assert (etcd.statistics().raft.storage.entry_count < 60) == is_cut
 
 
-def test_requests_may_be_as_large_as_the_settings_say() -> None:
+def test_max_request_bytes_allows_larger_requests() -> None:
     limit = 36_000_000
     urls = ("http://127.0.0.1:0",)
     config = miniet.Config(listen_client_urls=urls, max_request_bytes=limit)
@@ -346,7 +350,7 @@ def test_requests_may_be_as_large_as_the_settings_say() -> None:
         assert client.put(b"k", bytes(limit - 100)) == 2
 
 
-def test_memory_only_server_says_so_and_keeps_no_log() -> None:
+def test_memory_only_server_reports_its_mode_and_writes_no_wal() -> None:
     with miniet.Server() as etcd, ApiClient(etcd.endpoint) as client:
         client.put(b"k")
         assert "memory-only" in client.status().errors[0]
@@ -370,7 +374,7 @@ def test_reset_leaves_an_empty_server_at_revision_1() -> None:
         assert (counts.store.key_count, counts.lease.lease_count) == (1, 0)
 
 
-def test_reset_does_not_restart_whatever_was_there() -> None:
+def test_reset_with_many_keys_does_not_restart_the_member() -> None:
     with miniet.Server() as etcd, ApiClient(etcd.endpoint) as client:
         term = client.status().raftTerm
         etcd.load({f"k{n}": bytes(1000) for n in range(300)})
@@ -381,7 +385,7 @@ def test_reset_does_not_restart_whatever_was_there() -> None:
         assert status.raftIndex >= index
 
 
-def test_reset_of_a_server_with_a_data_directory_is_refused(tmp_path: Path) -> None:
+def test_reset_of_a_server_with_a_data_directory_is_rejected(tmp_path: Path) -> None:
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
         client.put(b"k", b"v")
         with pytest.raises(miniet.StartError, match="memory-only"):
@@ -409,7 +413,7 @@ def test_member_is_not_added_while_the_peer_port_is_taken() -> None:
 # ---- what is left behind
 
 
-def test_stopped_server_lets_go_of_what_it_held() -> None:
+def test_stopped_server_releases_its_raft_storage() -> None:
     def storages() -> set[MemoryStorage]:
         gc.collect()
         return {thing for thing in gc.get_objects() if isinstance(thing, MemoryStorage)}
@@ -472,13 +476,13 @@ def test_url_is_the_endpoint_with_its_scheme(tls, scheme):
 
 
 @pytest.mark.parametrize(("guess", "name"), [("version", "emulate"), ("user", "users")])
-def test_guessed_argument_suggests_the_real_one(guess, name):
+def test_unknown_argument_error_suggests_the_correct_name(guess, name):
     with pytest.raises(miniet.ConfigError, match=f"did you mean {name}"):
         miniet.Server(**{guess: "3.5"})
 
 
 @needs_proc
-def test_nothing_is_left_open_after_a_stop() -> None:
+def test_stop_leaks_no_file_descriptors() -> None:
     def descriptors() -> int:
         return len(os.listdir("/proc/self/fd"))
 
@@ -499,7 +503,7 @@ def test_nothing_is_left_open_after_a_stop() -> None:
 @pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="relies on Linux's choice of ports")
 @pytest.mark.parametrize("process", [False, True])
-def test_port_of_a_stopped_server_is_not_given_to_others(process: bool) -> None:
+def test_port_of_a_stopped_server_stays_reserved(process: bool) -> None:
     with miniet.Server(process=process) as etcd:
         address = etcd.host, etcd.port
         etcd.stop()
@@ -513,7 +517,7 @@ def test_port_of_a_stopped_server_is_not_given_to_others(process: bool) -> None:
 
 
 @pytest.mark.extended
-def test_server_never_stopped_is_stopped_with_the_process(tmp_path: Path) -> None:
+def test_running_server_is_stopped_at_interpreter_exit(tmp_path: Path) -> None:
     code = """
 import os, sys
 import miniet

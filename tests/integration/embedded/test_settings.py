@@ -8,7 +8,7 @@ import miniet
 from miniet.client import ClientError, CompactedError, Credentials, EtcdClient
 
 
-def test_changing_a_setting_keeps_the_free_port():
+def test_changing_a_setting_keeps_the_ephemeral_port_default():
     config = miniet.Config(snapshot_count=500)
     for server in (miniet.Server(snapshot_count=500), miniet.Server(config=config)):
         assert server.config.snapshot_count == 500
@@ -21,7 +21,7 @@ def test_explicit_default_port_is_kept():
     assert server.config.listen_client_urls == urls
 
 
-def test_paths_and_lists(tmp_path):
+def test_settings_accept_path_objects_and_lists(tmp_path):
     urls = ["http://127.0.0.1:0"]
     config = miniet.Server(
         tmp_path, wal_dir=tmp_path, listen_metrics_urls=urls, host_whitelist=["a", "b"]
@@ -54,7 +54,7 @@ def test_cluster_settings_become_flags():
         ("Cluster", {"size": 0}, "at least 1"),
     ],
 )
-def test_invalid_settings(kind, settings, message):
+def test_invalid_settings_raise_config_error(kind, settings, message):
     with pytest.raises(miniet.ConfigError, match=message):
         getattr(miniet, kind)(**settings)
 
@@ -74,7 +74,7 @@ def test_tls_and_users_survive_a_reset(etcd_factory, release):
         etcd.reset()
 
 
-def test_mutual_tls(etcd_factory):
+def test_mutual_tls_requires_a_client_certificate(etcd_factory):
     etcd = etcd_factory(tls=True, client_cert_auth=True)
     assert etcd.client().put("a") == 2
     anonymous = Credentials(cacert=etcd.certificates.ca)
@@ -86,7 +86,7 @@ def test_mutual_tls(etcd_factory):
 
 
 @pytest.mark.extended
-def test_client_transactions(frozen):
+def test_client_txn_compares_puts_and_deletes(frozen):
     client = frozen.client()
     assert client.txn(compare={"a": None}, success={"a": "", "é": "ü"}).succeeded
     assert (client.get("a"), client.get("b")) == (b"", None)
@@ -130,7 +130,7 @@ def test_users_of_existing_data_are_checked_and_kept(tmp_path):
         assert etcd.client("app", "secret").get("a") == b""
 
 
-def test_blocking_client_refuses_its_servers_loop():
+def test_blocking_client_raises_on_its_servers_event_loop():
     async def main():
         async with miniet.AsyncServer() as etcd:
             with pytest.raises(RuntimeError, match="to_thread"):

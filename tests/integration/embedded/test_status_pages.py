@@ -129,7 +129,7 @@ def test_health_is_true_without_alarms(etcd: Etcd) -> None:
     assert answer.headers["Content-Type"] == "text/plain; charset=utf-8"
 
 
-def test_alarm_makes_the_member_unhealthy_until_it_is_lifted(etcd: Etcd) -> None:
+def test_alarm_makes_the_member_unhealthy_until_it_is_disarmed(etcd: Etcd) -> None:
     alarm(etcd.client, rpc_pb2.AlarmRequest.ACTIVATE)
     answer = etcd.ask("/health")
     assert (answer.status, answer.body) == (
@@ -143,7 +143,7 @@ def test_alarm_makes_the_member_unhealthy_until_it_is_lifted(etcd: Etcd) -> None
     assert counts["etcd_server_health_success_total"] == 1
 
 
-def test_health_leaves_out_the_alarms_that_are_excluded(etcd: Etcd) -> None:
+def test_health_ignores_excluded_alarms(etcd: Etcd) -> None:
     alarm(etcd.client, rpc_pb2.AlarmRequest.ACTIVATE)
     for query, status in {
         "exclude=NOSPACE": 200,
@@ -155,7 +155,7 @@ def test_health_leaves_out_the_alarms_that_are_excluded(etcd: Etcd) -> None:
 
 
 @pytest.mark.parametrize(("release", "status"), [("3.4", 503), ("3.6", 200)])
-def test_only_old_releases_give_a_health_check_less_time_than_a_request(
+def test_only_old_releases_use_a_shorter_health_check_timeout(
     release, status, monkeypatch
 ):
     monkeypatch.setattr(health, "_OLD_READ_TIMEOUT_S", 0)
@@ -163,7 +163,7 @@ def test_only_old_releases_give_a_health_check_less_time_than_a_request(
         assert ask(server.client_urls[0], "/health").status == status
 
 
-def test_version_is_that_of_etcd(etcd: Etcd) -> None:
+def test_version_page_reports_the_emulated_etcd_version(etcd: Etcd) -> None:
     answer = etcd.ask("/version")
     assert answer.headers["Content-Type"] == "application/json"
     assert json.loads(answer.body) == {
@@ -184,7 +184,7 @@ def test_other_paths_are_not_found(etcd: Etcd) -> None:
             assert answer.body.startswith(b"404 page not found\n")
 
 
-def test_only_client_urls_ask_for_the_right_host() -> None:
+def test_host_whitelist_applies_only_to_client_urls() -> None:
     with miniet.Server(config=config(host_whitelist="x.example")) as server:
         for url, host, status, is_open in (
             (server.client_urls[0], "y.example", 421, False),
@@ -199,7 +199,7 @@ def test_only_client_urls_ask_for_the_right_host() -> None:
             line.close()
 
 
-def test_missing_page_of_etcd_is_explained(etcd: Etcd) -> None:
+def test_unsupported_etcd_path_gets_a_hint(etcd: Etcd) -> None:
     for path, words in (
         ("/v2/keys/a", b"The v2 API is not supported"),
         ("/v3alpha/kv/put", b"under /v3/"),
@@ -221,7 +221,7 @@ def test_only_get_is_allowed(etcd: Etcd) -> None:
         assert answer.body == (b"" if method == "HEAD" else b"Method Not Allowed\n")
 
 
-def test_head_of_the_metrics_is_what_get_would_send_first(etcd: Etcd) -> None:
+def test_head_on_metrics_returns_the_same_headers_as_get(etcd: Etcd) -> None:
     head, get = etcd.ask("/metrics", "HEAD"), etcd.ask("/metrics")
     assert (head.status, head.body) == (200, b"")
     assert head.headers["Content-Type"] == get.headers["Content-Type"]
@@ -229,12 +229,12 @@ def test_head_of_the_metrics_is_what_get_would_send_first(etcd: Etcd) -> None:
     assert etcd.ask("/metrics", "POST").headers["Allow"] == "GET, HEAD"
 
 
-def test_query_is_not_part_of_the_path(etcd: Etcd) -> None:
+def test_query_string_is_ignored_for_routing(etcd: Etcd) -> None:
     assert etcd.ask("/health?serializable=true").status == 200
 
 
 @pytest.mark.extended
-def test_one_connection_carries_many_questions(etcd: Etcd) -> None:
+def test_one_connection_serves_many_requests(etcd: Etcd) -> None:
     connection = http.client.HTTPConnection(*etcd.address, timeout=10)
     for _ in range(3):
         for path, status in (("/health", 200), ("/nothing", 404), ("/metrics", 200)):
@@ -245,7 +245,7 @@ def test_one_connection_carries_many_questions(etcd: Etcd) -> None:
     connection.close()
 
 
-def test_nonsense_on_the_line_harms_nobody_else(
+def test_malformed_requests_do_not_affect_other_clients(
     etcd: Etcd, capfd: pytest.CaptureFixture[str]
 ) -> None:
     for sent in (b"\0\xff\r\n\r\n", b"GET /health", b"G" * 100_000, b""):
@@ -258,11 +258,11 @@ def test_nonsense_on_the_line_harms_nobody_else(
 # ---- metrics
 
 
-def test_dashboards_find_the_names_they_read(etcd: Etcd) -> None:
+def test_metrics_include_the_names_that_dashboards_use(etcd: Etcd) -> None:
     assert DASHBOARDS - set(etcd.metrics()) == set()
 
 
-def test_page_is_in_the_text_format_of_prometheus(etcd: Etcd) -> None:
+def test_metrics_use_the_prometheus_text_format(etcd: Etcd) -> None:
     answer = etcd.ask("/metrics")
     assert answer.status == 200
     content_type = "text/plain; version=0.0.4; charset=utf-8"
@@ -271,7 +271,7 @@ def test_page_is_in_the_text_format_of_prometheus(etcd: Etcd) -> None:
 
 
 @pytest.mark.extended
-def test_metrics_move_by_exactly_what_was_done(etcd: Etcd) -> None:
+def test_metrics_change_by_exactly_the_workload(etcd: Etcd) -> None:
     before = etcd.metrics()
     watch = etcd.client.watch(key=b"k")
     watch.receive()
@@ -312,7 +312,7 @@ def test_metrics_move_by_exactly_what_was_done(etcd: Etcd) -> None:
     watch.cancel()
 
 
-def test_every_duration_is_measured(tmp_path: Path) -> None:
+def test_every_duration_histogram_gets_samples(tmp_path: Path) -> None:
     settings = config(snapshot_count=5)
     with (
         miniet.Server(tmp_path, config=settings) as server,
@@ -333,7 +333,7 @@ def test_every_duration_is_measured(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_sizes_agree_with_what_status_says(etcd: Etcd) -> None:
+def test_db_size_metrics_match_status(etcd: Etcd) -> None:
     etcd.client.put(b"k", bytes(100_000))
     etcd.client.call("Defragment")
     status, counts = etcd.client.status(), etcd.metrics()
@@ -350,7 +350,9 @@ def earlier_threads():
     return set(threading.enumerate())
 
 
-def test_pages_go_with_the_server(earlier_threads, long_grace_s, etcd) -> None:
+def test_stop_closes_http_connections_and_threads(
+    earlier_threads, long_grace_s, etcd
+) -> None:
     """Connections that stay open too, and the threads that serve them."""
     idle = [socket.create_connection(etcd.address) for _ in range(3)]
     for line in idle:
@@ -369,7 +371,7 @@ def test_pages_go_with_the_server(earlier_threads, long_grace_s, etcd) -> None:
         socket.create_connection(etcd.address)
 
 
-def test_scrapes_that_wait_share_the_next_reading(monkeypatch):
+def test_concurrent_scrapes_share_memory_readings(monkeypatch):
     readings, gauges = [], MemoryReader.gauges
 
     async def counted_gauges(reader):

@@ -32,7 +32,7 @@ def end_of(watch: WatchCall) -> Refusal:
     return end.value.refusal
 
 
-def test_stop_is_quick_with_streams_open_and_ends_them(
+def test_stop_ends_open_streams_without_waiting_for_the_grace_period(
     server: miniet.Server, long_grace_s: float
 ) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
@@ -46,7 +46,7 @@ def test_stop_is_quick_with_streams_open_and_ends_them(
             assert end_of(watch) == Refusal("UNAVAILABLE", STOPPED)
 
 
-def test_reset_ends_watches_and_new_ones_hear_of_the_new_history(
+def test_reset_ends_watches_and_new_watches_get_the_new_history(
     server: miniet.Server,
 ) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
@@ -61,7 +61,7 @@ def test_reset_ends_watches_and_new_ones_hear_of_the_new_history(
         assert (event.kv.value, event.kv.mod_revision) == (b"v", 2)
 
 
-def test_reset_ends_each_watch_whatever_is_being_written(
+def test_reset_always_ends_watches_as_unavailable(
     server: miniet.Server,
 ) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
@@ -72,7 +72,7 @@ def test_reset_ends_each_watch_whatever_is_being_written(
             assert end_of(watch) == Refusal("UNAVAILABLE", STOPPED)
 
 
-def test_stop_lets_running_calls_finish_and_refuses_new_ones(
+def test_calls_after_stop_fail_as_unavailable(
     server: miniet.Server,
 ) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
@@ -98,7 +98,7 @@ def test_deadline_ends_the_call_at_the_server(server: miniet.Server) -> None:
         assert etcd.statistics().watch.stream_count == 0
 
 
-def test_bug_while_events_are_taken_ends_the_stream(
+def test_internal_error_while_reading_events_ends_the_stream(
     server: miniet.Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     take_next = WatchSource.take
@@ -138,7 +138,7 @@ def test_method_that_is_not_served_is_unimplemented(
         assert client.attempt(path, b"") == Refusal("UNIMPLEMENTED", text)
 
 
-def test_large_answer_is_counted_until_its_client_has_it(
+def test_large_response_is_in_flight_until_the_client_receives_it(
     server: miniet.Server,
 ) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
@@ -151,7 +151,7 @@ def test_large_answer_is_counted_until_its_client_has_it(
         assert etcd.statistics().requests.response_in_flight_bytes_max > 1 << 20
 
 
-def test_call_of_two_requests_where_one_is_due_is_refused_or_answered_once(
+def test_unary_call_with_two_requests_is_rejected_or_run_once(
     server: miniet.Server,
 ) -> None:
     request = rpc_pb2.PutRequest(key=b"k").SerializeToString()
@@ -163,7 +163,7 @@ def test_call_of_two_requests_where_one_is_due_is_refused_or_answered_once(
 
 
 @pytest.mark.parametrize(("release", "count"), [("3.4.9", 1024), ("3.4.10", 128)])
-def test_stalled_watch_queues_as_many_responses_as_its_release(release, count):
+def test_stalled_watch_queue_limit_follows_the_emulated_release(release, count):
     with (
         miniet.Server(emulate=release) as etcd,
         SlowClient(etcd.endpoint) as slow,

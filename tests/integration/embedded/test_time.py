@@ -74,7 +74,7 @@ def test_advance_does_not_time_out_requests(frozen):
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), float("inf")])
-def test_invalid_durations(frozen, seconds):
+def test_advance_rejects_invalid_durations(frozen, seconds):
     with pytest.raises(ValueError, match="at least 0"):
         frozen.advance(seconds)
 
@@ -122,7 +122,7 @@ def test_auth_tokens_expire_after_their_ttl(etcd_factory):
 
 
 @pytest.mark.parametrize("is_durable", [False, True])
-def test_advance_commits_the_backend_only_if_that_is_due_and_not_held(
+def test_advance_commits_the_backend_only_when_due_and_not_held(
     etcd_factory, tmp_path, is_durable
 ):
     etcd = etcd_factory(

@@ -46,7 +46,7 @@ def ask(url: str, context: ssl.SSLContext, path: str = "/version") -> int:
         connection.close()
 
 
-def test_grpc_and_pages_are_served_over_tls(files: Files) -> None:
+def test_grpc_and_http_are_served_over_tls(files: Files) -> None:
     with miniet.Server(config=files.config()) as etcd:
         assert etcd.client_urls == (f"https://{etcd.endpoint}",)
         with ApiClient(files.channel(etcd.endpoint)) as client:
@@ -66,7 +66,7 @@ def test_grpc_and_pages_are_served_over_tls(files: Files) -> None:
         ([], None),
     ],
 )
-def test_client_that_could_speak_both_gets_pages(
+def test_alpn_prefers_http1_when_the_client_offers_both(
     files: Files, offered: list[str], spoken: str | None
 ) -> None:
     context = files.context()
@@ -102,7 +102,7 @@ def test_http_and_https_urls_may_be_mixed(files: Files) -> None:
 @pytest.mark.parametrize(
     "setting", ["trusted_ca_file", "trusted_ca_file client_cert_auth"]
 )
-def test_client_without_a_certificate_is_refused(files: Files, setting: str) -> None:
+def test_client_without_a_certificate_is_rejected(files: Files, setting: str) -> None:
     settings: dict[str, object] = {"trusted_ca_file": files.ca}
     if "client_cert_auth" in setting:
         settings["client_cert_auth"] = True
@@ -116,7 +116,7 @@ def test_client_without_a_certificate_is_refused(files: Files, setting: str) -> 
             client.put(b"k")
 
 
-def test_without_a_ca_of_its_own_the_system_says_whom_to_trust(
+def test_system_cas_are_used_without_a_trusted_ca_file(
     files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", files.ca)  # read by OpenSSL
@@ -126,7 +126,7 @@ def test_without_a_ca_of_its_own_the_system_says_whom_to_trust(
             ask(etcd.client_urls[0], files.context())
 
 
-def test_certificate_of_another_ca_is_refused(files: Files, tmp_path: Path) -> None:
+def test_certificate_of_another_ca_is_rejected(files: Files, tmp_path: Path) -> None:
     others = Files(tmp_path / "others")
     context = files.context()
     context.load_cert_chain(others.client_cert, others.client_key)
@@ -138,7 +138,7 @@ def test_certificate_of_another_ca_is_refused(files: Files, tmp_path: Path) -> N
             ask(etcd.client_urls[0], context)
 
 
-def test_plain_text_is_refused_with_a_word_in_the_log(
+def test_plaintext_connection_is_rejected_and_logged(
     files: Files, caplog: pytest.LogCaptureFixture
 ) -> None:
     with (
@@ -153,7 +153,7 @@ def test_plain_text_is_refused_with_a_word_in_the_log(
     assert record.getMessage().startswith("rejected connection client=('127.0.0.1', ")
 
 
-def test_handshake_that_does_not_end_ends_with_the_server(files: Files) -> None:
+def test_stop_closes_unfinished_handshakes(files: Files) -> None:
     with miniet.Server(config=files.config()) as etcd:
         silent = [
             socket.create_connection(("127.0.0.1", etcd.port), timeout=10)
@@ -166,7 +166,7 @@ def test_handshake_that_does_not_end_ends_with_the_server(files: Files) -> None:
             assert line.recv(1) == b""
 
 
-def test_loop_of_asyncio_itself_does_as_well(files: Files) -> None:
+def test_tls_works_on_the_default_asyncio_loop(files: Files) -> None:
     async def scene() -> None:
         config = files.config(trusted_ca_file=files.ca)
         async with miniet.AsyncServer(config=config) as etcd:
@@ -184,7 +184,7 @@ def test_loop_of_asyncio_itself_does_as_well(files: Files) -> None:
 
 
 @needs_proc
-def test_nothing_is_left_open_by_what_was_refused(files: Files) -> None:
+def test_rejected_connections_leak_no_file_descriptors(files: Files) -> None:
     def descriptors() -> int:
         return len(os.listdir("/proc/self/fd"))
 
@@ -202,7 +202,7 @@ def test_nothing_is_left_open_by_what_was_refused(files: Files) -> None:
         wait_until(lambda: descriptors() <= before, "all connections are closed")
 
 
-def test_new_certificate_is_shown_to_the_next_connection(files: Files) -> None:
+def test_replaced_certificate_is_used_for_the_next_connection(files: Files) -> None:
     def shown(url: str) -> bytes:
         parts = urlsplit(url)
         with (
@@ -263,7 +263,7 @@ def certificate_that_is_none(files: Files) -> str:
         certificate_that_is_none,
     ],
 )
-def test_file_that_cannot_be_used_fails_the_start(
+def test_unusable_tls_file_fails_startup(
     files: Files, spoil: Callable[[Files], str]
 ) -> None:
     """Source: the words of etcd 3.4.23, where it is not the library's to say."""
@@ -273,7 +273,7 @@ def test_file_that_cannot_be_used_fails_the_start(
     assert str(caught.value).startswith(text)
 
 
-def test_files_that_no_url_needs_are_not_read(
+def test_tls_files_are_not_read_without_an_https_url(
     files: Files, caplog: pytest.LogCaptureFixture
 ) -> None:
     config = files.config(listen_client_urls=("http://127.0.0.1:0",), cert_file="none")
@@ -286,7 +286,7 @@ def test_files_that_no_url_needs_are_not_read(
 
 
 @pytest.mark.etcd
-def test_etcdctl_speaks_tls_with_a_certificate_of_its_own(files: Files) -> None:
+def test_etcdctl_connects_with_a_client_certificate(files: Files) -> None:
     etcdctl = find_binary("etcdctl", "3.4")
     if etcdctl is None:
         pytest.skip("no etcdctl 3.4 on this machine")
@@ -311,7 +311,7 @@ def test_etcdctl_speaks_tls_with_a_certificate_of_its_own(files: Files) -> None:
         assert refused.returncode != 0
 
 
-def test_curl_gets_a_page_whatever_it_prefers(files: Files) -> None:
+def test_curl_works_with_any_alpn_setting(files: Files) -> None:
     curl = shutil.which("curl")
     if curl is None:
         pytest.skip("no curl on this machine")
@@ -340,7 +340,7 @@ def run(command: list[str]) -> "subprocess.CompletedProcess[str]":
         ({}, Refusal("INVALID_ARGUMENT", "etcdserver: user name is empty")),
     ],
 )
-def test_certificate_names_the_user_if_clients_must_have_one(
+def test_common_name_is_the_user_when_certificates_are_required(
     files: Files, settings: dict[str, bool], error: Refusal | None
 ) -> None:
     config = files.config(trusted_ca_file=files.ca, bcrypt_cost=4, **settings)

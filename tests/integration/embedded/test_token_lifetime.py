@@ -4,7 +4,7 @@ import miniet
 from tests.support.api_client import ApiClient
 
 
-def test_restart_ends_a_token_whose_login_was_the_last_entry(tmp_path):
+def test_restart_invalidates_a_token_whose_login_was_the_last_entry(tmp_path):
     with (
         miniet.Server(tmp_path, users={"root": "secret"}) as etcd,
         ApiClient(etcd.endpoint) as client,

@@ -185,7 +185,7 @@ LOADS: list[tuple[Component, Load]] = [
 @pytest.mark.parametrize(
     ("component", "load"), LOADS, ids=[load.__name__ for _, load in LOADS]
 )
-def test_growth_is_booked_to_the_component_that_keeps_it(
+def test_growth_is_attributed_to_the_owning_component(
     member: DrivenMember, component: Component, load: Load
 ) -> None:
     found = growth(load(member))
@@ -195,7 +195,7 @@ def test_growth_is_booked_to_the_component_that_keeps_it(
 
 
 @pytest.mark.extended
-def test_raft_log_is_booked_to_raft(tmp_path: Path) -> None:
+def test_raft_log_is_attributed_to_raft(tmp_path: Path) -> None:
     with driven_member(tmp_path / "data") as member:
         messages = puts(1_000, value_bytes=1_000)
         found = growth(lambda: propose(member, RequestKind.PUT, messages))
@@ -203,7 +203,7 @@ def test_raft_log_is_booked_to_raft(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_raft_log_read_at_a_start_is_booked_to_raft(tmp_path: Path) -> None:
+def test_raft_log_loaded_at_startup_is_attributed_to_raft(tmp_path: Path) -> None:
     with driven_member(tmp_path / "data") as member:
         propose(member, RequestKind.PUT, puts(1_000, value_bytes=1_000))
     opened = driven_member(tmp_path / "data")
@@ -215,7 +215,7 @@ def test_raft_log_read_at_a_start_is_booked_to_raft(tmp_path: Path) -> None:
     assert found.total_bytes - raft_bytes < 200_000, found.bytes_by_component
 
 
-def test_calls_are_booked_to_the_server(tmp_path: Path) -> None:
+def test_open_calls_are_attributed_to_the_server(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "tests.support.idle_calls"]
     clients: list[subprocess.Popen[bytes]] = []
 
@@ -245,7 +245,7 @@ def test_calls_are_booked_to_the_server(tmp_path: Path) -> None:
 
 
 @needs_proc
-def test_pages_of_the_backend_are_in_the_map_and_not_traced(
+def test_backend_pages_are_memory_mapped_and_not_traced(
     member: DrivenMember, tmp_path: Path
 ) -> None:
     path = tmp_path / "data/member/snap/db"
@@ -278,7 +278,7 @@ def answered_pairs(member: DrivenMember) -> Callable[[], object]:
 
 
 @pytest.mark.extended
-def test_values_of_a_range_count_for_the_request(member: DrivenMember) -> None:
+def test_range_values_are_attributed_to_the_server(member: DrivenMember) -> None:
     found = growth(answered_pairs(member))
     assert share(found, Component.SERVER) >= SHARE_MIN, found.bytes_by_component
 
@@ -296,14 +296,16 @@ SHARED = {shared.what: shared for shared in attribution.SHARED}
 
 @pytest.mark.extended
 @pytest.mark.parametrize("what", SHARED_LOADS)
-def test_shared_payload_is_booked_to_its_maker(member: DrivenMember, what: str) -> None:
+def test_shared_payload_is_attributed_to_the_allocating_component(
+    member: DrivenMember, what: str
+) -> None:
     found = growth(SHARED_LOADS[what](member))
     shared = SHARED[what]
     assert share(found, shared.made_by) >= SHARE_MIN, found.bytes_by_component
     assert found.bytes_by_component[shared.kept_by] < 1_000
 
 
-def test_a_waiting_event_has_one_number_of_mvcc_and_no_more(
+def test_pending_event_retains_only_one_int_allocated_by_mvcc(
     member: DrivenMember,
 ) -> None:
     stream = member.engine.watch.new_stream(lambda: None)
@@ -330,7 +332,7 @@ def test_a_waiting_event_has_one_number_of_mvcc_and_no_more(
 
 
 @pytest.mark.parametrize("shared", attribution.SHARED, ids=lambda shared: shared.what)
-def test_what_shared_payload_is_seen_in_is_a_count(
+def test_shared_payload_table_refers_to_existing_counts(
     shared: attribution.SharedPayload,
 ) -> None:
     assert shared.made_by is not shared.kept_by

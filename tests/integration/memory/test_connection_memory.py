@@ -47,7 +47,7 @@ def booked_bytes(etcd: miniet.Server, *components: Component) -> int:
 
 
 @pytest.mark.extended
-def test_bytes_of_a_connection_a_stream_and_a_watcher() -> None:
+def test_connection_stream_and_watcher_sizes_stay_within_bounds() -> None:
     with miniet.Server() as etcd, ExitStack() as held:
         with connect(etcd) as first:  # what is loaded and made once
             next(first.stream_stream(WATCH)(iter([create_request(b"k")])))

@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("seed", range(len(CAUSES)), ids=CAUSES)
-def test_summary_has_the_hidden_cause_and_no_other(seed):
+def test_summary_names_only_the_planted_cause(seed):
     needs_walk = CAUSES[seed] == "uncounted"
     with measured_peaks() if needs_walk else nullcontext():
         summary, errors = errors_of(seed)

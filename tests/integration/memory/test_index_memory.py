@@ -45,7 +45,7 @@ def put_all(index: TreeIndex, key_count: int, revision: int) -> int:
 
 
 @pytest.mark.usefixtures("traced")
-def test_key_of_16_bytes_costs_270_at_the_most() -> None:
+def test_key_of_16_bytes_costs_at_most_270_bytes() -> None:
     index, before = TreeIndex(), traced_bytes()
     put_all(index, KEYS, 1)
     assert (traced_bytes() - before) / KEYS <= KEY_BYTES_MAX
@@ -53,7 +53,7 @@ def test_key_of_16_bytes_costs_270_at_the_most() -> None:
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("traced")
-def test_each_further_revision_costs_24_at_the_most() -> None:
+def test_each_further_revision_costs_at_most_24_bytes() -> None:
     index = TreeIndex()
     revision = put_all(index, OVERWRITTEN_KEYS, 1)
     with_keys = traced_bytes()
@@ -67,7 +67,7 @@ def test_each_further_revision_costs_24_at_the_most() -> None:
     assert index.revision_count == OVERWRITTEN_KEYS
 
 
-def test_collector_walks_one_object_per_key() -> None:
+def test_gc_tracks_one_object_per_key() -> None:
     gc.collect()
     index, before = TreeIndex(), len(gc.get_objects())
     put_all(index, KEYS, 1)

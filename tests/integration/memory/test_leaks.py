@@ -70,7 +70,7 @@ LEAKS = {
 
 
 @pytest.mark.parametrize("name", LEAKS)
-def test_leak_is_not_estimated_away(name, monkeypatch):
+def test_estimated_frees_do_not_hide_a_leak(name, monkeypatch):
     workload, owner, method, keep = LEAKS[name]
     original, leaked = getattr(owner, method), []
 

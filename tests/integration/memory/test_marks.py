@@ -90,7 +90,7 @@ def test_printed_marks_keep_their_order_and_none_is_missing(events):
     assert all(symbol in happened for symbol in row.replace(" ", ""))
 
 
-def test_compaction_is_marked_before_its_frees_and_gets_no_credit_for_later_ones():
+def test_compaction_mark_precedes_and_counts_only_its_own_frees():
     with miniet.Server(process=True) as etcd:
         client = etcd.client()
         leases = client.grant_all(600, range(1, 401))
@@ -111,7 +111,7 @@ def test_compaction_is_marked_before_its_frees_and_gets_no_credit_for_later_ones
     assert size_after(f"{row} -(?=[^(]*\\))", trace) == before[row] - after[row]
 
 
-def test_large_response_has_the_size_of_responses_only():
+def test_large_response_mark_counts_only_response_bytes():
     with miniet.Server(process=True) as etcd, SlowClient(etcd.endpoint) as slow:
         etcd.load({f"a{n}": bytes(MIB) for n in range(2)})
         with etcd.trace_memory() as trace:
@@ -158,7 +158,7 @@ def test_snapshot_send_is_marked_with_the_growth_of_the_log():
     assert "snapshot send releases the log" in str(trace)
 
 
-def test_contents_name_the_deleted_keys_that_the_index_keeps():
+def test_contents_report_deleted_keys_still_in_the_index():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/jobs/{n}": "" for n in range(30)})
         etcd.delete("/jobs/1", prefix=True)

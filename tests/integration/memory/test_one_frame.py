@@ -23,7 +23,7 @@ def trace_of_keys_and_connections(has_one_frame):
     return trace
 
 
-def test_libraries_count_for_their_users(tmp_path):
+def test_library_memory_is_attributed_to_the_calling_component(tmp_path):
     one, four = map(trace_of_keys_and_connections, (True, False))
     assert [each.snapshots[1].traceback_limit for each in (one, four)] == [1, 4]
     for row, share in ("keyIndex", 0.01), ("connections, requests", 0.05):
@@ -32,7 +32,7 @@ def test_libraries_count_for_their_users(tmp_path):
     assert "hpack/table.py" in (tmp_path / "trace.html").read_text()
 
 
-def test_libraries_of_the_calling_program_count_for_no_component():
+def test_library_memory_of_the_test_program_is_not_attributed():
     with miniet.Server() as etcd, ExitStack() as stack:
         etcd.client().get("warm")
         tracemalloc.start(1)

@@ -58,21 +58,21 @@ def errors_of_components(half: Half) -> Iterator[tuple[str, float]]:
 
 
 @halves
-def test_live_heap_is_within_a_tenth(half: Half) -> None:
+def test_median_live_heap_error_is_within_10_percent(half: Half) -> None:
     errors = live_errors(half)
     assert len(errors) > 100
     assert statistics.median(errors) <= 0.10
 
 
 @halves
-def test_only_a_restart_at_a_snapshot_is_off_by_a_quarter(half):
+def test_only_restarts_at_a_snapshot_exceed_25_percent_error(half):
     judged = filter(is_live_judged, filter(half, stages()))
     wrong = [stage for stage in judged if abs(live_error(stage)) > 0.25]
     assert len(wrong) == 4
     assert all(map(restarts_at_a_snapshot, wrong))
 
 
-def test_manual_publishes_the_errors():
+def test_manual_publishes_the_current_prediction_errors():
     page = (ROOT / "docs/performance.md").read_text("utf-8")
     held_out = list(filter(judged, stages()))
     errors = sorted(live_errors(judged))
@@ -84,7 +84,7 @@ def test_manual_publishes_the_errors():
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
-def test_each_release_is_met_on_the_half_that_was_not_fitted_to(release: str) -> None:
+def test_predictions_hold_on_held_out_data_for_each_release(release: str) -> None:
     of_release = [s for s in stages() if s.run.profile.release.line == release]
     live, inside = by_release(of_release)[release]
     assert live.count > 30
@@ -93,13 +93,13 @@ def test_each_release_is_met_on_the_half_that_was_not_fitted_to(release: str) ->
 
 
 @halves
-def test_components_are_within_15_percent(half: Half) -> None:
+def test_median_component_error_is_within_15_percent(half: Half) -> None:
     errors = [abs(error) for _, error in errors_of_components(half)]
     assert len(errors) > 300
     assert statistics.median(errors) <= 0.15
 
 
-def test_median_error_of_each_component() -> None:
+def test_median_error_of_each_component_is_within_its_bound() -> None:
     both: dict[str, list[float]] = {}
     for name, error in errors_of_components(lambda _: True):
         both.setdefault(name, []).append(abs(error))
@@ -114,16 +114,16 @@ def test_median_error_of_each_component() -> None:
 
 
 @halves
-def test_rss_lies_in_its_band(half: Half) -> None:
+def test_rss_is_within_the_predicted_range_in_90_percent_of_stages(half: Half) -> None:
     inside = [is_inside(stage) for stage in stages() if half(stage)]
     assert sum(inside) / len(inside) >= 0.90
 
 
-def test_band_of_rss_is_narrow_enough_to_use() -> None:
+def test_predicted_rss_range_is_narrow_enough_to_use() -> None:
     assert max(map(width, stages())) <= 2.5
 
 
-def test_few_stages_are_left_out() -> None:
+def test_under_8_percent_of_large_stages_are_excluded() -> None:
     """Where chance decides what a process held, no model can be judged."""
     large = [s for s in stages() if is_large(s)]
     left_out = sum(1 for stage in large if stage.unknown)

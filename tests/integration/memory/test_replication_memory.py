@@ -101,7 +101,7 @@ def test_messages_to_a_stopped_follower_are_bounded_and_counted() -> None:
     assert share(found, Component.RAFT) > 0.95
 
 
-def test_a_follower_that_stays_away_costs_nothing_more() -> None:
+def test_leader_memory_stays_bounded_while_a_follower_is_down() -> None:
     leader = Leader()
     leader.put(2 * INFLIGHT_MAX)
     found = growth(lambda: leader.put(4 * LOG_ENTRIES))

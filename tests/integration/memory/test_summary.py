@@ -70,11 +70,11 @@ def test_values_are_never_printed():
     assert "secret" not in summary_of(hot_key)
 
 
-def test_sequential_lists_count_as_one():
+def test_sequential_lists_are_not_counted_as_concurrent():
     assert "A keys-only range of /pods/* returned" in summary_of(sequential_lists)
 
 
-def test_healthy_program_gets_no_blame():
+def test_summary_does_not_blame_watchers_that_were_closed():
     def load(etcd, client):
         for n in range(220):
             with client.watch(f"/jobs/{n}"):
@@ -100,12 +100,12 @@ def test_concurrent_ranges_add_up():
     assert int(re.search(r"about (\d+) MiB, mostly for ranges", summary)[1]) > 64
 
 
-def test_summary_gives_the_rule_of_the_emulated_release():
+def test_summary_gives_the_truncation_rule_of_the_emulated_release():
     expected = "every 100,001 entries, and keeps the last 5,000."
     assert expected in summary_of(hot_key, emulate="3.4")
 
 
-def test_alarm_is_marked_and_leads_the_summary():
+def test_alarm_is_marked_and_comes_first_in_the_summary():
     with (
         miniet.Server(quota_backend_bytes=2 * MIB) as etcd,
         etcd.trace_memory() as trace,
@@ -127,7 +127,7 @@ def test_alarm_is_not_blamed_on_the_last_few_writes():
     assert "29 old revisions remained" in text
 
 
-def test_many_causes_with_hostile_keys_still_fit():
+def test_summary_fits_with_many_causes_and_hostile_keys():
     def load(etcd, client):
         with ExitStack() as stack:
             slow = stack.enter_context(SlowClient(etcd.endpoint))
@@ -211,7 +211,7 @@ def kept_values(client):
 
 
 @pytest.mark.parametrize("load", [grown_values, both_branches, kept_values])
-def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
+def test_live_column_includes_keys_older_than_the_trace(load):
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "" for n in range(10)})
         with etcd.trace_memory() as trace:
@@ -222,7 +222,7 @@ def test_live_has_the_stored_size_of_keys_that_are_older_than_the_trace(load):
     assert table_of(trace)["/old/*"]["New keys"] == "0"
 
 
-def test_sentence_names_the_common_prefix_of_many_rows():
+def test_summary_names_the_common_prefix_of_many_rows():
     def load(etcd, client):
         keys = [b"/cfg/%c/%d" % (c, n) for c in b"ghijklmn" for n in range(30)]
         with client.watch([watcher_of(key, b"") for key in keys * 4]) as stream:
@@ -232,7 +232,7 @@ def test_sentence_names_the_common_prefix_of_many_rows():
 
 
 @pytest.mark.parametrize("prefix", ["/new/", "/old/"])
-def test_shape_ignores_rewritten_old_keys(prefix):
+def test_new_keys_sparkline_ignores_rewritten_old_keys(prefix):
     n = 0
     with trace_clock(lambda: n), miniet.Server() as etcd:
         etcd.load({f"/old/{m}": "" for m in range(1000)})
@@ -272,7 +272,7 @@ def text_of(trace):
         ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and other keys;"),
     ],
 )
-def test_mostly_names_all_or_none_of_similar_rows(counts, names):
+def test_summary_names_all_or_none_of_similarly_sized_prefixes(counts, names):
     keys = [key.encode() for key, count in counts.items() for _ in range(count)]
     with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
         watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
@@ -280,7 +280,7 @@ def test_mostly_names_all_or_none_of_similar_rows(counts, names):
     assert f"mostly on {names}" in text_of(trace)
 
 
-def test_old_revisions_are_those_that_remained_and_not_their_growth():
+def test_old_revision_count_is_the_final_count_not_the_growth():
     with miniet.Server() as etcd:
         revisions = [etcd.client().put("/beat") for _ in range(31)]
         with etcd.trace_memory() as trace:
@@ -307,7 +307,7 @@ def test_kept_tombstones_are_freed_as_the_summary_says():
     assert [t.after.counts.index_key_count for t in (kept, freed)] == [1200, 1]
 
 
-def test_new_keys_follow_resets_failed_txns_and_leases():
+def test_new_key_count_accounts_for_resets_failed_txns_and_expiry():
     with miniet.Server(clock="frozen") as etcd:
         etcd.load({f"/old/{n}": "" for n in range(50)})
         with etcd.trace_memory() as trace:
@@ -322,9 +322,7 @@ def test_new_keys_follow_resets_failed_txns_and_leases():
 
 
 @pytest.mark.parametrize(("deleted_count", "is_live"), [(30, False), (3, True)])
-def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
-    deleted_count, is_live
-):
+def test_keys_that_replace_older_keys_are_not_live_data_growth(deleted_count, is_live):
     with miniet.Server() as etcd:
         fill(etcd.client(), "/v1/", 30)
         with etcd.trace_memory() as trace:
@@ -349,7 +347,7 @@ def test_keys_that_replace_older_ones_are_no_growth_of_live_data(
         ("delete compact put", 0),
     ],
 )
-def test_history_has_each_deleted_older_value_once(steps, copies):
+def test_history_counts_each_deleted_older_value_once(steps, copies):
     pairs = [(b"/old/%02d" % n, bytes(10_000)) for n in range(20)]
     with miniet.Server(clock="frozen") as etcd:
         actions = {
@@ -386,7 +384,7 @@ def test_deleted_older_keys_get_a_row_although_they_are_compacted():
     assert table_of(trace)["/jobs/*"]["New keys"] == "0 (net -40)"
 
 
-def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatch):
+def test_key_counts_agree_if_a_key_is_deleted_during_trace_startup(monkeypatch):
     async def read_end_and_delete(block, read_end=Block._read_end):
         end = await read_end(block)
         await asyncio.to_thread(client.delete, "/jobs/0")
@@ -403,7 +401,7 @@ def test_counts_agree_if_a_key_is_deleted_while_the_start_is_measured(monkeypatc
     assert result_of(trace).usage.key_count.final == 3
 
 
-def test_small_remains_are_only_on_the_page():
+def test_minor_leftovers_appear_only_in_the_html_report():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/jobs/{n}": "" for n in range(2000)})
         etcd.delete("/jobs/0")
@@ -436,7 +434,7 @@ def test_log_of_lease_grants_is_not_blamed_on_keys():
         (10, True, "Compaction does not free the raft log"),
     ],
 )
-def test_text_and_page_begin_with_the_row_that_grew_most(
+def test_text_and_html_summaries_begin_with_the_row_that_grew_most(
     key_count, is_defragmented, lead
 ):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:

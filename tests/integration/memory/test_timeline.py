@@ -27,7 +27,9 @@ def marks(trace):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_sorted", [False, True])
-def test_range_is_counted_once_without_any_walk(monkeypatch, is_sorted, tmp_path):
+def test_range_peak_is_counted_once_without_a_heap_walk(
+    monkeypatch, is_sorted, tmp_path
+):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
     by_value = {"limit": 1, "sort_target": "VALUE", "sort_order": "ASCEND"}
     with miniet.Server() as etcd:
@@ -57,7 +59,7 @@ def test_flame_graph_of_a_range_does_not_scale_the_lines_of_earlier_puts(monkeyp
 
 
 @pytest.mark.extended
-def test_rise_that_no_walk_has_seen_is_reported(monkeypatch):
+def test_growth_missed_by_heap_walks_is_reported_as_estimated(monkeypatch):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().put("key", bytes(MIB))
@@ -68,7 +70,7 @@ def test_rise_that_no_walk_has_seen_is_reported(monkeypatch):
 
 
 @pytest.mark.extended
-def test_values_that_the_caller_keeps_need_no_walks(monkeypatch):
+def test_values_kept_by_the_caller_trigger_few_heap_walks(monkeypatch):
     with miniet.Server() as etcd:
         client = etcd.client()
         client.put("document", bytes(100_000))
@@ -81,7 +83,7 @@ def test_values_that_the_caller_keeps_need_no_walks(monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_traced_early", [False, True])
-def test_memory_older_than_the_tracing_is_not_called_measured(is_traced_early):
+def test_memory_older_than_tracing_is_not_labelled_as_measured(is_traced_early):
     with miniet.Server() as etcd:
         etcd.set_tracing(is_traced_early)
         etcd.client().grant_all(600, range(1, 201))
@@ -101,7 +103,9 @@ def test_pages_mapped_just_before_a_defragmentation_are_in_the_maximum():
 
 
 @pytest.mark.extended
-def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path, monkeypatch):
+def test_pages_mapped_by_a_backup_are_sampled_before_the_trace_ends(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr("miniet.common.system._MADV_POPULATE_READ", -1)  # no preloading
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
@@ -153,7 +157,7 @@ def test_small_change_of_a_loaded_server_prints_on_an_ascii_terminal(monkeypatch
     assert re.search(r"(?m)^raft log .* _\S*#$", text)
 
 
-def test_thinning_keeps_the_peak_and_the_marks():
+def test_downsampling_keeps_the_peak_and_the_marks():
     samples, mark = Samples(), Mark("compaction")
     for n in range(10 * COUNT_MAX):
         size_bytes = MIB if n == 777 else n % 13

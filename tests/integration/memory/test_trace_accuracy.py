@@ -342,7 +342,7 @@ def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
 
 
 @pytest.mark.extended
-def test_lease_heap_is_another_name_for_the_leases():
+def test_lease_heap_is_an_alias_of_the_leases_row():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().grant_all(600, range(1, 21))
     assert trace["lease heap"] == trace["leases"] > 0
@@ -421,7 +421,7 @@ print(trace)
     assert growth in (tmp_path / "trace.html").read_text()
 
 
-def test_trace_does_not_count_what_a_collection_would_free():
+def test_trace_does_not_count_collectable_garbage():
     totals = []
     for collect in (lambda: None, gc.collect):
         with miniet.Server() as etcd:
@@ -435,7 +435,7 @@ def test_trace_does_not_count_what_a_collection_would_free():
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_shared", [False, True], ids=["two servers", "one server"])
-def test_trace_outlives_the_one_that_started_tracing(is_shared):
+def test_trace_survives_the_end_of_the_trace_that_enabled_tracing(is_shared):
     with miniet.Server() as etcd, ExitStack() as first:
         other = etcd if is_shared else first.enter_context(miniet.Server())
         first.enter_context(other.trace_memory())

@@ -37,7 +37,9 @@ def defragment(etcd, client):
 @pytest.mark.parametrize(
     ("key_count", "value_bytes", "etcd_mib"), [(13_000, 2000, 125), (500, 100_000, 180)]
 )
-def test_estimate_has_the_copies_of_a_defragmentation(key_count, value_bytes, etcd_mib):
+def test_estimate_includes_the_copies_made_by_defragmentation(
+    key_count, value_bytes, etcd_mib
+):
     summary = summary_of(defragment, key_count, value_bytes)
     assert 0.6 < estimate_mib(summary) / etcd_mib < 1.8
     assert "mostly for defragmentation" in summary
@@ -54,7 +56,7 @@ def test_defragmentation_does_not_copy_compacted_values():
     assert "mostly for" not in summary
 
 
-def test_estimate_has_the_values_that_a_txn_loads_to_compare_a_range():
+def test_estimate_includes_values_loaded_by_a_range_compare():
     def work(etcd, client):
         client.txn(TxnRequest(compare=[{"key": b"/r/", "range_end": b"/r0"}]))
 
@@ -78,7 +80,7 @@ def test_estimate_of_a_bulk_delete_is_a_lower_bound(work):
     assert re.search(ending, summary_of(work, 11_000))
 
 
-def test_the_same_keys_deleted_in_parts_get_an_ordinary_estimate():
+def test_keys_deleted_in_small_batches_get_an_ordinary_estimate():
     def work(etcd, client):
         for n in range(11):
             client.delete(f"/r/{n:02}", prefix=True)

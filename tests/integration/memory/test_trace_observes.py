@@ -112,7 +112,7 @@ def test_index_and_leases_do_not_depend_on_the_size_of_values():
 
 
 @pytest.mark.parametrize("name", ["keys only", "filtered", "history"])
-def test_size_of_etcds_read_is_estimated_after_any_other_reads(name):
+def test_etcd_read_size_is_estimated_regardless_of_earlier_reads(name):
     with miniet.Server() as etcd:
         client = etcd.client()
         fill(client, 25, 10 * MIB // 1000)
@@ -124,7 +124,7 @@ def test_size_of_etcds_read_is_estimated_after_any_other_reads(name):
     assert noted_mib == pytest.approx(10, rel=0.15)
 
 
-def test_keys_and_counts_that_the_tracer_keeps_are_in_no_row():
+def test_tracer_bookkeeping_is_excluded_from_the_trace():
     with miniet.Server() as etcd:
         etcd.client().get("warm")
         with etcd.trace_memory() as trace:
@@ -133,7 +133,7 @@ def test_keys_and_counts_that_the_tracer_keeps_are_in_no_row():
     assert trace.total_bytes < 24 * KIB
 
 
-def test_marks_and_ends_leave_held_writes_uncommitted():
+def test_trace_does_not_commit_held_writes():
     with miniet.Server() as etcd, etcd.hold("commit") as held:
         held.put("key", bytes(100_000))
         with etcd.trace_memory() as trace:
@@ -141,7 +141,7 @@ def test_marks_and_ends_leave_held_writes_uncommitted():
         assert etcd.statistics().backend.uncommitted_bytes > 100_000
 
 
-def test_follower_catches_up_or_the_trace_says_that_it_has_not():
+def test_trace_waits_for_a_follower_or_reports_its_lag():
     with miniet.Cluster() as cluster:
         client = cluster.leader.client()
         follower = next(m for m in cluster.members if m is not cluster.leader)

@@ -36,7 +36,7 @@ def trace():
 
 
 @pytest.mark.extended
-def test_compaction_frees_pages_but_not_the_file_and_makes_it_resident(trace):
+def test_compaction_frees_pages_keeps_file_size_and_raises_mapped_size(trace):
     assert trace["backend size in use"] == pytest.approx(-9 * MIB, rel=0.05)
     assert 0 <= trace["backend size"] < MIB
     assert trace["mapped backend"] > 9 * MIB  # it hashes the values
@@ -45,7 +45,7 @@ def test_compaction_frees_pages_but_not_the_file_and_makes_it_resident(trace):
 
 @pytest.mark.parametrize("name", BACKEND_ROWS)
 @needs_proc
-def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tmp_path):
+def test_backend_row_is_the_same_in_text_html_and_item_access(trace, name, tmp_path):
     value = signed_size(trace[name])
     assert re.search(rf"(?m)^{name} +{re.escape(value)} ", str(trace))
     trace.save_report(path := tmp_path / "trace.html")

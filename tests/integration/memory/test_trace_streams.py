@@ -72,7 +72,7 @@ def test_each_streaming_method_is_known_to_the_trace():
 
 
 @pytest.mark.parametrize("limit", [0, -1, 25])
-def test_range_stream_is_sent_under_the_requested_prefix(limit):
+def test_range_stream_bytes_are_attributed_to_the_requested_prefix(limit):
     request = RangeRequest(key=b"/pods/", range_end=b"/pods0", limit=limit)
     with miniet.Server(emulate="3.7") as etcd, connect(etcd) as channel:
         etcd.load({f"/pods/{n}": bytes(10_000) for n in range(100)})
@@ -91,7 +91,7 @@ def test_parts_of_a_range_stream_do_not_count_as_concurrent():
     assert "A RangeStream part of /pods/* returned up to 2.4 MiB" in summary_of(trace)
 
 
-def test_values_of_an_observed_leader_are_sent():
+def test_observe_responses_count_as_sent_bytes():
     with miniet.Server() as etcd, connect(etcd) as channel:
         etcd.client().put("chief/1", bytes(50 * KIB))
         with etcd.trace_memory() as trace:
@@ -103,7 +103,7 @@ def test_values_of_an_observed_leader_are_sent():
     assert sent_bytes(trace) == pytest.approx(80 * KIB, rel=0.01)
 
 
-def test_leaked_keep_alive_streams_are_named_and_estimated():
+def test_leaked_keep_alive_streams_are_reported_and_estimated():
     with measured_peaks(), miniet.Server() as etcd:
         renewal = LeaseKeepAliveRequest(ID=etcd.client().lease(600))
         with (
@@ -118,7 +118,7 @@ def test_leaked_keep_alive_streams_are_named_and_estimated():
     assert re.search(r"about 1[2-5] MiB, mostly for open streams", summary)
 
 
-def test_one_keep_alive_stream_for_each_client_is_no_leak():
+def test_one_keep_alive_stream_per_client_is_not_a_leak():
     with miniet.Server() as etcd:
         renewal = LeaseKeepAliveRequest(ID=etcd.client().lease(600))
         streams = open_streams(etcd, KEEP_ALIVE, [renewal], 210, connection_count=210)
@@ -127,7 +127,7 @@ def test_one_keep_alive_stream_for_each_client_is_no_leak():
     assert "Restart" not in summary_of(trace)
 
 
-def test_keep_alive_streams_that_end_are_not_named():
+def test_closed_keep_alive_streams_are_not_reported():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         lease = etcd.client().lease(600)
         for _ in range(250):
@@ -137,7 +137,7 @@ def test_keep_alive_streams_that_end_are_not_named():
     )
 
 
-def test_watch_streams_without_watchers_are_named():
+def test_watch_streams_without_watchers_are_reported():
     with (
         measured_peaks(),
         miniet.Server() as etcd,

@@ -22,7 +22,9 @@ def client() -> Client:
 @pytest.mark.parametrize(
     ("suffix", "bytes_max"), [(b"", 350), (b"\xff", 450)], ids=["key", "range"]
 )
-def test_bytes_of_a_watcher(client: Client, suffix: bytes, bytes_max: int) -> None:
+def test_watcher_size_stays_within_bounds(
+    client: Client, suffix: bytes, bytes_max: int
+) -> None:
     # Of a key 283: the watcher 136, its key 45, places by key and by id 37 each, its
     # id 28; 32 more for a start above 256. Of a range 404: the end 46 more, and a node
     # of the tree 112 in place of the place by key.
@@ -39,7 +41,7 @@ def test_bytes_of_a_watcher(client: Client, suffix: bytes, bytes_max: int) -> No
     assert 200 < cost < bytes_max
 
 
-def test_undelivered_events_are_booked_to_watch(client: Client) -> None:
+def test_undelivered_events_are_attributed_to_watch(client: Client) -> None:
     rig, value_bytes = client.rig, 4000
     client.create(b"k")
     client.read()

@@ -102,7 +102,7 @@ def forward(url, path, parameters):
         return json.load(response)
 
 
-def test_container_figures_exclude_sidecars_and_the_pod(expected):
+def test_container_metrics_exclude_sidecars_and_the_pod(expected):
     _, newest = expected[-1]
     assert (newest[series.LIMIT], newest[series.WORKING_SET]) == (512 * MIB, 300 * MIB)
 
@@ -142,7 +142,7 @@ def test_tenant_header_is_sent(plain):
     assert (invalid.exit_code, "s3cr" in invalid.output) == (2, False)
 
 
-def test_managed_service_needs_exact_names_and_no_series_request(plain, expected):
+def test_queries_work_without_name_regexes_or_the_series_api(plain, expected):
     def respond(path, parameters, _):
         if path.endswith("series") or "__name__=~" in parameters["query"]:
             return 400

@@ -35,7 +35,7 @@ def write(path, samples):
             assert path.stat().st_size <= BYTES_MIN
 
 
-def test_thinning_keeps_the_whole_period_and_an_early_kill(path):
+def test_downsampling_keeps_the_whole_period_and_an_early_oom_kill(path):
     samples = list(simulate(3 * DAY, 60, list_burst(5 * HOUR, 60)))
     write(path, samples)
     evidence = collect(path)
@@ -71,7 +71,7 @@ def test_other_files_and_running_recordings_are_left_alone(path):
 
 
 @pytest.mark.etcd
-def test_jump_alarm_and_restart_are_recorded_without_secrets(path, tmp_path):
+def test_rss_jump_alarm_and_restart_are_recorded_without_secrets(path, tmp_path):
     flags = f"--quota-backend-bytes={40 * MIB}", "--initial-cluster-token=s3cret"
     etcd = RealEtcd(tmp_path / "data", "--enable-pprof", *flags)
     etcd.environment["API_PASSWORD"] = "s3cret"

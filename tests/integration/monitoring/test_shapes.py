@@ -80,7 +80,7 @@ def test_spike_is_dated_attributed_and_covered_by_the_limit():
 
 
 @pytest.mark.parametrize("dropped", ["", STARTED, "go_memstats_heap_idle_bytes"])
-def test_restart_at_the_top_of_a_spike_is_a_likely_kill(dropped):
+def test_restart_at_the_top_of_a_spike_is_a_likely_oom_kill(dropped):
     found = diagnose(list_burst(AT, STEP), keep=dropped.__ne__, limit=2048)
     assert kinds(found)[:2] == ["oom-kill", "large-ranges"]
     assert found.findings[0].confidence == "likely"
@@ -88,7 +88,7 @@ def test_restart_at_the_top_of_a_spike_is_a_likely_kill(dropped):
 
 
 @pytest.mark.parametrize("limit", [0, 4500])
-def test_restart_without_a_limit_in_reach_is_called_a_restart(limit):
+def test_restart_without_a_nearby_limit_is_only_a_possible_oom_kill(limit):
     found = diagnose(list_burst(AT, STEP), limit=limit)
     first = found.findings[0]
     assert (first.kind, first.confidence) == ("oom-kill", "possible")
@@ -129,14 +129,14 @@ def test_restart_just_after_a_rise_is_reported_but_not_as_rising():
     assert "rising" not in first.title + first.price
 
 
-def test_restart_on_a_plateau_is_no_kill():
+def test_restart_on_a_plateau_is_not_an_oom_kill():
     found = diagnose(plateau)
     assert "oom-kill" not in kinds(found)
     assert any("No cause is visible for 1 restart" in note for note in found.notes)
 
 
 @pytest.mark.parametrize("kind", ["", "oom"])
-def test_plateau_near_the_limit_is_not_said_to_rise(kind):
+def test_plateau_near_the_limit_is_not_reported_as_rising(kind):
     log = LogDigest(events=[LogEvent(kind=kind, time_s=START_S + AT + 5)])
     first = diagnose(plateau, limit=1900, log=log).findings[0]
     assert ("was OOM-killed" if kind else "near its memory limit") in first.title
@@ -149,14 +149,14 @@ def test_logged_shutdown_explains_a_restart():
 
 
 @pytest.mark.parametrize("limit", [0, 1500])
-def test_member_that_stays_silent_after_a_rise_may_only_hang(limit):
+def test_member_silent_after_a_rise_is_reported_as_not_responding(limit):
     found = diagnose(list_burst(AT, STEP), AT, limit=limit, down_s=START_S + AT + STEP)
     assert kinds(found)[:2] == ["oom-kill", "large-ranges"]
     assert found.findings[0].title.startswith("The member stopped responding at")
     assert "has not responded since" in found.findings[0].evidence[-1]
 
 
-def test_new_member_id_is_a_replacement():
+def test_new_member_id_is_reported_as_a_replacement():
     old, new = (list(simulate(AT + HOUR, STEP, plateau, number)) for number in (1, 2))
     samples = old[: AT // STEP + 1] + new[AT // STEP + 1 :]
     found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
@@ -164,13 +164,13 @@ def test_new_member_id_is_a_replacement():
     assert not any("No cause" in note for note in found.notes)
 
 
-def test_clean_shutdown_or_distant_limit_rules_out_a_kill():
+def test_clean_shutdown_or_distant_limit_rules_out_an_oom_kill():
     log = LogDigest(events=[LogEvent(kind="stop", time_s=START_S + AT + 5)])
     assert kinds(diagnose(list_burst(AT, STEP), log=log)) == ["large-ranges"]
     assert kinds(diagnose(list_burst(AT, STEP), limit=16_000)) == ["large-ranges"]
 
 
-def test_kill_between_samples_needs_the_logs():
+def test_oom_kill_between_samples_is_found_from_the_logs():
     def load(now):
         return Load(restarts=now == AT)
 
@@ -219,14 +219,14 @@ def test_write_loop_is_found_after_hours_of_small_writes():
     assert found.limits[0].limit_bytes > 105_000 * 50_000  # a full log of such writes
 
 
-def test_database_growth_predicts_the_quota_and_is_no_leak():
+def test_database_growth_gets_a_quota_forecast_and_is_not_a_leak():
     found = diagnose(lambda now: Load(database_bytes=80 * MIB + 10_000 * now))
     assert kinds(found) == ["quota-forecast"]
     [forecast] = found.timeline.forecasts
     assert forecast.reached_s - START_S == pytest.approx(1968 * MIB / 10_000)
 
 
-def test_gap_is_no_restart_and_a_final_outage_is_a_finding():
+def test_gap_is_not_a_restart_and_a_final_outage_is_a_finding():
     found = diagnose(
         lambda now: Load(is_scraped=not HOUR < now < AT), down_s=START_S + END + 60
     )
@@ -266,7 +266,7 @@ def exported(samples, step_s, late_s, dropped=""):
     ]
 
 
-def test_falling_counter_of_the_same_process_is_no_restart():
+def test_falling_counter_of_the_same_process_is_not_a_restart():
     first, second = simulate(STEP, STEP)
     assert not series.has_restarted(second, replace(first, time_s=second.time_s + 1))
 
@@ -313,14 +313,14 @@ def spike_then_leak(now):
 
 
 @pytest.mark.parametrize("step_s", [STEP, 2 * STEP, 5 * STEP])
-def test_restart_below_a_survived_peak_is_no_kill(step_s):
+def test_restart_below_a_survived_peak_is_not_an_oom_kill(step_s):
     samples = exported(list(simulate(50 * STEP, STEP, spike_then_leak)), step_s, 0)
     found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
     assert kinds(found)[:2] == ["large-ranges", "watchers"]
     assert len(times(found, "spike")) == (1 if step_s < 5 * STEP else 2)
 
 
-def test_confirmed_kill_does_not_hide_an_earlier_spike():
+def test_confirmed_oom_kill_does_not_hide_an_earlier_spike():
     def load(now):
         spike = 900 * MIB * (now == AT)
         return Load(watchers=50 * now + 1, listed_bytes=spike, restarts=now == END)
@@ -339,7 +339,7 @@ def test_leak_below_an_earlier_spike_gets_a_forecast():
     assert found.timeline.forecasts[0].reached_s > START_S + 45 * STEP
 
 
-def test_leak_that_has_stopped_is_no_spike_and_has_no_forecast():
+def test_stopped_leak_is_not_a_spike_and_has_no_forecast():
     def load(now):
         return Load(value_bytes=10, watchers=300 + 500 * max(0, min(now - HOUR, 1200)))
 
@@ -379,7 +379,7 @@ def test_growth_is_dated_from_its_onset(onset):
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_full_database_ends_both_forecasts(is_full):
+def test_full_database_suppresses_the_memory_and_quota_forecasts(is_full):
     def load(now):
         stored = (2048 if is_full else 1900) * MIB - (HOUR - now) * 400_000
         return Load(value_bytes=20_000, database_bytes=stored)

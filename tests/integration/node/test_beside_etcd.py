@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.skipif(ETCD is None, reason="no etcd
         ("ranges", 30, range(5)),
     ],
 )
-def test_node_or_its_estimate_is_within_a_factor_of_2(name, count, rows):
+def test_node_size_or_estimate_is_within_a_factor_of_2_of_etcd(name, count, rows):
     readings = compare(ETCD, name, count=count)
     for node, etcd in (readings[row] for row in rows):
         shown_bytes = node.estimate_bytes or node.size_bytes

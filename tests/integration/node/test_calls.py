@@ -50,7 +50,7 @@ def test_print_has_a_line_for_each_structure(node):
     assert "0x1 at 60.0 s" in lines[3]
 
 
-def test_structures_follow_later_calls(node):
+def test_structure_references_reflect_later_calls(node):
     names = miniet.node.toy_node.STRUCTURES
     structures = [getattr(node, name) for name in names]
     assert list(map(len, structures)) == [1, 0, 0, 0, 0]
@@ -85,7 +85,7 @@ def put_many(node, count):
         node.txn(success={f"{first + n:05}": "" for n in range(125)})
 
 
-def test_compaction_restart_and_range_go_beyond_one_batch(node):
+def test_compaction_restart_and_range_handle_more_than_one_batch(node):
     for _ in range(2):
         put_many(node, 2_500)
     node.delete("02000", "03000")
@@ -97,7 +97,7 @@ def test_compaction_restart_and_range_go_beyond_one_batch(node):
     assert len(node.range("", prefix=True).kvs) == 2_001
 
 
-def test_new_watcher_is_served_beyond_one_pass_before_it_reads(node):
+def test_new_watcher_syncs_a_long_history_before_it_is_read(node):
     put_many(node, 6_000)
     events = node.watch("05999", start_revision=2)
     assert node.watchers[0].state.value == "synced"
@@ -144,7 +144,7 @@ def test_truncation_keeps_the_catchup_entries(setting, kept):
         assert (len(node.raft_log), node.raft_log[-1].index) == (kept, 101)
 
 
-def test_hint_for_a_limit_in_bytes_works():
+def test_source_hint_for_a_byte_limit_works_when_applied():
     source = inspect.getsource(miniet.node.toy_node)
     hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
     replaced = (
@@ -172,7 +172,7 @@ def test_hint_for_a_limit_in_bytes_works():
         ({}, 193, 193),
     ],
 )
-def test_first_entry_before_and_after_a_restart(settings, before, after):
+def test_first_log_index_follows_the_settings_across_a_restart(settings, before, after):
     with miniet.ToyNode(snapshot_catchup_entries=10, **settings) as node:
         for _ in range(249):
             node.put("key")
@@ -210,7 +210,7 @@ def revisions(events):
     return [event.revision for event in events]
 
 
-def test_each_loop_yields_the_waiting_events_and_ends(node):
+def test_iterating_a_watch_yields_the_pending_events_and_stops(node):
     events = node.watch("/", prefix=True)
     assert list(events) == []
     node.txn(success={"/a": "1", "/b": "2", "other": "3"})
@@ -324,7 +324,7 @@ def test_bad_call_gets_a_clear_error_and_changes_nothing(node, call, kind, text)
         lambda node, events: next(events),
     ],
 )
-def test_closed_node_says_so(node, call):
+def test_call_on_a_closed_node_raises(node, call):
     with node.watch("k") as events:
         node.put("k")
         node.close()
@@ -335,13 +335,13 @@ def test_closed_node_says_so(node, call):
 
 
 @pytest.mark.patching
-def test_full_map_names_the_address_limit(monkeypatch):
+def test_full_map_error_mentions_ulimit_v(monkeypatch):
     monkeypatch.setattr("miniet.backend.temporary.can_map", lambda size_bytes: False)
     with miniet.ToyNode() as node, pytest.raises(miniet.DataError, match="ulimit -v"):
         [node.put("key", bytes(1 << 20)) for _ in range(17)]
 
 
-def test_errors_name_server_for_exactly_what_only_it_has(node, etcd):
+def test_errors_suggest_server_for_exactly_the_server_only_features(node, etcd):
     def public(*objects):
         return {name for each in objects for name in dir(each) if name[0] != "_"}
 
@@ -379,7 +379,7 @@ def test_interrupted_write_is_never_half_visible(node, call_count):
     assert outcome in (b"new", "an earlier call was interrupted; create a new toy node")
 
 
-def test_arguments_are_those_of_the_client_and_the_server():
+def test_signatures_match_the_client_and_the_server():
     def parameters(function):
         found = inspect.signature(function).parameters.values()
         return {each.name: each.default for each in found}

@@ -21,7 +21,7 @@ def committed_count(backend):
 
 
 @pytest.mark.parametrize(("value_bytes", "batch_count"), [(10, 100), (MIB, 8)])
-def test_one_commit_takes_100_writes_or_8_mib(node, value_bytes, batch_count):
+def test_backend_commits_every_100_writes_or_8_mib(node, value_bytes, batch_count):
     before = node.backend.statistics().commit_count
     for _ in range(4 * batch_count):
         node.put("key", bytes(value_bytes))
@@ -40,7 +40,7 @@ def test_one_commit_takes_100_writes_or_8_mib(node, value_bytes, batch_count):
         lambda backend: committed_count(backend) * MIB,
     ],
 )
-def test_kept_backend_shows_every_write(node, read_size):
+def test_saved_backend_reference_shows_every_write(node, read_size):
     backend = node.backend
     for count in 1, 2, 3:
         node.put("key", bytes(MIB))
@@ -48,7 +48,7 @@ def test_kept_backend_shows_every_write(node, read_size):
 
 
 @pytest.mark.parametrize("call", [lambda n: n.advance(0), miniet.ToyNode.restart])
-def test_advance_and_restart_commit(node, call):
+def test_advance_and_restart_commit_the_backend(node, call):
     path = node.backend.path
     node.put("key", bytes(MIB))
     assert path.stat().st_size < MIB

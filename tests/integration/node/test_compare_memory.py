@@ -75,7 +75,7 @@ def test_plain_function_is_one_stage():
     assert (stage.name, stage.node.heap_bytes // MIB) == ("one_put", 1)
 
 
-def test_callers_traces_and_peak_survive_and_do_not_count():
+def test_callers_tracemalloc_state_is_preserved_and_not_counted():
     with miniet.ToyNode() as other:
         tracemalloc.start(3)
         try:
@@ -110,7 +110,7 @@ def test_terminal_shows_progress(monkeypatch):
         ("unknown", {}, miniet.StartError, "does not report an etcd release"),
     ],
 )
-def test_unfit_program_or_setting_is_rejected_first(
+def test_invalid_binary_or_setting_is_rejected_before_the_experiment(
     tmp_path, version, settings, kind, text
 ):
     with pytest.raises(kind, match=text):
@@ -118,7 +118,7 @@ def test_unfit_program_or_setting_is_rejected_first(
 
 
 @pytest.mark.parametrize("name", ["", "localhost:2379", "http://localhost:2379", "/"])
-def test_missing_program_is_rejected_first(name):
+def test_missing_binary_is_rejected_before_the_experiment(name):
     with pytest.raises(miniet.StartError, match="not an endpoint"):
         miniet.compare_memory(never_runs, name)
 
@@ -135,13 +135,13 @@ async def asynchronous(etcd):
         (lambda etcd: (yield from ()), ValueError, "no stage"),
     ],
 )
-def test_unfit_experiment_is_rejected(experiment, kind, text):
+def test_invalid_experiment_is_rejected(experiment, kind, text):
     with pytest.raises(kind, match=text):
         miniet.compare_memory(experiment)
 
 
 @on_linux
-def test_etcds_figures_belong_to_their_stage(binary):
+def test_etcd_measurements_are_attributed_to_their_stage(binary):
     def experiment(etcd):
         yield from puts(etcd)
         etcd.restart()
@@ -174,7 +174,7 @@ def test_peak_does_not_carry_over_from_an_earlier_stage(binary):
     assert idle.start_rss_bytes <= idle.peak_rss_bytes < busy.peak_rss_bytes - 20 * MIB
 
 
-def test_calls_give_the_same_results_on_both_sides(binary):
+def test_calls_give_the_same_results_on_the_node_and_on_etcd(binary):
     def experiment(etcd):
         seen = []
         results.append(seen)
@@ -247,13 +247,13 @@ def test_failure_on_the_node_leaves_no_file(scratch):
 
 
 @pytest.mark.etcd
-def test_attribute_of_the_node_is_explained_on_etcd():
+def test_node_only_attribute_raises_a_clear_error_on_etcd():
     with pytest.raises(AttributeError, match="real etcd has no 'raft_log'"):
         miniet.compare_memory(lambda etcd: etcd.raft_log, binary_of("3.6"))
 
 
 @pytest.mark.etcd
-def test_without_proc_the_unknown_columns_are_named(monkeypatch):
+def test_unmeasurable_columns_are_reported_without_procfs(monkeypatch):
     monkeypatch.setattr("miniet.memory.process._PROC", Path("/nonexistent"))
     result = miniet.compare_memory(lambda etcd: etcd.put("key"), binary_of("3.6"))
     assert result.stages[0].etcd.peak_rss_bytes is None

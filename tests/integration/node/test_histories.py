@@ -63,7 +63,7 @@ def test_exception_in_the_node_gets_a_counterexample(node):
         check_history(OVERWRITE, node)
 
 
-def test_what_needs_a_network_is_refused_before_any_request(node):
+def test_network_only_features_are_rejected_before_any_request(node):
     with pytest.raises(NotImplementedError, match=r"outage; use miniet\.Server"):
         check_history(OVERWRITE, node, outage=nullcontext)
     with pytest.raises(NotImplementedError, match=r"OpenWatcher.*watchers=True"):
@@ -71,7 +71,7 @@ def test_what_needs_a_network_is_refused_before_any_request(node):
     assert node.revision() == 1
 
 
-def test_users_mistakes_are_no_violations(node):
+def test_user_errors_are_not_reported_as_violations(node):
     for invalid in Put(""), Txn(success=(Put("a"), Put("a"))), Watch("b", "a"):
         with pytest.raises(ValueError, match="not valid: the server rejects"):
             check_history([invalid], node)
@@ -81,7 +81,7 @@ def test_users_mistakes_are_no_violations(node):
         check_history(OVERWRITE, node)
 
 
-def test_node_with_a_lease_is_not_empty(node):
+def test_check_history_rejects_a_node_that_has_a_lease(node):
     node.lease(60)
     with pytest.raises(ValueError, match="empty toy node"):
         check_history(OVERWRITE, node)

@@ -49,7 +49,7 @@ def test_values_stay_in_the_log_and_the_file_until_each_is_freed(node):
 
 
 @pytest.mark.traced
-def test_keys_count_for_the_index(node):
+def test_keys_are_attributed_to_the_key_index(node):
     node.txn(success={f"{n:05000}": "" for n in range(100)})
     node.delete("0", prefix=True)
     truncate_log(node)
@@ -59,7 +59,7 @@ def test_keys_count_for_the_index(node):
 
 
 @pytest.mark.traced
-def test_leases_count_for_the_heap(node):
+def test_leases_are_attributed_to_the_lease_heap(node):
     for _ in range(400):
         node.lease(10)
     assert large(node).keys() == {"lease heap"}
@@ -70,7 +70,7 @@ def test_leases_count_for_the_heap(node):
 
 @pytest.mark.traced
 @pytest.mark.parametrize("start_revision", [0, 2])
-def test_unread_events_count_for_the_watchers(node, start_revision):
+def test_unread_events_are_attributed_to_the_watchers(node, start_revision):
     if not start_revision:
         events = node.watch("key")
     for _ in range(20):
@@ -85,7 +85,7 @@ def test_unread_events_count_for_the_watchers(node, start_revision):
 
 
 @pytest.mark.traced
-def test_results_that_the_user_keeps_count_for_no_structure(node):
+def test_results_kept_by_the_user_are_not_attributed_to_a_structure(node):
     node.put("key", bytes(100_000))
     truncate_log(node)
     kept = [node.get("key"), node.range("key"), node.backend[2]]
@@ -126,7 +126,9 @@ def test_table_names_every_size(node):
     ],
 )
 @pytest.mark.usefixtures("node")  # it starts tracemalloc
-def test_range_holds_what_etcd_loads_and_returns(options, copies_in_3_6, copies_in_3_7):
+def test_range_peak_has_as_many_value_copies_as_etcd(
+    options, copies_in_3_6, copies_in_3_7
+):
     for release, copies in ("3.6", copies_in_3_6), ("3.7", copies_in_3_7):
         with miniet.ToyNode(emulate=release) as node:
             node.txn(success={f"/{number}": bytes(70_000) for number in range(20)})
@@ -225,7 +227,7 @@ def test_estimate_keeps_short_arrays_through_later_compactions(node, version_cou
     ("value_bytes", "put_count", "bytes_per_stream"),
     [(500_000, 1, 500_000), (500_000, 5, 1_000_000), (1000, 5, 0)],
 )
-def test_estimate_has_each_streams_encoded_copies(
+def test_estimate_includes_each_streams_encoded_copies(
     node, value_bytes, put_count, bytes_per_stream
 ):
     streams = [node.watch("key") for _ in range(50)]
@@ -279,12 +281,12 @@ def test_restart_maps_the_file_and_holds_the_keys_once(node):
 
 
 @pytest.mark.traced
-def test_without_tracemalloc_the_error_says_what_to_do():
+def test_error_without_tracemalloc_suggests_starting_it():
     with miniet.ToyNode() as node, pytest.raises(RuntimeError, match=r"start\(\)"):
         node.memory()
 
 
 @pytest.mark.compiled
-def test_compiled_build_names_the_variable(node):
+def test_compiled_build_error_suggests_miniet_interpreted(node):
     with pytest.raises(RuntimeError, match="MINIET_INTERPRETED=1"):
         node.memory()

@@ -26,7 +26,7 @@ def run(tmp_path):
     return run
 
 
-def test_no_grpcio_no_socket_and_no_import_during_an_experiment(run):
+def test_experiment_uses_no_grpcio_sockets_or_late_imports(run):
     run("""
         import sys, tracemalloc
         events = []
@@ -97,7 +97,7 @@ def test_other_thread_cannot_use_a_node_but_may_close_it(run):
 
 
 @pytest.mark.extended
-def test_forked_child_leaves_the_node_alone(run):
+def test_forked_child_cannot_use_or_damage_the_node(run):
     run("""
         import os, sys
         from miniet import ToyNode
@@ -139,7 +139,7 @@ def test_kept_objects_outlive_defragmentation_and_close(run):
 
 
 @pytest.mark.extended
-def test_pyfakefs_is_named_and_no_open_file_changes(run):
+def test_node_rejects_pyfakefs_without_changing_open_files(run):
     run("""
         import os, tempfile, pytest
         from pyfakefs.fake_filesystem_unittest import Patcher
@@ -218,7 +218,7 @@ def test_lack_of_addresses_or_descriptors_is_not_blamed_on_the_disk(run):
 
 
 @pytest.mark.extended
-def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
+def test_full_disk_is_reported_by_every_later_call(run, tmp_path_factory):
     with SmallDisk(tmp_path_factory.mktemp("node") / "disk", 2 << 20) as disk:
         run(f"""
             import tempfile, pytest
@@ -236,7 +236,7 @@ def test_full_disk_is_named_by_every_later_call(run, tmp_path_factory):
 
 
 @pytest.mark.traced
-def test_table_mentions_another_node_only_while_it_is_alive(run):
+def test_table_mentions_another_node_only_while_that_node_is_alive(run):
     run("""
         import tracemalloc
         from miniet import ToyNode

@@ -19,7 +19,7 @@ def member(request):
             yield etcd.client(), etcd.advance
 
 
-def test_election_attaches_the_puts_of_both_branches(member):
+def test_txn_lease_applies_to_the_puts_of_both_branches(member):
     client, advance = member
 
     def campaign(name):
@@ -36,7 +36,7 @@ def test_election_attaches_the_puts_of_both_branches(member):
     assert campaign("b")
 
 
-def test_revision_and_ttl(member):
+def test_revision_and_ttl_reflect_lease_expiry(member):
     client, advance = member
     lease = client.lease(10)
     assert (client.revision(), client.put("key", lease=lease)) == (1, 2)

@@ -79,7 +79,7 @@ def test_experiment_with_etcdctl_leaves_the_values_in_the_log(release, tmp_path)
 
 
 @pytest.mark.extended
-def test_each_column_follows_its_structure(tmp_path):
+def test_each_column_tracks_the_size_of_its_structure(tmp_path):
     with ToyNode(tmp_path) as node, EtcdClient(node.endpoint) as client:
         client.put_all((b"/k/%d" % n, b"") for n in range(200))
         row = node.row(entries=201)
@@ -145,7 +145,9 @@ def test_malformed_request_is_rejected(client):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("protobuf", ["default", "python"])
-def test_unread_ranges_show_in_a_copy_under_any_name(protobuf, tmp_path, monkeypatch):
+def test_unread_ranges_are_attributed_in_a_renamed_copy_of_the_node(
+    protobuf, tmp_path, monkeypatch
+):
     if protobuf == "python":
         monkeypatch.setenv("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", protobuf)
     with changed_copy(tmp_path, {}, "raft/my node.py") as node:
@@ -177,7 +179,7 @@ def test_idle_node_prints_no_row(tmp_path):
 
 
 @pytest.mark.extended
-def test_size_that_the_system_does_not_report_is_a_dash(tmp_path):
+def test_unavailable_size_is_printed_as_a_dash(tmp_path):
     no_process = {"read_process(mapped_path=backend_path)": "read_process(2**30)"}
     with changed_copy(tmp_path, no_process) as node:
         row = node.row()
@@ -186,7 +188,7 @@ def test_size_that_the_system_does_not_report_is_a_dash(tmp_path):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("code", ["self._handle", "stream.take", "stream.create"])
-def test_mistake_in_a_call_fails_it_with_a_traceback(code, tmp_path):
+def test_bug_in_a_handler_fails_the_call_with_a_traceback(code, tmp_path):
     node = changed_copy(tmp_path, {f"{code}(": f"{code}_typo("})
     try:
         with EtcdClient(node.endpoint) as client:
@@ -200,7 +202,7 @@ def test_mistake_in_a_call_fails_it_with_a_traceback(code, tmp_path):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("code", ["text.rjust", "node.advance"])
-def test_mistake_outside_a_call_ends_the_node_with_a_traceback(code, tmp_path):
+def test_bug_outside_a_handler_crashes_the_node_with_a_traceback(code, tmp_path):
     copy = tmp_path / "my_node.py"
     copy.write_text(SOURCE.replace(f"{code}(", f"{code}_typo("))
     done = subprocess.run(
@@ -214,7 +216,7 @@ def test_mistake_outside_a_call_ends_the_node_with_a_traceback(code, tmp_path):
 
 
 @pytest.mark.extended
-def test_clients_that_disconnect_print_nothing(tmp_path):
+def test_client_disconnects_print_no_errors(tmp_path):
     with ToyNode(tmp_path) as node:
         for count in range(40):
             with SlowClient(node.endpoint) as slow, slow.watch("k", start_revision=1):
@@ -227,7 +229,7 @@ def test_clients_that_disconnect_print_nothing(tmp_path):
 
 
 @pytest.mark.extended
-def test_second_ctrl_c_shows_an_endless_loop(tmp_path):
+def test_second_ctrl_c_prints_the_traceback_of_an_endless_loop(tmp_path):
     loop = 'print("looping", flush=True)\n        while True: pass'
     node = changed_copy(tmp_path, {"return response\n": f"{loop}\n"})
     with EtcdClient(node.endpoint) as client, ThreadPoolExecutor() as pool:

@@ -46,7 +46,7 @@ def history() -> tuple[Ledger, list[kv_pb2.Event]]:
     return ledger, events
 
 
-def test_whole_history_has_no_fault() -> None:
+def test_complete_history_has_no_faults() -> None:
     ledger, events = history()
     cursor = ledger.follow(b"a", b"z", 2)
     cursor.take(events[:2])
@@ -68,7 +68,9 @@ def test_whole_history_has_no_fault() -> None:
         ([], "is lost"),
     ],
 )
-def test_observer_finds(events: list[kv_pb2.Event], fault: str) -> None:
+def test_ledger_detects_faulty_observed_events(
+    events: list[kv_pb2.Event], fault: str
+) -> None:
     ledger = Ledger()
     ledger.acknowledge(2, Acknowledged(((b"k", crc32(b"v")),)))
     ledger.observe(events)
@@ -77,20 +79,20 @@ def test_observer_finds(events: list[kv_pb2.Event], fault: str) -> None:
 
 
 @pytest.mark.parametrize("kept", [(1, 2, 3), (0, 2, 3), (0, 1, 3), (1, 0, 2, 3)])
-def test_follower_finds_what_is_lost_or_out_of_order(kept: tuple[int, ...]) -> None:
+def test_cursor_detects_lost_or_reordered_events(kept: tuple[int, ...]) -> None:
     ledger, events = history()
     ledger.follow(b"k", b"", 2).take([events[number] for number in kept])
     assert "was told" in ledger.faults[0]
 
 
-def test_follower_finds_what_never_comes() -> None:
+def test_cursor_reports_events_that_never_arrive() -> None:
     ledger, events = history()
     cursor = ledger.follow(b"a", b"z", 2)
     cursor.take(events[:3])
     assert [revision for revision, _ in cursor.wait_owed(5)] == [5]
 
 
-def test_compaction_may_end_only_who_is_behind_it() -> None:
+def test_compaction_may_cancel_only_watchers_behind_its_revision() -> None:
     ledger, _ = history()
     ledger.follow(b"k", b"", 2).skip_to(3)
     assert not ledger.faults
@@ -119,7 +121,7 @@ def test_put_at_the_compact_revision_may_not_be_missing() -> None:
     assert "was told" in ledger.faults[0]
 
 
-def test_revision_of_two_writes_is_found() -> None:
+def test_two_writes_with_the_same_revision_are_a_fault() -> None:
     ledger, _ = history()
     ledger.acknowledge(5, Acknowledged(((b"k", crc32(b"v")),)))
     assert "given to two writes" in ledger.faults[0]
@@ -157,7 +159,7 @@ def failures(points: list[Point], ledger: Ledger, **end: int) -> list[str]:
     return [finding.claim for finding in found if not finding.holds]
 
 
-def test_run_within_its_bounds_passes() -> None:
+def test_run_within_all_bounds_passes() -> None:
     ledger, _ = history()
     assert failures(run_of(ledger), ledger) == []
 
@@ -171,14 +173,16 @@ def test_run_within_its_bounds_passes() -> None:
         ({"index_key_count": 801}, "no more keys"),
     ],
 )
-def test_count_beyond_its_bound_fails(counts: dict[str, int], claim: str) -> None:
+def test_count_above_its_bound_fails_the_run(
+    counts: dict[str, int], claim: str
+) -> None:
     ledger, _ = history()
     assert any(
         said.startswith(claim) for said in failures(run_of(ledger, **counts), ledger)
     )
 
 
-def test_growing_memory_fails() -> None:
+def test_growing_memory_fails_the_run() -> None:
     ledger, _ = history()
     assert failures(run_of(ledger, rss_growth=100_000), ledger) == [
         "RSS without the map, MiB: no growth"
@@ -186,20 +190,20 @@ def test_growing_memory_fails() -> None:
 
 
 @pytest.mark.parametrize("name", ["stream_count", "lease_count", "held_event_count"])
-def test_what_clients_leave_behind_fails(name: str) -> None:
+def test_resources_left_by_disconnected_clients_fail_the_run(name: str) -> None:
     ledger, _ = history()
     assert failures(run_of(ledger), ledger, **{name: 1}) == [
         "nothing is left of clients that have gone"
     ]
 
 
-def test_fault_fails() -> None:
+def test_ledger_fault_fails_the_run() -> None:
     ledger, _ = history()
     ledger.fault("it rains")
     assert len(failures(run_of(ledger), ledger)) == 1
 
 
-def test_slope_is_that_of_the_line() -> None:
+def test_slope_returns_the_gradient_of_a_line() -> None:
     assert slope([0, 1, 2], [1, 3, 5]) == pytest.approx(2)
     assert slope([1], [7]) == 0
 
@@ -207,7 +211,7 @@ def test_slope_is_that_of_the_line() -> None:
 # ---- the whole
 
 
-def test_short_soak_holds(tmp_path: Path) -> None:
+def test_short_soak_passes_and_saves_its_results(tmp_path: Path) -> None:
     settings = Settings(
         seconds=6,
         seed=1,
