@@ -28,7 +28,7 @@ from miniet.backend.files import (
     write_trouble,
 )
 from miniet.backend.long_names import NAME_BUCKETS
-from miniet.backend.node import FileState, Node, Pair
+from miniet.backend.node import FileState, Pair, TreePage
 from miniet.common.directories import sync_directory
 from miniet.common.schema import BUCKETS, KEY_BYTES_MAX, name_key
 from miniet.common.system import sync_file
@@ -170,7 +170,7 @@ class _BoltReader:
             root = self._format.open_bucket(record)
         except ValueError as error:
             raise self._damage(self.state.root, str(error)) from error
-        return [root.pairs] if isinstance(root, Node) else self.batches(root)
+        return [root.pairs] if isinstance(root, TreePage) else self.batches(root)
 
     def batches(self, root: int) -> Iterator[list[Pair]]:
         """Yield the key-value pairs below page `root`, in batches of many leaves.
@@ -188,7 +188,7 @@ class _BoltReader:
                 batch_pages = 0
         yield batch
 
-    def _leaves(self, root: int) -> Iterator[Node]:
+    def _leaves(self, root: int) -> Iterator[TreePage]:
         last = b""
         pages = [root]
         read_count = 0

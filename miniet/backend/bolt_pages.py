@@ -20,7 +20,7 @@ from miniet.backend.bolt import (
     fnv1a,
 )
 from miniet.backend.errors import BackendDamagedError
-from miniet.backend.node import FileState, Node, read_exactly
+from miniet.backend.node import FileState, TreePage, read_exactly
 
 _FREE_LIST: Final = 0x10
 _META_END: Final = PAGE.size + META_FIELDS.size + CHECKSUM.size
@@ -58,7 +58,7 @@ class BoltFormat:
             )
         return max(valid, key=lambda state: state.transaction_id)
 
-    def read_node(self, fd: int, number: int, state: FileState) -> Node:
+    def read_node(self, fd: int, number: int, state: FileState) -> TreePage:
         """Read one page of a tree, with its overflow pages.
 
         Raises:
@@ -84,7 +84,7 @@ class BoltFormat:
         offset = page * state.page_size_bytes + _TRANSACTION_ID_OFFSET
         return int.from_bytes(os.pread(fd, 8, offset), "little")
 
-    def open_bucket(self, value: bytes) -> int | Node:
+    def open_bucket(self, value: bytes) -> int | TreePage:
         """Return the root page of a bucket, or the node of a bucket stored inline.
 
         Raises:
@@ -144,7 +144,7 @@ def _end(image: bytes) -> int:
     return int(start + position + key_bytes + value_bytes)
 
 
-def _parse(image: bytes) -> Node:
+def _parse(image: bytes) -> TreePage:
     """Parse a leaf page into key-value pairs, or a branch page into children.
 
     Raises:
@@ -154,7 +154,7 @@ def _parse(image: bytes) -> Node:
         raise ValueError("a database page is truncated")
     _, flags, count, _ = PAGE.unpack_from(image)
     if flags == BRANCH:
-        return Node([], _children(image, count))
+        return TreePage([], _children(image, count))
     if flags != LEAF:
         raise ValueError("the database page is neither a branch page nor a leaf page")
     expected = PAGE.size + LEAF_ELEMENT.size * count
@@ -178,7 +178,7 @@ def _parse(image: bytes) -> Node:
         raise ValueError(
             "the last value of a database page extends past the end of the page"
         )
-    return Node(pairs, [])
+    return TreePage(pairs, [])
 
 
 def _children(image: bytes, count: int) -> list[tuple[bytes, int]]:

@@ -7,7 +7,7 @@ pages while they are being read, and LMDB would crash on a reused page.
 import os
 import struct
 
-from miniet.backend.node import FileState, Node, read_exactly
+from miniet.backend.node import FileState, TreePage, read_exactly
 from miniet.backend.pages import (
     BIG_DATA,
     BRANCH,
@@ -46,7 +46,7 @@ class LmdbFormat:
             own_page_count=META_PAGE_COUNT + meta.free_list.page_count,
         )
 
-    def read_node(self, fd: int, number: int, state: FileState) -> Node:
+    def read_node(self, fd: int, number: int, state: FileState) -> TreePage:
         """Read one page of a tree, with the overflow pages of its large values.
 
         Raises:
@@ -59,7 +59,7 @@ class LmdbFormat:
             raise ValueError(f"database page {number} has the wrong number or type")
         if not PAGE.size <= lower <= size:
             raise ValueError(f"database page {number} has an invalid header")
-        node = Node([], [])
+        node = TreePage([], [])
         places = struct.unpack_from(f"<{(lower - PAGE.size) // 2}H", image, PAGE.size)
         for place in places:
             if place + NODE.size > size:
@@ -88,7 +88,7 @@ class LmdbFormat:
         offset = page * state.page_size_bytes + TRANSACTION_ID_OFFSET
         return int.from_bytes(os.pread(fd, 8, offset), "little")
 
-    def open_bucket(self, value: bytes) -> int | Node:
+    def open_bucket(self, value: bytes) -> int | TreePage:
         """Return the root page of a bucket, or -1 if the bucket is empty.
 
         Raises:

@@ -3,6 +3,8 @@
 import os
 from dataclasses import dataclass
 
+from miniet.compat.deprecated import keep_old_names
+
 Pair = tuple[bytes, bytes]
 
 
@@ -23,7 +25,7 @@ class FileState:
 
 
 @dataclass(slots=True)
-class Node:
+class TreePage:
     """One page of a tree: a leaf has key-value pairs, and a branch has children."""
 
     pairs: list[Pair]
@@ -47,3 +49,6 @@ def read_exactly(fd: int, size: int, offset: int) -> bytes:
     if len(data) < size:
         raise CutOffError("the database is truncated: unexpected end of file")
     return data
+
+
+keep_old_names(globals())

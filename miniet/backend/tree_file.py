@@ -26,7 +26,7 @@ from miniet.backend.bolt import MAGIC as BOLT_MAGIC
 from miniet.backend.bolt_pages import BoltFormat, has_invalid_free_list
 from miniet.backend.errors import BackendDamagedError
 from miniet.backend.lmdb_pages import LmdbFormat
-from miniet.backend.node import CutOffError, FileState, Node, Pair
+from miniet.backend.node import CutOffError, FileState, Pair, TreePage
 from miniet.backend.pages import MAGIC, PAGE
 from miniet.common.system import read_ahead
 from miniet.errors import DataError
@@ -57,7 +57,7 @@ class PageFormat(Protocol):
         """
         ...
 
-    def read_node(self, fd: int, number: int, state: FileState) -> Node:
+    def read_node(self, fd: int, number: int, state: FileState) -> TreePage:
         """Read one page of a tree.
 
         Raises:
@@ -69,7 +69,7 @@ class PageFormat(Protocol):
         """Read the transaction id of the meta page that the next commit writes."""
         ...
 
-    def open_bucket(self, value: bytes) -> int | Node:
+    def open_bucket(self, value: bytes) -> int | TreePage:
         """Return the root page of a bucket, -1 if it is empty, or its inline node.
 
         Raises:
@@ -295,7 +295,7 @@ class TreeFile:
         if pairs or before is None or children:
             self.page_count += node.page_count
 
-    def _node(self, number: int, first: bytes, end: bytes | None) -> Node | None:
+    def _node(self, number: int, first: bytes, end: bytes | None) -> TreePage | None:
         """Read a page and check its keys against [first, end); None if damaged.
 
         Raises:
@@ -407,7 +407,7 @@ def _descending(pairs: list[Pair], before: bytes | None) -> list[Pair]:
     return pairs[::-1]
 
 
-def _check_range(node: Node, first: bytes, end: bytes | None) -> None:
+def _check_range(node: TreePage, first: bytes, end: bytes | None) -> None:
     keys = node.pairs or node.children
     # The first key of a branch may be missing, or lower than all keys below it.
     is_below = bool(node.pairs) and node.pairs[0][0] < first

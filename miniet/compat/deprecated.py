@@ -222,6 +222,7 @@ MOVED_MODULES: dict[str, list[str]] = {
 """Each removed module, and the modules that now hold its names, in search order."""
 
 MOVED_NAMES: dict[str, str] = {
+    "miniet.backend.node:Node": "miniet.backend.node:TreePage",
     "miniet.backend.schema:ALARM": "miniet.common.schema:ALARM_BUCKET",
     "miniet.backend.schema:AUTH": "miniet.common.schema:AUTH_BUCKET",
     "miniet.backend.schema:AUTH_ROLES": "miniet.common.schema:AUTH_ROLES_BUCKET",
@@ -235,11 +236,15 @@ MOVED_NAMES: dict[str, str] = {
     ),
     "miniet.backend.schema:META": "miniet.common.schema:META_BUCKET",
     "miniet.cli:main": "miniet.cli.group:main",
+    "miniet.demo.toy_node:Node": "miniet.node.grpc_server:ServedToyNode",
     "miniet.engine.config:VERSION": "miniet.retired:VERSION",
     "miniet.engine:VERSION": "miniet.retired:VERSION",
     "miniet.evidence.etcd_payload:LiveHeap": "miniet.retired:LiveHeap",
     "miniet.evidence.formats.manifests:parse_commands": (
         "miniet.diagnosis.evidence.formats.commands:parse_commands"
+    ),
+    "miniet.evidence.node.access:Node": (
+        "miniet.diagnosis.evidence.node.access:HostFiles"
     ),
     "miniet.mvcc.kv:KeyRange": "miniet.retired:KeyRange",
     "miniet.mvcc.revision:Revision": "miniet.retired:Revision",
@@ -258,9 +263,12 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.report.plot:trace_png": "miniet.trace.chart:trace_png",
     "miniet.report.series:PartOf": "miniet.retired:PartOf",
     "miniet.report.series:split": "miniet.retired:split",
+    "miniet.server.async_server:Node": "miniet.server.node:MemberServer",
+    "miniet.server.node:Node": "miniet.server.node:MemberServer",
     "miniet.server.settings:Settings": "miniet.server.settings.flags:Settings",
     "miniet.testing.remote:check_history": "miniet.testing:check_history",
     "miniet.testing.remote:is_empty": "miniet.testing.targets:is_empty",
+    "miniet.trace.key_tree:Node": "miniet.trace.key_tree:KeyTreeNode",
     "miniet.wal.segment:make_directory": "miniet.common.directories:make_directory",
     "miniet.wal.segment:sync_directory": "miniet.common.directories:sync_directory",
     "miniet.wal:make_directory": "miniet.common.directories:make_directory",

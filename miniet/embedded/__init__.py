@@ -2,7 +2,7 @@
 
     Server ──is a──► Controls ──► hosting: a thread or a child process ──► AsyncServer
 
-    AsyncServer ──is a──► server.Node
+    AsyncServer ──is a──► server.MemberServer
         ├── faults             delays, errors, outages, holds and recordings
         ├── time_travel        runs the timers that expire in a clock jump
         ├── data               load, dump, save and restore
@@ -13,6 +13,6 @@ Each control is implemented once, in `AsyncServer`. `Controls` forwards it by na
 it works the same on a thread, in a child process and for a member of a `Cluster`.
 The subpackage `cluster` runs several members, which may also be real etcds.
 
-The controls have no RPC or route, and `miniet serve` runs a plain `Node`, so a client
-cannot reach them. Only the server's event loop touches the engine.
+The controls have no RPC or route, and `miniet serve` runs a plain `MemberServer`, so a
+client cannot reach them. Only the server's event loop touches the engine.
 """

@@ -35,7 +35,7 @@ from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.server.errors import StartError
-from miniet.server.node import DataDir, Node
+from miniet.server.node import DataDir, MemberServer
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from miniet.trace.memory_trace import Handle, MemoryTrace
 
 
-class AsyncServer(Node):
+class AsyncServer(MemberServer):
     """An etcd v3 server on the running event loop.
 
         async with miniet.AsyncServer() as etcd:

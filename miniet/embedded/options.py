@@ -33,7 +33,7 @@ class Options:
     users: Users = field(default_factory=Users)
     certificates: Certificates | None = None
     stop_grace_s: float | None = None
-    """How long a stop waits for calls in flight; see `Node`."""
+    """How long a stop waits for calls in flight; see `MemberServer`."""
     preloads_http: bool = False
 
     @classmethod

@@ -83,6 +83,7 @@ from grpc import StatusCode
 from miniet import clock, watch
 from miniet.common import compiled, system
 from miniet.common.units import MIB
+from miniet.compat.deprecated import keep_old_names
 from miniet.errors import RequestError
 from miniet.memory.process import read_process
 from miniet.memory.structures import heap_sizes
@@ -94,7 +95,7 @@ from miniet.pb.kv_pb2 import Event
 
 CATCHUP_ENTRIES = 5_000  # entries that stay after a snapshot, for slow followers
 
-# To add a call, list it here, and add it to `Node.handle` if `ToyNode` lacks it.
+# To add a call, list it here. If `ToyNode` lacks it, add it to `ServedToyNode.handle`.
 METHODS: dict[str, type[Message]] = {
     "Put": pb.PutRequest,
     "Range": pb.RangeRequest,
@@ -125,7 +126,7 @@ class Response(Protocol):
     def SerializeToString(self) -> bytes: ...
 
 
-class Node(ToyNode):
+class ServedToyNode(ToyNode):
     """A `ToyNode` on the system's clock, with the other calls that etcdctl needs."""
 
     _has_frozen_clock = False
@@ -232,7 +233,7 @@ def measure_process(backend_path: Path) -> Row:
     return row
 
 
-async def measure(node: Node) -> AsyncIterator[Row]:
+async def measure(node: ServedToyNode) -> AsyncIterator[Row]:
     """Yield a row every second. Snapshots are slow, so an idle node takes none."""
     last_counts = None
     last_traced_bytes = 0
@@ -254,7 +255,7 @@ async def measure(node: Node) -> AsyncIterator[Row]:
         await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))
 
 
-async def report(node: Node) -> None:
+async def report(node: ServedToyNode) -> None:
     """Print each row that differs from the last one."""
     print("Sizes are in MiB. Run with --help for an experiment on each column.")
     shown: Row = {}
@@ -321,7 +322,7 @@ def encode_events(taken: watch.WatchResponse) -> bytes:
 
 
 async def serve(
-    node: Node, method: str, messages: AsyncIterator[bytes], call: Call
+    node: ServedToyNode, method: str, messages: AsyncIterator[bytes], call: Call
 ) -> None:
     """Serve one call. grpcio logs any uncaught exception and fails the call."""
     try:
@@ -347,7 +348,7 @@ async def serve(
 class Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]
     """Passes every call to `serve`. A unary call is a stream of one message."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ServedToyNode) -> None:
         self.node = node
 
     def service(
@@ -386,7 +387,7 @@ async def main(address: str, stop: asyncio.Event) -> None:
     server = grpc.aio.server(options=[allow_pings])
     address = listen(server, address)
     tracemalloc.start()
-    node = Node(f"http://{address}")
+    node = ServedToyNode(f"http://{address}")
     server.add_generic_rpc_handlers([Router(node)])
     await server.start()
     print(f"Serving on {address}. Ctrl-C stops and deletes the data.")
@@ -424,6 +425,8 @@ def run() -> None:
     address = " ".join(sys.argv[1:]) or "localhost:2379"  # `listen` rejects extra words
     asyncio.run(main(address, stop))
 
+
+keep_old_names(globals())
 
 if __name__ == "__main__":
     run()

@@ -1,4 +1,4 @@
-"""`Node`: assembles a member, its services and its ports on an event loop."""
+"""`MemberServer`: assembles a member, its services and its ports on an event loop."""
 
 import asyncio
 import random
@@ -14,6 +14,7 @@ from miniet.clock import Clock, SystemClock
 from miniet.common.compiled import CompiledError
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import unsupported
+from miniet.compat.deprecated import keep_old_names
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import BuiltMember, build_member, has_log
 from miniet.server.member.driver import Driver
@@ -64,7 +65,7 @@ if TYPE_CHECKING:
 _STOP_GRACE_S = 1.0
 
 
-class Node:
+class MemberServer:
     """A complete server; `miniet serve` runs one, and `AsyncServer` extends it.
 
     Args:
@@ -505,3 +506,6 @@ class Node:
             ).methods(),
         ]
         return [*methods, *concurrency_methods(methods)]
+
+
+keep_old_names(globals())

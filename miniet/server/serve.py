@@ -22,7 +22,7 @@ from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening, listen
 
 if TYPE_CHECKING:
-    from miniet.server.node import Node
+    from miniet.server.node import MemberServer
 
 logger = get_logger(__name__)
 
@@ -50,11 +50,11 @@ _LOG_LEVELS = {
 _TEXT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
-def run(config: Config, new_node: "Callable[..., Node] | None" = None) -> int:
+def run(config: Config, new_node: "Callable[..., MemberServer] | None" = None) -> int:
     """Serve until SIGTERM, SIGINT or a failure.
 
     Args:
-        new_node: replaces `Node`; the members of a `Cluster` add controls to it.
+        new_node: replaces `MemberServer`; a `Cluster` member adds its controls.
     Returns:
         The exit code: 0 after a signal or if the member was removed from the cluster,
             1 after a failure.
@@ -68,10 +68,10 @@ def run(config: Config, new_node: "Callable[..., Node] | None" = None) -> int:
     raise_open_files_limit()
     listening = listen(config.listen_client_urls)
     # Imported after the port is open, so that early clients wait instead of failing.
-    from miniet.server.node import NEW_EVENT_LOOP, Node
+    from miniet.server.node import NEW_EVENT_LOOP, MemberServer
 
     data_dir = None if config.memory_only else config.data_path
-    server = (new_node or Node)(
+    server = (new_node or MemberServer)(
         data_dir, config=config, stop_grace_s=config.request_timeout_s
     )
     with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
@@ -101,7 +101,7 @@ def _begin_log(config: Config) -> None:
     logging.basicConfig(level=_LOG_LEVELS[config.log_level], handlers=outputs)
 
 
-async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
+async def _serve(server: "MemberServer", listening: Sequence[Listening]) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

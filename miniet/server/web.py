@@ -1,7 +1,7 @@
 """`Web`: the HTTP/1.1 side of a member: status pages and the JSON gateway.
 
-Most servers never have an HTTP/1.1 client, so `Node` imports this module only when the
-first one connects.
+Most servers never have an HTTP/1.1 client, so `MemberServer` imports this module only
+when the first one connects.
 """
 
 from collections.abc import Mapping

@@ -14,7 +14,7 @@ from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
 from miniet.memory.tracing import FRAME_COUNT
 from miniet.server.member.tracing import LATE_IMPORTS
-from miniet.server.node import Node
+from miniet.server.node import MemberServer
 from miniet.server.rpc.workers import in_thread
 from miniet.trace.activity import Activity
 from miniet.trace.counters import Counters
@@ -59,7 +59,11 @@ async def import_ahead(has_clients: bool) -> None:
 
 @asynccontextmanager
 async def trace_memory(
-    server: Node, holds: Holds, *, has_own_process: bool, only_marks: bool = False
+    server: MemberServer,
+    holds: Holds,
+    *,
+    has_own_process: bool,
+    only_marks: bool = False,
 ) -> AsyncIterator[Handle]:
     """Record the server's memory during an `async with` block, in its own process.
 
@@ -96,7 +100,9 @@ async def trace_memory(
 class Block:
     """A trace in progress. It cannot continue across a restart of the server."""
 
-    def __init__(self, server: Node, holds: Holds, has_own_process: bool) -> None:
+    def __init__(
+        self, server: MemberServer, holds: Holds, has_own_process: bool
+    ) -> None:
         self._server, self._member = server, server._member
         self._driver, self._holds = server._driver, holds
         self._has_own_process = has_own_process

@@ -15,7 +15,7 @@ from statistics import median_low
 
 from miniet.common.units import MIB
 from miniet.trace.key_tally import Kind, Name
-from miniet.trace.key_tree import SEPARATORS, Entry, Node, key_tree
+from miniet.trace.key_tree import SEPARATORS, Entry, KeyTreeNode, key_tree
 
 Amounts = list[tuple[Name, int]]
 _Column = Sequence[tuple[Name, float]]
@@ -92,7 +92,9 @@ def choose_names(
     columns = [*sizes, key_counts, mean_counts]
     entries = [(name, c, n) for c, each in enumerate(columns) for name, n in each if n]
     root = key_tree([entry for entry in entries if entry[0] != _ALL_KEYS])
-    root.children.append(Node(_ALL_KEYS, [e for e in entries if e[0] == _ALL_KEYS]))
+    root.children.append(
+        KeyTreeNode(_ALL_KEYS, [e for e in entries if e[0] == _ALL_KEYS])
+    )
     *totals, key_count, _ = _sums(entries, len(columns))
     # Give each column a minimum scale, so that a large share of a nearly empty column
     # does not get a row.
@@ -133,7 +135,7 @@ def covers(row: Name, name: Name) -> bool:
     return name[0].startswith(row[0]) if is_prefix else name == row
 
 
-def _shared_prefix(node: Node, scales: list[float]) -> Name:
+def _shared_prefix(node: KeyTreeNode, scales: list[float]) -> Name:
     """Return the longest prefix of all keys, ignoring outliers too small for a row."""
     parts = [_sums(child.entries(), len(scales)) for child in node.children]
     totals = [*map(sum, zip(*parts, strict=True))]
@@ -143,7 +145,7 @@ def _shared_prefix(node: Node, scales: list[float]) -> Name:
     return node.name
 
 
-def _take(root: Node, scales: list[float], roots: set[Name]) -> Name | None:
+def _take(root: KeyTreeNode, scales: list[float], roots: set[Name]) -> Name | None:
     """Choose the next row, remove its amounts from the tree, and return its name.
 
     A node's share of a column is its amount divided by that column's entry in `scales`.
@@ -160,7 +162,9 @@ def _take(root: Node, scales: list[float], roots: set[Name]) -> Name | None:
     return node.name
 
 
-def _largest_child(node: Node, scales: list[float], roots: set[Name]) -> Node | None:
+def _largest_child(
+    node: KeyTreeNode, scales: list[float], roots: set[Name]
+) -> KeyTreeNode | None:
     """Return the child with the largest share, among those that qualify for a row."""
     children = [child for child in node.children if child.entries()]
     siblings = [_sums(child.entries(), len(scales)) for child in children]
@@ -202,7 +206,7 @@ def _sums(entries: Iterable[Entry], width: int) -> list[float]:
     return sums
 
 
-def _repeats(parent: Node, child: Node) -> bool:
+def _repeats(parent: KeyTreeNode, child: KeyTreeNode) -> bool:
     """Return whether a child such as `/pods/pod-` only repeats its parent `/pods/`."""
     (prefix, _), (name, kind) = parent.name, child.name
     is_directory = len(prefix) > 1 and prefix[-1] in SEPARATORS

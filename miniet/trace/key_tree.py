@@ -17,6 +17,7 @@ from codecs import utf_8_decode
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from miniet.compat.deprecated import keep_old_names
 from miniet.trace.key_tally import Kind, Name, branches, shared_prefix
 
 _ID_BRANCHES = 8
@@ -42,12 +43,12 @@ Entry = tuple[Name, int, float]
 
 
 @dataclass(slots=True)
-class Node:
+class KeyTreeNode:
     """A node of the key tree: a key or a prefix, with its amounts and children."""
 
     name: Name
     own: list[Entry] = field(default_factory=list)
-    children: "list[Node]" = field(default_factory=list)
+    children: "list[KeyTreeNode]" = field(default_factory=list)
 
     def entries(self) -> list[Entry]:
         """Return the entries of this node and of all its descendants."""
@@ -63,11 +64,11 @@ class _Fork:
     is_in_id: bool = False
 
 
-def key_tree(entries: list[Entry]) -> Node:
+def key_tree(entries: list[Entry]) -> KeyTreeNode:
     """Build the prefix tree of `entries`; return its root, whose prefix is empty."""
     entries = sorted(entries)
     keys = [key for (key, _), _, _ in entries]
-    root = Node((b"", Kind.PREFIX))
+    root = KeyTreeNode((b"", Kind.PREFIX))
     pending = [(root, range(len(keys)), _Fork())] if keys else []
     while pending:
         node, run, fork = pending.pop()
@@ -84,12 +85,14 @@ def key_tree(entries: list[Entry]) -> Node:
             begins_id = is_wide or next_bytes.isdigit()
             name = _tidy(prefix, node.name[0], fork, begins_id)
         if name:
-            node.children.append(Node((name, Kind.PREFIX)))
+            node.children.append(KeyTreeNode((name, Kind.PREFIX)))
             node = node.children[-1]
         key = prefix, Kind.KEY
         node.own += [entry for entry in own if entry[0] != key]
         if Kind.KEY in kinds:
-            node.children.append(Node(key, [each for each in own if each[0] == key]))
+            node.children.append(
+                KeyTreeNode(key, [each for each in own if each[0] == key])
+            )
         is_id = is_wide and not _TAGS.fullmatch(next_bytes)
         fork = _Fork(len(prefix), next_bytes, is_id or (fork.is_in_id and not name))
         pending += [(node, part, fork) for part in reversed(parts)]
@@ -120,3 +123,6 @@ def _tidy(prefix: bytes, parent: bytes, fork: _Fork, begins_id: bool) -> bytes:
     if cut > max(fork.position, 1):
         return name[:cut]
     return b"" if is_chance and (fork.is_in_id or not begins_id) else name
+
+
+keep_old_names(globals())

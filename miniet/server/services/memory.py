@@ -19,7 +19,7 @@ class MemoryService:
     """Serves memory captures, the tracing switch and inspections to clients.
 
     memory: returns the `MemoryReader`; called only when a client needs it.
-    inspect: `Node.inspect`.
+    inspect: `MemberServer.inspect`.
     """
 
     def __init__(

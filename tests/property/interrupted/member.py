@@ -35,7 +35,7 @@ SETTINGS = {
 
 
 class Member:
-    """A member that starts and stops like the server's `Node`.
+    """A member that starts and stops like the server's `MemberServer`.
 
     `Wires` can connect it to its peers, in place of a simulated `Machine`.
 

@@ -1,4 +1,4 @@
-"""`Node`: the interface through which this package reads all of a host's files.
+"""`HostFiles`: the interface through which this package reads all of a host's files.
 
 It is implemented for the live host and for the collector script's copy of a host's
 files, so both give the same facts.
@@ -9,10 +9,12 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import Protocol
 
+from miniet.compat.deprecated import keep_old_names
+
 PROC = PurePosixPath("/proc")
 
 
-class Node(Protocol):
+class HostFiles(Protocol):
     """The files of a Linux host. Each method raises `OSError` for a missing path."""
 
     def read(self, path: PurePosixPath) -> str:
@@ -51,13 +53,16 @@ class _LocalNode:
         return total
 
 
-LOCAL: Node = _LocalNode()
+LOCAL: HostFiles = _LocalNode()
 """The files of this machine."""
 
 
-def text_of(node: Node, path: PurePosixPath) -> str:
+def text_of(node: HostFiles, path: PurePosixPath) -> str:
     """Return the text of a file; empty if it cannot be read."""
     try:
         return node.read(path)
     except OSError:
         return ""
+
+
+keep_old_names(globals())

@@ -98,7 +98,7 @@ def _part(node: "_CopiedNode", name: str) -> Evidence:
 
 
 class _CopiedNode:
-    """A `Node` that has only what the collector copied."""
+    """Implements `HostFiles` with only the files that the collector copied."""
 
     def __init__(self, text: str) -> None:
         self._sections: dict[tuple[str, str], list[str]] = {}

@@ -18,7 +18,7 @@ from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
 from miniet.diagnosis.evidence.etcd_flags import Settings
 from miniet.diagnosis.evidence.model import Form
-from miniet.diagnosis.evidence.node.access import LOCAL, PROC, Node
+from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles
 from miniet.diagnosis.evidence.node.sockets import LISTEN, tcp_sockets
 
 POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
@@ -48,10 +48,10 @@ class EtcdProcess:
     """Path of the mapped backend file; None if the process belongs to another user."""
     program: str = ""
     """Name of the program: `etcd`, or one that embeds it, such as `k3s-server`."""
-    node: Node = field(default=LOCAL, repr=False, compare=False)
+    node: HostFiles = field(default=LOCAL, repr=False, compare=False)
 
     @classmethod
-    def read(cls, pid: int, node: Node = LOCAL) -> Self:
+    def read(cls, pid: int, node: HostFiles = LOCAL) -> Self:
         """Read a process's command line, environment and backend path from /proc.
 
         Raises:

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from pathlib import PurePath, PurePosixPath
 
 from miniet.diagnosis.evidence.model import Cgroup, ClientSockets, ProcessFacts
-from miniet.diagnosis.evidence.node.access import LOCAL, PROC, Node, text_of
+from miniet.diagnosis.evidence.node.access import LOCAL, PROC, HostFiles, text_of
 from miniet.diagnosis.evidence.node.etcd_process import EtcdProcess
 from miniet.diagnosis.evidence.node.sockets import ESTABLISHED, tcp_sockets
 
@@ -37,7 +37,7 @@ def read_facts(
 
 
 def read_cgroup(
-    pid: int, proc: PurePath = PROC, *, node: Node = LOCAL
+    pid: int, proc: PurePath = PROC, *, node: HostFiles = LOCAL
 ) -> Cgroup | None:
     """Read the memory cgroup of a process; None if it is not visible from here."""
     proc, paths = PurePosixPath(proc), {}
@@ -62,7 +62,7 @@ def read_cgroup(
 
 
 def _mounts(
-    node: Node, process: PurePosixPath
+    node: HostFiles, process: PurePosixPath
 ) -> Iterator[tuple[str, PurePosixPath, str, str]]:
     """Yield the root, mount point, type and options of the mounts of a process."""
     for line in text_of(node, process / "mountinfo").splitlines():
@@ -72,7 +72,7 @@ def _mounts(
         yield root, PurePosixPath(point), kind, options
 
 
-def _cgroup_v1(node: Node, path: str, lineage: list[PurePosixPath]) -> Cgroup:
+def _cgroup_v1(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgroup:
     def number(name: str) -> int | None:
         return _numbers(node, lineage[0] / f"memory.{name}").get("")
 
@@ -98,7 +98,7 @@ def _cgroup_v1(node: Node, path: str, lineage: list[PurePosixPath]) -> Cgroup:
     )
 
 
-def _cgroup_v2(node: Node, path: str, lineage: list[PurePosixPath]) -> Cgroup:
+def _cgroup_v2(node: HostFiles, path: str, lineage: list[PurePosixPath]) -> Cgroup:
     def numbers(name: str) -> list[int | None]:
         return [_numbers(node, each / f"memory.{name}").get("") for each in lineage]
 
@@ -148,7 +148,7 @@ def _tmpfs_bytes(process: EtcdProcess) -> int | None:
 
 
 def read_sockets(
-    pid: int, ports: Collection[int], node: Node = LOCAL
+    pid: int, ports: Collection[int], node: HostFiles = LOCAL
 ) -> tuple[ClientSockets, ...]:
     """Group the connections to `ports` by client, longest send queue first."""
     queues: dict[str, list[int]] = {}
@@ -166,7 +166,7 @@ def read_sockets(
     )
 
 
-def _numbers(node: Node, file: PurePosixPath) -> dict[str, int]:
+def _numbers(node: HostFiles, file: PurePosixPath) -> dict[str, int]:
     """Parse lines of `name number` into a dict. A bare number gets the key `""`."""
     rows = (line.rpartition(" ") for line in text_of(node, file).splitlines())
     return {name: int(value) for name, _, value in rows if value.isdecimal()}

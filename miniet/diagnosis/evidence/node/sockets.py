@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from ipaddress import IPv6Address, ip_address
 
-from miniet.diagnosis.evidence.node.access import PROC, Node, text_of
+from miniet.diagnosis.evidence.node.access import PROC, HostFiles, text_of
 
 # States of Linux's include/net/tcp_states.h, in hex
 ESTABLISHED = "01"
@@ -23,7 +23,7 @@ class TcpSocket:
 
 
 def tcp_sockets(
-    node: Node, pid: int, state: str, ports: Collection[int]
+    node: HostFiles, pid: int, state: str, ports: Collection[int]
 ) -> Iterator[TcpSocket]:
     """Yield the sockets that are in `state` and have one of `ports` as local port."""
     for table in ("tcp", "tcp6"):
