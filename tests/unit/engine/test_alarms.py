@@ -20,7 +20,7 @@ class Bench:
         return answer
 
 
-def test_raising_answers_that_one_alarm_also_when_it_is_up() -> None:
+def test_activate_returns_only_that_alarm_even_if_already_active() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, CORRUPT)
     assert bench.ask(ACTIVATE, NOSPACE) == [(1, NOSPACE)]
@@ -28,14 +28,14 @@ def test_raising_answers_that_one_alarm_also_when_it_is_up() -> None:
     assert bench.ask(GET, NONE) == [(1, CORRUPT), (1, NOSPACE)]
 
 
-def test_any_member_id_may_be_named() -> None:
+def test_activate_accepts_any_member_id() -> None:
     bench = Bench()
     for member_id in (0, 42, 2**64 - 1):
         assert bench.ask(ACTIVATE, NOSPACE, member_id) == [(member_id, NOSPACE)]
     assert len(bench.ask(GET, NONE)) == 3
 
 
-def test_asking_for_a_kind_looks_at_no_member() -> None:
+def test_get_filters_by_alarm_type_and_ignores_the_member_id() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, NOSPACE, 1)
     bench.ask(ACTIVATE, NOSPACE, 2)
@@ -45,7 +45,7 @@ def test_asking_for_a_kind_looks_at_no_member() -> None:
     assert len(bench.ask(GET, NONE, 3)) == 3
 
 
-def test_lifting_takes_exactly_the_one_named() -> None:
+def test_deactivate_clears_only_the_matching_type_and_member() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, NOSPACE, 1)
     bench.ask(ACTIVATE, NOSPACE, 2)
@@ -56,7 +56,7 @@ def test_lifting_takes_exactly_the_one_named() -> None:
     assert bench.ask(GET, NONE) == [(2, NOSPACE)]
 
 
-def test_no_kind_can_neither_be_raised_nor_lifted() -> None:
+def test_alarm_type_none_cannot_be_activated_or_deactivated() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, NOSPACE)
     assert bench.ask(ACTIVATE, NONE) == []
@@ -71,7 +71,7 @@ def test_an_unknown_action_does_nothing() -> None:
     assert bench.ask(GET, NONE) == [(1, NOSPACE)]
 
 
-def test_a_kind_is_up_while_any_member_has_it() -> None:
+def test_alarm_type_is_active_while_any_member_has_the_alarm() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, NOSPACE, 1)
     bench.ask(ACTIVATE, NOSPACE, 2)
@@ -82,7 +82,7 @@ def test_a_kind_is_up_while_any_member_has_it() -> None:
     assert not bench.alarms.is_up(NOSPACE)
 
 
-def test_the_bucket_holds_alarm_members_as_keys() -> None:
+def test_alarm_bucket_keys_are_encoded_alarm_member_messages() -> None:
     bench = Bench()
     bench.ask(ACTIVATE, NOSPACE, 300)
     bench.ask(ACTIVATE, CORRUPT, 0)

@@ -42,26 +42,26 @@ def pair_of(rig: EngineRig, key: bytes) -> KeyValue:
 # ---- put
 
 
-def test_a_put_answers_its_revision(rig: EngineRig) -> None:
+def test_put_returns_its_revision(rig: EngineRig) -> None:
     assert rig.put(b"k") == PutResult(2)
     assert rig.put(b"k") == PutResult(3)
 
 
-def test_a_put_returns_the_pair_before_if_asked(rig: EngineRig) -> None:
+def test_put_with_prev_kv_returns_the_previous_key_value(rig: EngineRig) -> None:
     assert rig.put(b"k", b"old", prev_kv=True) == PutResult(2)
     before = pair_of(rig, b"k").encode()
     assert rig.put(b"k", b"new", prev_kv=True) == PutResult(3, before)
     assert rig.put(b"k", b"newer") == PutResult(4)
 
 
-def test_ignore_value_keeps_the_value_and_takes_the_lease(rig: EngineRig) -> None:
+def test_ignore_value_keeps_the_value_and_updates_the_lease(rig: EngineRig) -> None:
     rig.grant(7, 60)
     rig.put(b"k", b"kept")
     rig.put(b"k", b"", ignore_value=True, lease=7)
     assert pair_of(rig, b"k") == KeyValue(b"k", 2, 3, 2, b"kept", 7)
 
 
-def test_ignore_lease_keeps_the_lease_and_takes_the_value(rig: EngineRig) -> None:
+def test_ignore_lease_keeps_the_lease_and_updates_the_value(rig: EngineRig) -> None:
     rig.grant(7, 60)
     rig.put(b"k", b"old", lease=7)
     rig.put(b"k", b"new", ignore_lease=True)
@@ -69,20 +69,22 @@ def test_ignore_lease_keeps_the_lease_and_takes_the_value(rig: EngineRig) -> Non
     assert rig.engine.lessor.lease_of(b"k") == 7
 
 
-def test_both_ignore_flags_make_a_revision_all_the_same(rig: EngineRig) -> None:
+def test_put_with_both_ignore_flags_still_creates_a_revision(rig: EngineRig) -> None:
     rig.put(b"k", b"v")
     rig.put(b"k", b"", ignore_value=True, ignore_lease=True)
     assert pair_of(rig, b"k") == KeyValue(b"k", 2, 3, 2, b"v")
 
 
 @pytest.mark.parametrize("flag", ["ignore_value", "ignore_lease"])
-def test_an_ignore_flag_needs_the_key(rig: EngineRig, flag: str) -> None:
+def test_put_with_an_ignore_flag_fails_when_the_key_is_missing(
+    rig: EngineRig, flag: str
+) -> None:
     answer = rig.put(b"absent", b"", **{flag: True})
     assert isinstance(answer, KeyNotFoundError)
     assert rig.engine.store.current_revision == 1
 
 
-def test_an_unknown_lease_is_found_before_a_missing_key(rig: EngineRig) -> None:
+def test_unknown_lease_error_takes_precedence_over_missing_key(rig: EngineRig) -> None:
     answer = rig.put(b"absent", b"", ignore_value=True, lease=9)
     assert isinstance(answer, LeaseNotFoundError)
 
@@ -96,7 +98,7 @@ def test_a_put_on_an_unknown_lease_writes_nothing(rig: EngineRig) -> None:
 # ---- delete, compaction
 
 
-def test_a_delete_returns_the_pairs_that_go_if_asked(rig: EngineRig) -> None:
+def test_delete_with_prev_kv_returns_the_deleted_key_values(rig: EngineRig) -> None:
     for key in (b"a", b"b", b"c"):
         rig.put(key)
     gone = [pair_of(rig, key).encode() for key in (b"a", b"b")]
@@ -105,19 +107,19 @@ def test_a_delete_returns_the_pairs_that_go_if_asked(rig: EngineRig) -> None:
     assert list(pairs(rig.engine.store)) == [b"c"]
 
 
-def test_a_delete_of_nothing_makes_no_revision(rig: EngineRig) -> None:
+def test_delete_of_a_missing_key_creates_no_revision(rig: EngineRig) -> None:
     rig.put(b"a")
     assert rig.delete(b"b", prev_kv=True) == DeleteRangeResult(2, 0, [])
 
 
-def test_a_compaction_answers_the_present_revision(rig: EngineRig) -> None:
+def test_compaction_returns_the_current_revision(rig: EngineRig) -> None:
     for _ in range(3):
         rig.put(b"k")
     assert rig.compact(3) == CompactionResult(4)
     assert rig.engine.store.compact_revision == 3
 
 
-def test_a_compaction_out_of_the_history_is_refused(rig: EngineRig) -> None:
+def test_compaction_rejects_future_and_compacted_revisions(rig: EngineRig) -> None:
     rig.put(b"k")
     assert isinstance(rig.compact(3), FutureRevisionError)
     assert isinstance(rig.compact(-1), CompactedError)
@@ -128,12 +130,12 @@ def test_a_compaction_out_of_the_history_is_refused(rig: EngineRig) -> None:
 # ---- leases
 
 
-def test_a_grant_answers_the_ttl_that_it_gave(rig: EngineRig) -> None:
+def test_lease_grant_returns_the_granted_ttl(rig: EngineRig) -> None:
     assert rig.grant(7, 60) == LeaseGrantResult(1, 7, 60)
     assert rig.grant(-7, 0) == LeaseGrantResult(1, -7, 2)
 
 
-def test_a_grant_refuses_known_ids_and_endless_ttls(rig: EngineRig) -> None:
+def test_lease_grant_rejects_duplicate_ids_and_too_large_ttls(rig: EngineRig) -> None:
     rig.grant(7, 60)
     assert isinstance(rig.grant(7, 60), LeaseExistsError)
     assert isinstance(rig.grant(8, 9_000_000_001), LeaseTtlTooLargeError)
@@ -169,7 +171,9 @@ REFUSED_WHEN_CORRUPT: dict[str, Ask] = {
 
 
 @pytest.mark.parametrize("name", REFUSED_WHEN_CORRUPT)
-def test_a_corrupt_member_refuses(rig: EngineRig, name: str) -> None:
+def test_corrupt_alarm_rejects_requests_without_changing_state(
+    rig: EngineRig, name: str
+) -> None:
     rig.grant(7, 60)
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT)
     before = rig.state()
@@ -177,7 +181,7 @@ def test_a_corrupt_member_refuses(rig: EngineRig, name: str) -> None:
     assert rig.state() == before
 
 
-def test_a_corrupt_member_takes_alarms_and_checkpoints(rig: EngineRig) -> None:
+def test_corrupt_alarm_allows_alarm_and_checkpoint_requests(rig: EngineRig) -> None:
     rig.grant(7, 60)
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT)
     checkpoint = rpc_pb2.LeaseCheckpointRequest(
@@ -192,13 +196,13 @@ def test_a_corrupt_member_takes_alarms_and_checkpoints(rig: EngineRig) -> None:
     assert isinstance(rig.put(b"k"), PutResult)
 
 
-def test_corruption_is_told_before_missing_space(rig: EngineRig) -> None:
+def test_corrupt_error_takes_precedence_over_no_space(rig: EngineRig) -> None:
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE)
     assert isinstance(rig.put(b"k"), NoSpaceError)
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT)
     assert isinstance(rig.put(b"k"), CorruptError)
 
 
-def test_missing_space_is_told_before_what_else_is_wrong(rig: EngineRig) -> None:
+def test_no_space_error_takes_precedence_over_unknown_lease(rig: EngineRig) -> None:
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE)
     assert isinstance(rig.put(b"k", lease=9), NoSpaceError)

@@ -158,13 +158,17 @@ DENIED: dict[str, tuple[AnyKind, Message]] = {
 
 
 @pytest.mark.parametrize("name", ALLOWED)
-def test_a_user_may_do_what_the_roles_allow(rig: EngineRig, name: str) -> None:
+def test_request_permitted_by_the_users_roles_succeeds(
+    rig: EngineRig, name: str
+) -> None:
     answer = as_user(rig, "ann", *ALLOWED[name])
     assert not isinstance(answer, Exception)
 
 
 @pytest.mark.parametrize("name", DENIED)
-def test_a_user_may_do_nothing_else(rig: EngineRig, name: str) -> None:
+def test_request_not_permitted_by_the_users_roles_is_denied(
+    rig: EngineRig, name: str
+) -> None:
     before = rig.state()
     assert isinstance(as_user(rig, "ann", *DENIED[name]), PermissionDeniedError)
     assert rig.state() == before
@@ -172,11 +176,11 @@ def test_a_user_may_do_nothing_else(rig: EngineRig, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", DENIED)
-def test_a_request_without_a_user_is_refused(rig: EngineRig, name: str) -> None:
+def test_request_without_a_user_is_rejected(rig: EngineRig, name: str) -> None:
     assert isinstance(as_user(rig, None, *DENIED[name]), NoUserError)
 
 
-def test_a_change_of_roles_overtakes_a_write_that_is_on_its_way(rig: EngineRig) -> None:
+def test_write_with_an_old_auth_revision_is_rejected(rig: EngineRig) -> None:
     answer = as_user(rig, "ann", RequestKind.PUT, put(b"a"), late=1)
     assert isinstance(answer, OldAuthRevisionError)
 
@@ -188,7 +192,7 @@ def test_expired_leases_are_revoked_by_the_server_itself(rig: EngineRig) -> None
     assert rig.engine.lessor.lookup(7) is None
 
 
-def test_users_survive_a_crash_and_are_decided_alike_after_it(rig: EngineRig) -> None:
+def test_users_and_permissions_survive_a_crash(rig: EngineRig) -> None:
     again = rig.restarted().started()
     assert again.engine.auth.is_enabled
     assert isinstance(as_user(again, "ann", RequestKind.PUT, put(b"a")), PutResult)
@@ -196,7 +200,7 @@ def test_users_survive_a_crash_and_are_decided_alike_after_it(rig: EngineRig) ->
     assert isinstance(denied, PermissionDeniedError)
 
 
-def test_a_login_makes_a_token_with_the_index_of_its_entry(rig: EngineRig) -> None:
+def test_login_token_contains_the_index_of_its_raft_entry(rig: EngineRig) -> None:
     login = raft_internal_pb2.InternalAuthenticateRequest(
         name="ann", simple_token="abc"
     )
@@ -205,7 +209,7 @@ def test_a_login_makes_a_token_with_the_index_of_its_entry(rig: EngineRig) -> No
     assert rig.engine.access.identify(token).user == "ann"
 
 
-def test_a_reset_forgets_users_and_what_they_may(rig: EngineRig) -> None:
+def test_reset_disables_auth_and_deletes_all_users(rig: EngineRig) -> None:
     as_user(rig, "ann", RequestKind.PUT, put(b"a"))
     rig.engine.reset()
     assert not rig.engine.auth.is_enabled
@@ -214,7 +218,7 @@ def test_a_reset_forgets_users_and_what_they_may(rig: EngineRig) -> None:
     assert rig.put(b"z").revision == 2
 
 
-def test_revoking_is_answered_with_a_revision(rig: EngineRig) -> None:
+def test_permitted_lease_revoke_returns_a_revoke_result(rig: EngineRig) -> None:
     request = rpc_pb2.LeaseRevokeRequest(ID=8)
     answer = as_user(rig, "ann", RequestKind.LEASE_REVOKE, request)
     assert isinstance(answer, LeaseRevokeResult)
@@ -224,7 +228,7 @@ def test_revoking_is_answered_with_a_revision(rig: EngineRig) -> None:
 
 
 @pytest.mark.parametrize("kind", AuthKind)
-def test_an_entry_has_the_user_as_etcd_writes_it(kind: AuthKind) -> None:
+def test_entry_header_encodes_the_user_as_etcd_does(kind: AuthKind) -> None:
     identity = Identity("änn", 300)
     internal = raft_internal_pb2.InternalRaftRequest()
     getattr(internal, NAMES[kind]).SetInParent()

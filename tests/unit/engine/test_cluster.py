@@ -49,7 +49,7 @@ def test_a_new_cluster_elects_a_leader_and_every_member_serves() -> None:
     assert [member.name for member in state["members"]] == ["m1", "m2", "m3"]
 
 
-def test_a_put_is_answered_by_the_member_that_got_it() -> None:
+def test_put_returns_its_result_on_both_leader_and_follower() -> None:
     cluster = EngineCluster().serve()
     assert put(cluster, cluster.leader_id, b"a") == PutResult(2)
     assert put(cluster, follower_of(cluster), b"b") == PutResult(3)
@@ -65,7 +65,7 @@ def test_a_read_at_a_follower_sees_what_the_leader_acknowledged() -> None:
         assert pairs(reader.engine.store)[b"k%d" % number] == b"v"
 
 
-def test_after_the_leader_stops_another_one_goes_on() -> None:
+def test_new_leader_accepts_writes_after_the_old_leader_stops() -> None:
     cluster = EngineCluster().serve()
     first = cluster.leader_id
     put(cluster, first, b"a")
@@ -77,7 +77,7 @@ def test_after_the_leader_stops_another_one_goes_on() -> None:
     assert cluster.settle()["revision"] == 3
 
 
-def test_a_replaced_leader_keeps_no_request_whose_entry_was_lost() -> None:
+def test_deposed_leader_releases_requests_whose_entries_were_lost() -> None:
     cluster = EngineCluster().serve()
     first = cluster.leader_id
     engine = cluster.rigs[first].engine
@@ -91,7 +91,7 @@ def test_a_replaced_leader_keeps_no_request_whose_entry_was_lost() -> None:
     assert sys.getrefcount(request) == references
 
 
-def test_a_reader_hears_that_the_leader_changed() -> None:
+def test_pending_read_fails_when_the_leader_changes() -> None:
     cluster = EngineCluster().serve()
     first = cluster.leader_id
     reader = cluster.rigs[follower_of(cluster)]
@@ -114,7 +114,7 @@ def test_members_agree_after_loss_and_reordering() -> None:
         assert cluster.settle()["revision"] >= done[-1]
 
 
-def test_a_member_that_was_away_for_long_gets_a_snapshot() -> None:
+def test_member_that_is_far_behind_catches_up_from_a_snapshot() -> None:
     cluster = EngineCluster(snapshot_count=20, catchup_entries=5).serve()
     away = follower_of(cluster)
     cluster.stop(away)
@@ -143,7 +143,7 @@ class EarlySnapshots(EngineCluster):
         super()._send(message, database)
 
 
-def test_entries_that_came_with_a_database_are_not_applied_again() -> None:
+def test_entries_included_in_a_received_snapshot_are_not_reapplied() -> None:
     cluster = EarlySnapshots(snapshot_count=20, catchup_entries=5).serve()
     away = follower_of(cluster)
     cluster.stop(away)
@@ -165,7 +165,7 @@ def change(cluster: EngineCluster, make: Callable[[int], ConfChange]) -> object:
     return answers[0]
 
 
-def test_a_learner_catches_up_votes_and_leaves() -> None:
+def test_learner_catches_up_and_can_be_promoted_and_removed() -> None:
     cluster = EngineCluster().serve()
     put(cluster, 1, b"a")
     learner = Member(4, ("http://m4:2380",), is_learner=True)
@@ -184,7 +184,7 @@ def test_a_learner_catches_up_votes_and_leaves() -> None:
     assert len(cluster.settle()["members"]) == 3
 
 
-def test_a_leader_that_has_removed_itself_promotes_nobody() -> None:
+def test_leader_that_removed_itself_rejects_learner_promotion() -> None:
     cluster = EngineCluster().serve()
     leader_id = cluster.leader_id
     engine = cluster.rigs[leader_id].engine
@@ -195,7 +195,7 @@ def test_a_leader_that_has_removed_itself_promotes_nobody() -> None:
         engine.peers.check_learner(4)
 
 
-def test_a_learner_serves_soon_if_the_snapshot_has_its_publication() -> None:
+def test_learner_serves_promptly_if_its_publish_is_in_the_snapshot() -> None:
     cluster = EngineCluster(snapshot_count=20, catchup_entries=5).serve()
     for number in range(50):
         put(cluster, cluster.leader_id, b"k%d" % number)
@@ -205,7 +205,7 @@ def test_a_learner_serves_soon_if_the_snapshot_has_its_publication() -> None:
     cluster.run_until(lambda: rig.engine.is_serving, ticks_max=20)
 
 
-def test_a_refused_addition_stays_refused_after_a_restart() -> None:
+def test_rejected_member_add_stays_rejected_after_a_restart() -> None:
     cluster = EngineCluster().serve()
     twin = Member(5, cluster.rigs[1].engine.membership.members[0].peer_urls)
     answer = change(cluster, lambda i: addition_of_member(i, twin))
@@ -222,7 +222,7 @@ def test_a_refused_addition_stays_refused_after_a_restart() -> None:
         assert rig.engine._raft.status().conf_state.voters == (1, 2, 3)
 
 
-def test_only_one_learner_at_a_time() -> None:
+def test_second_learner_is_rejected() -> None:
     cluster = EngineCluster().serve()
     answers = [
         change(
@@ -240,7 +240,7 @@ def test_only_one_learner_at_a_time() -> None:
 # ---- leases
 
 
-def test_only_the_leader_lets_leases_expire() -> None:
+def test_leases_expire_only_on_the_leader() -> None:
     cluster = EngineCluster().serve()
     grant = rpc_pb2.LeaseGrantRequest(ID=7, TTL=2)
     rig = cluster.rigs[follower_of(cluster)]
@@ -272,7 +272,7 @@ def with_promoted_member(**config):
 
 
 @pytest.mark.parametrize("source", ["log", "own_snapshot", "leader_snapshot"])
-def test_promotion_that_the_backend_lacks_is_recovered(source):
+def test_promotion_missing_from_the_backend_is_recovered(source):
     cluster = with_promoted_member(snapshot_count=30, catchup_entries=5)
     restarted = follower_of(cluster)
     if source == "leader_snapshot":
@@ -288,7 +288,7 @@ def test_promotion_that_the_backend_lacks_is_recovered(source):
     assert [each.member_id for each in engine.membership.voters] == [1, 2, 3, 4]
 
 
-def test_refused_addition_of_a_learner_as_voter_is_no_promotion_after_a_restart():
+def test_rejected_add_as_voter_does_not_promote_a_learner_on_restart():
     cluster = EngineCluster().serve()
     voter = Member(4, ("http://m4:2380",))
     change(cluster, lambda i: addition_of_member(i, replace(voter, is_learner=True)))

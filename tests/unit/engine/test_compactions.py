@@ -30,7 +30,7 @@ def finish(rig: EngineRig) -> int:
     return steps
 
 
-def test_reads_below_it_fail_at_once_records_go_in_batches() -> None:
+def test_compaction_applies_immediately_and_deletes_records_in_batches() -> None:
     rig = rig_with_history(compaction_batch_limit=2)
     assert rig.compact(9) == CompactionResult(11)
     assert rig.engine.store.compact_revision == 9
@@ -46,7 +46,7 @@ def ask_physical(rig: EngineRig, revision: int) -> list[object]:
     return answers
 
 
-def test_a_physical_one_is_answered_when_its_end_is_committed() -> None:
+def test_physical_compaction_responds_after_its_final_commit() -> None:
     rig = rig_with_history()
     answers = ask_physical(rig, 9)
     assert answers == []
@@ -57,7 +57,7 @@ def test_a_physical_one_is_answered_when_its_end_is_committed() -> None:
     assert not left.engine.store.compaction_pending
 
 
-def test_a_physical_one_may_take_longer_than_a_request() -> None:
+def test_physical_compaction_is_exempt_from_the_request_timeout() -> None:
     rig = rig_with_history()
     answers = ask_physical(rig, 9)
     rig.clock.advance(100)
@@ -67,7 +67,7 @@ def test_a_physical_one_may_take_longer_than_a_request() -> None:
     assert answers == [CompactionResult(11, is_physical=True)]
 
 
-def test_a_stop_answers_who_waits_for_a_physical_one() -> None:
+def test_stop_fails_a_pending_physical_compaction() -> None:
     rig = rig_with_history()
     answers = ask_physical(rig, 9)
     rig.engine.stop()
@@ -76,7 +76,7 @@ def test_a_stop_answers_who_waits_for_a_physical_one() -> None:
     assert len(answers) == 1
 
 
-def test_an_interrupted_one_goes_on_after_a_restart() -> None:
+def test_interrupted_compaction_resumes_after_a_restart() -> None:
     rig = rig_with_history()
     rig.compact(9)
     again = rig.restarted().started()
@@ -85,19 +85,19 @@ def test_an_interrupted_one_goes_on_after_a_restart() -> None:
     assert stored_revisions(again.engine.store) == ["9", "10", "11"]
 
 
-def test_one_that_is_replayed_changes_nothing() -> None:
+def test_replayed_compaction_produces_the_same_state() -> None:
     rig = rig_with_history()
     rig.compact(9)
     # Accepting it committed the mark, under the index of the entry before.
     assert rig.restarted().started().state() == rig.state()
 
 
-def test_nothing_to_do_is_no_work() -> None:
+def test_step_compaction_returns_false_when_nothing_is_pending() -> None:
     assert rig_with_history().engine.step_compaction() is False
 
 
 @pytest.mark.parametrize("lead", [True, False])
-def test_an_automatic_one_is_the_leaders_matter(lead: bool) -> None:
+def test_auto_compaction_runs_only_on_the_leader(lead: bool) -> None:
     clock = ManualClock()
     rig = EngineRig(clock=clock, compactor=RevisionCompactor(clock, 3))
     if lead:
@@ -110,7 +110,7 @@ def test_an_automatic_one_is_the_leaders_matter(lead: bool) -> None:
     assert rig.engine.store.compact_revision == (8 if lead else -1)
 
 
-def test_an_automatic_one_that_a_client_was_faster_with_counts() -> None:
+def test_auto_compaction_is_not_retried_if_a_client_compacted_first() -> None:
     clock = ManualClock()
     rig = EngineRig(clock=clock, compactor=RevisionCompactor(clock, 3)).started()
     for _ in range(10):
@@ -124,7 +124,7 @@ def test_an_automatic_one_that_a_client_was_faster_with_counts() -> None:
     assert rig.engine.applied_index == 16
 
 
-def test_a_periodic_one_keeps_one_period() -> None:
+def test_periodic_compactor_retains_one_period() -> None:
     clock = ManualClock()
     rig = EngineRig(clock=clock, compactor=PeriodicCompactor(clock, 100)).started()
     for second in range(201):

@@ -43,7 +43,7 @@ class PeriodicBench:
         (24 * HOUR_S, HOUR_S),
     ],
 )
-def test_first_after_a_period_then_each_interval_to_a_period_ago(
+def test_periodic_compactor_waits_a_period_then_runs_every_interval(
     period_s: float, interval_s: float
 ) -> None:
     bench = PeriodicBench(period_s)
@@ -52,7 +52,7 @@ def test_first_after_a_period_then_each_interval_to_a_period_ago(
     ]
 
 
-def test_a_failure_is_tried_again_at_the_next_sample() -> None:
+def test_failed_compaction_is_retried_at_the_next_sample() -> None:
     bench = PeriodicBench(100)
     assert bench.run(120, fails=True) == [(100, 0), (110, 10), (120, 20)]
     assert bench.run(230) == [(130, 30), (230, 130)]
@@ -64,7 +64,7 @@ def test_samples_are_taken_while_another_member_leads() -> None:
     assert bench.run(360) == [(360, 260)]
 
 
-def test_asking_between_two_samples_changes_nothing() -> None:
+def test_steps_between_sample_times_record_no_samples() -> None:
     clock = ManualClock()
     compactor = PeriodicCompactor(clock, 100)
     for revision in range(50):
@@ -74,12 +74,12 @@ def test_asking_between_two_samples_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize("period_s", [1, 7, 59, 100, HOUR_S, 5400, 86400, 7 * 86400])
-def test_no_more_samples_are_kept_than_cover_a_period(period_s: float) -> None:
+def test_sample_count_covers_exactly_one_period(period_s: float) -> None:
     samples = round(period_s / (min(period_s, HOUR_S) / 10)) + 1
     assert samples_kept(period_s) == samples
 
 
-def test_a_day_is_241_samples() -> None:
+def test_one_day_period_keeps_241_samples() -> None:
     assert samples_kept(86400) == 241
 
 
@@ -95,7 +95,7 @@ def samples_kept(period_s: float) -> int:
 # ---- by revision
 
 
-def test_keeps_so_many_revisions_looking_every_five_minutes() -> None:
+def test_revision_compactor_applies_its_retention_every_five_minutes() -> None:
     clock = ManualClock()
     compactor = RevisionCompactor(clock, 100)
     assert compactor.step(1000, is_leader=True) is None
@@ -109,14 +109,16 @@ def test_keeps_so_many_revisions_looking_every_five_minutes() -> None:
 
 
 @pytest.mark.parametrize("current_revision", [1, 100])
-def test_fewer_revisions_than_to_keep_are_left_alone(current_revision: int) -> None:
+def test_revision_compactor_skips_history_shorter_than_its_retention(
+    current_revision: int,
+) -> None:
     clock = ManualClock()
     compactor = RevisionCompactor(clock, 100)
     clock.advance(300)
     assert compactor.step(current_revision, is_leader=True) is None
 
 
-def test_what_was_compacted_is_not_asked_for_again() -> None:
+def test_revision_compactor_does_not_repeat_a_successful_compaction() -> None:
     clock = ManualClock()
     compactor = RevisionCompactor(clock, 100)
     clock.advance(300)

@@ -31,7 +31,7 @@ def addition(member: Member) -> ConfChange:
     return ConfChange(5, ConfChangeType.ADD_NODE, member.member_id, member.to_json())
 
 
-def test_an_update_carries_id_and_urls_alone() -> None:
+def test_member_update_contains_only_the_id_and_peer_urls() -> None:
     assert update_of_member(5, 1, ("http://c:1",)) == ConfChange(
         5, ConfChangeType.UPDATE_NODE, 1, b'{"id":1,"peerURLs":["http://c:1"]}'
     )
@@ -55,7 +55,9 @@ def test_an_update_carries_id_and_urls_alone() -> None:
         ),
     ],
 )
-def test_must_not_be_applied(change: ConfChange, error: type[RequestError]) -> None:
+def test_invalid_conf_change_returns_an_error(
+    change: ConfChange, error: type[RequestError]
+) -> None:
     membership = membership_of(FIRST, SECOND)
     membership.apply(ConfChange(0, ConfChangeType.REMOVE_NODE, 3))
     assert isinstance(conf_change_error(change, membership, 1), error)
@@ -69,7 +71,7 @@ def test_must_not_be_applied(change: ConfChange, error: type[RequestError]) -> N
         pytest.param(ConfChange(5, ConfChangeType.REMOVE_NODE, 2), id="remove"),
     ],
 )
-def test_may_be_applied(change: ConfChange) -> None:
+def test_valid_conf_change_returns_no_error(change: ConfChange) -> None:
     assert conf_change_error(change, membership_of(FIRST, SECOND), 1) is None
 
 
@@ -83,7 +85,7 @@ def change_in(rig: EngineRig, change: ConfChange) -> list[object]:
     return answers
 
 
-def test_an_update_is_answered_when_it_is_applied() -> None:
+def test_member_update_responds_after_it_is_applied() -> None:
     rig = EngineRig().started()
     change = update_of_member(77, MEMBER.member_id, ("http://new:2380",))
     assert change_in(rig, change) == [DoneResult()]
@@ -92,7 +94,7 @@ def test_an_update_is_answered_when_it_is_applied() -> None:
     assert rig.restarted().started().state() == rig.state()
 
 
-def test_one_that_is_turned_down_changes_nothing_and_does_not_block() -> None:
+def test_rejected_change_has_no_effect_and_does_not_block_later_changes() -> None:
     rig = EngineRig().started()
     before = rig.state()
     for change in (
@@ -122,7 +124,7 @@ def test_one_that_is_turned_down_changes_nothing_and_does_not_block() -> None:
         ),
     ],
 )
-def test_raft_is_told_of_a_change_that_the_backend_has_already(
+def test_rejected_change_reaches_raft_only_if_already_in_the_backend(
     change: ConfChange, is_told: bool
 ) -> None:
     told = refused_change(change, membership_of(FIRST, SECOND))

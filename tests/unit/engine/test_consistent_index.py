@@ -12,7 +12,7 @@ def stored(backend: MemoryBackend) -> bytes | None:
     return None if value is None else bytes(value)
 
 
-def test_rides_in_the_commit_of_what_was_applied() -> None:
+def test_index_is_saved_in_the_same_commit_as_the_applied_writes() -> None:
     backend = MemoryBackend()
     index = ConsistentIndex(backend, with_raft_state=False)
     index.value = 300
@@ -22,7 +22,7 @@ def test_rides_in_the_commit_of_what_was_applied() -> None:
     assert stored(backend) == (300).to_bytes(8, "big")
 
 
-def test_is_written_only_when_it_changed() -> None:
+def test_index_is_written_only_when_changed() -> None:
     backend = MemoryBackend()
     index = ConsistentIndex(backend, with_raft_state=False)
     index.value = 3
@@ -44,7 +44,7 @@ def test_raft_state_is_written_as_etcd_writes_it() -> None:
     assert state == b'{"voters":[3,5],"learners":[7],"auto_leave":false}'
 
 
-def test_comes_back_after_a_crash() -> None:
+def test_committed_index_is_restored_after_a_crash() -> None:
     backend = MemoryBackend()
     index = ConsistentIndex(backend, with_raft_state=False)
     index.value = 7
@@ -56,13 +56,13 @@ def test_comes_back_after_a_crash() -> None:
     assert restored.value == 7
 
 
-def test_an_empty_backend_holds_nothing_applied() -> None:
+def test_empty_backend_restores_index_zero() -> None:
     index = ConsistentIndex(MemoryBackend(), with_raft_state=False)
     index.restore()
     assert index.value == 0
 
 
-def test_of_another_length_is_damage() -> None:
+def test_index_of_the_wrong_length_raises_data_error() -> None:
     backend = MemoryBackend()
     index = ConsistentIndex(backend, with_raft_state=False)
     backend.batch_tx.put(META_BUCKET, CONSISTENT_INDEX_KEY, b"1234567")
@@ -73,7 +73,7 @@ def test_of_another_length_is_damage() -> None:
 @pytest.mark.parametrize(
     ("value", "said"), [(4, "before the raft snapshot at 5"), (9, "beyond the end")]
 )
-def test_log_that_does_not_reach_the_backend_is_refused(value: int, said: str) -> None:
+def test_check_log_rejects_an_index_outside_the_log(value: int, said: str) -> None:
     index = ConsistentIndex(MemoryBackend(), with_raft_state=False)
     index.value = value
     with pytest.raises(DataError, match=said):
@@ -81,7 +81,7 @@ def test_log_that_does_not_reach_the_backend_is_refused(value: int, said: str) -
 
 
 @pytest.mark.parametrize("value", [5, 6, 8])
-def test_log_that_reaches_the_backend_is_accepted(value: int) -> None:
+def test_check_log_accepts_an_index_within_the_log(value: int) -> None:
     index = ConsistentIndex(MemoryBackend(), with_raft_state=False)
     index.value = value
     index.check_log(snapshot_index=5, last_index=8)

@@ -32,7 +32,7 @@ def test_entries_that_are_slow_to_apply_are_counted(
     assert rig.engine.statistics().slow_applies_total == slow_count
 
 
-def test_nothing_is_applied_before_it_was_handed_out_as_durable() -> None:
+def test_entry_is_not_applied_before_it_is_persisted() -> None:
     rig = EngineRig().started()
     applied_index = rig.engine.applied_index
     rig.ask(RequestKind.PUT, PUT)
@@ -49,7 +49,7 @@ def test_nothing_is_applied_before_it_was_handed_out_as_durable() -> None:
     assert not committed.must_sync
 
 
-def test_applying_may_run_beside_the_next_write() -> None:
+def test_apply_can_overlap_with_persisting_the_next_entry() -> None:
     rig = EngineRig().started()
     first = rig.ask(RequestKind.PUT, PUT)
     rig.turn()
@@ -64,7 +64,7 @@ def test_applying_may_run_beside_the_next_write() -> None:
     assert len(second) == 1
 
 
-def test_answers_come_in_the_order_of_the_log() -> None:
+def test_responses_are_delivered_in_log_order() -> None:
     rig = EngineRig().started()
     order: list[int] = []
     for number in range(5):
@@ -77,7 +77,7 @@ def test_answers_come_in_the_order_of_the_log() -> None:
     assert order == [0, 1, 2, 3, 4]
 
 
-def test_an_idle_member_has_nothing_to_do() -> None:
+def test_idle_member_produces_no_ready() -> None:
     rig = EngineRig().started()
     rig.engine.tick()
     rig.engine.step_leases()
@@ -85,7 +85,7 @@ def test_an_idle_member_has_nothing_to_do() -> None:
     assert rig.engine.ready() is None
 
 
-def test_commits_go_by_the_clock() -> None:
+def test_backend_commits_when_the_batch_interval_elapses() -> None:
     rig = EngineRig().started()
     rig.clock.advance(1)
     rig.engine.step_commit()
@@ -97,7 +97,7 @@ def test_commits_go_by_the_clock() -> None:
     assert rig.backend.commit_count == before + 1
 
 
-def test_many_operations_are_committed_without_waiting_for_the_clock() -> None:
+def test_backend_commits_early_when_the_batch_limit_is_reached() -> None:
     rig = EngineRig().started()
     rig.backend.commit()
     rig.backend.BATCH_LIMIT = 3
@@ -107,7 +107,7 @@ def test_many_operations_are_committed_without_waiting_for_the_clock() -> None:
     assert rig.backend.commit_count == before + 1
 
 
-def test_a_member_counts_what_its_components_keep() -> None:
+def test_statistics_report_the_state_of_engine_components() -> None:
     rig = EngineRig(quota_bytes=12345).started()
     rig.grant(7, 60)
     rig.put(b"k", lease=7)

@@ -13,7 +13,7 @@ from tests.support.small_steps import small_steps
 
 
 @pytest.mark.parametrize("is_aborted", [False, True])
-def test_reads_fail_instead_of_missing_keys(is_aborted):
+def test_reads_fail_after_a_failed_snapshot_install(is_aborted):
     rig = EngineRig().started()
     for number in range(10):
         rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"%d" % number))

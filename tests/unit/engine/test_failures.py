@@ -32,7 +32,7 @@ def broken_rig(writes_left: int) -> EngineRig:
 
 
 @pytest.mark.parametrize("writes_left", [0, 1])
-def test_half_an_entry_is_never_committed(writes_left: int) -> None:
+def test_partially_applied_entry_is_never_committed(writes_left: int) -> None:
     rig = broken_rig(writes_left)
     rig.backend.batch_tx.put(b"key", b"anything else", b"")
     rig.clock.advance(1.0)
@@ -43,7 +43,7 @@ def test_half_an_entry_is_never_committed(writes_left: int) -> None:
 
 
 @pytest.mark.parametrize("writes_left", [0, 1])
-def test_the_next_start_applies_the_whole_entry(writes_left: int) -> None:
+def test_restart_reapplies_a_partially_applied_entry_in_full(writes_left: int) -> None:
     whole = EngineRig().started()
     whole.put(b"a")
     whole.propose(RequestKind.TXN, TWO_PUTS)
@@ -51,7 +51,7 @@ def test_the_next_start_applies_the_whole_entry(writes_left: int) -> None:
     assert again.state() == whole.state()
 
 
-def test_a_refusal_after_the_first_write_is_a_failure() -> None:
+def test_request_error_after_the_first_write_raises_invariant_error() -> None:
     rig = EngineRig().started()
     rig.backend.batch_tx.writes_left = 1
     rig.backend.batch_tx.failure = RequestError("too late")
@@ -70,14 +70,14 @@ def rig_with_orphaned_key() -> EngineRig:
     return rig.restarted(crash=False).started()
 
 
-def test_keeping_a_lease_that_is_gone_is_refused() -> None:
+def test_ignore_lease_put_is_rejected_when_the_lease_is_missing() -> None:
     rig = rig_with_orphaned_key()
     before = rig.state()
     assert isinstance(rig.put(b"orphan", ignore_lease=True), LeaseNotFoundError)
     assert rig.state() == before
 
 
-def test_keeping_a_lease_that_is_gone_refuses_the_whole_txn() -> None:
+def test_ignore_lease_put_with_a_missing_lease_fails_the_whole_txn() -> None:
     rig = rig_with_orphaned_key()
     before = rig.state()
     ops = [put_op(b"p"), put_op(b"orphan", ignore_lease=True)]

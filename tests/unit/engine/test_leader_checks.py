@@ -19,7 +19,7 @@ def confirm(rig):
     return answers
 
 
-def test_concurrent_checks_share_one_round_of_heartbeats_and_no_entry(cluster):
+def test_concurrent_checks_share_a_heartbeat_round_and_append_no_entry(cluster):
     cluster.settle()
     leader = cluster.rigs[cluster.leader_id]
     index = leader.engine.raft_storage.last_index()
@@ -45,7 +45,7 @@ def test_a_leader_without_a_quorum_is_not_confirmed(cluster):
     assert isinstance(cluster.ask(lambda: confirm(leader)), NotPrimaryError)
 
 
-def test_a_check_times_out_while_the_turns_hang_and_fails_at_a_stop(cluster):
+def test_pending_check_fails_on_timeout_and_on_stop(cluster):
     leader = cluster.rigs[cluster.leader_id]
     first = confirm(leader)
     cluster.clock.advance(leader.engine.config.request_timeout_s)
@@ -61,5 +61,5 @@ def test_a_follower_neither_confirms_nor_reports_a_lease_as_unknown(cluster):
     assert list(map(type, answers)) == [NotPrimaryError, NotPrimaryError]
 
 
-def test_a_single_voter_needs_no_turn():
+def test_single_voter_confirms_leadership_immediately():
     assert confirm(EngineRig().started()) == [None]

@@ -11,7 +11,7 @@ from tests.support.engine_rig import MEMBER, EngineRig
 from tests.support.stores import ETCD_3_4
 
 
-def test_a_new_member_serves_once_it_has_told_its_name() -> None:
+def test_new_member_serves_after_publishing_its_attributes() -> None:
     rig = EngineRig()
     rig.engine.campaign_soon()
     while rig.turn():
@@ -30,7 +30,7 @@ def test_a_member_leads_only_after_a_campaign() -> None:
     assert rig.engine.statistics().leader_changes_total == 1
 
 
-def test_ticks_bring_leadership_without_a_campaign() -> None:
+def test_election_timeout_elects_a_leader_without_an_explicit_campaign() -> None:
     rig = EngineRig(election_ticks=10)
     rig.run()
     for _ in range(20):
@@ -39,7 +39,7 @@ def test_ticks_bring_leadership_without_a_campaign() -> None:
     assert rig.engine.is_serving
 
 
-def test_a_term_begins_when_all_before_it_is_applied() -> None:
+def test_leader_serves_only_after_applying_entries_of_earlier_terms() -> None:
     rig = EngineRig().started()
     rig.put(b"a")
     # Acknowledged, but that it is committed was never synced, nor its effect.
@@ -54,7 +54,7 @@ def test_a_term_begins_when_all_before_it_is_applied() -> None:
     assert again.engine.lessor.is_primary
 
 
-def test_the_empty_entry_of_a_former_term_begins_nothing() -> None:
+def test_empty_entry_of_an_earlier_term_does_not_promote_the_lessor() -> None:
     rig = EngineRig(election_timeout_s=3.0)
     rig.engine.campaign_soon()
     while rig.engine._raft.statistics().leader_id == 0:
@@ -68,14 +68,14 @@ def test_the_empty_entry_of_a_former_term_begins_nothing() -> None:
     assert again.engine.lessor.time_to_live(1, keys=False) == (63, 60, [])
 
 
-def test_news_already_known_is_not_told_again() -> None:
+def test_unchanged_attributes_are_not_republished_after_a_restart() -> None:
     rig = EngineRig().started()
     applied_index = rig.engine.applied_index
     again = rig.restarted(crash=False).started()
     assert again.engine.applied_index == applied_index + 1
 
 
-def test_promotion_gives_each_lease_its_time_and_an_election_timeout() -> None:
+def test_new_leader_resets_leases_to_ttl_plus_election_timeout() -> None:
     rig = EngineRig(election_timeout_s=3.0).started()
     rig.grant(1, 60)
     rig.clock.advance(50)
@@ -99,7 +99,7 @@ def test_an_empty_entry_within_the_term_does_not_prolong_leases() -> None:
     assert rig.engine.lessor.time_to_live(1, keys=False) == (10, 60, [])
 
 
-def test_before_its_term_begins_no_lease_can_be_renewed() -> None:
+def test_lease_renewal_fails_before_the_member_becomes_leader() -> None:
     rig = EngineRig().started()
     rig.grant(1, 60)
     again = rig.restarted(crash=False)
@@ -107,7 +107,7 @@ def test_before_its_term_begins_no_lease_can_be_renewed() -> None:
     assert isinstance(answer, NotPrimaryError)
 
 
-def test_a_stopped_member_refuses_everything() -> None:
+def test_stopped_member_rejects_all_requests() -> None:
     rig = EngineRig().started()
     rig.grant(1, 60)
     rig.engine.stop()
@@ -120,7 +120,7 @@ def test_a_stopped_member_refuses_everything() -> None:
 
 
 @pytest.mark.parametrize("is_in_raft", [False, True])
-def test_stopping_answers_everyone_once(is_in_raft: bool) -> None:
+def test_stop_fails_each_pending_request_exactly_once(is_in_raft: bool) -> None:
     rig = EngineRig().started()
     rig.grant(1, 2)
     rig.clock.advance(5)

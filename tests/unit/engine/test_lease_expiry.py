@@ -24,7 +24,7 @@ def lease_count(rig: EngineRig) -> int:
     return rig.engine.statistics().lease.lease_count
 
 
-def test_an_expired_lease_goes_with_its_keys() -> None:
+def test_expired_lease_is_revoked_and_its_keys_are_deleted() -> None:
     rig = rig_with_leases(1)
     rig.put(b"leased", lease=1)
     rig.put(b"free")
@@ -52,7 +52,7 @@ def test_sixteen_revokes_are_in_flight_at_most() -> None:
     assert lease_count(rig) == 0
 
 
-def test_one_step_takes_what_half_a_second_may_revoke() -> None:
+def test_one_step_revokes_at_most_half_the_per_second_rate() -> None:
     rig = rig_with_leases(REVOKE_RATE // 2 + 1)
     rig.clock.advance(2)
     rig.engine.step_leases()
@@ -63,7 +63,7 @@ def test_one_step_takes_what_half_a_second_may_revoke() -> None:
     assert lease_count(rig) == 0
 
 
-def test_a_lease_revoked_by_a_client_meanwhile_does_not_stop_the_rest() -> None:
+def test_concurrent_client_revokes_do_not_block_other_lease_expiries() -> None:
     rig = rig_with_leases(REVOKES_IN_FLIGHT_MAX)
     rig.grant(100, 3)
     rig.clock.advance(3)
@@ -83,7 +83,7 @@ def test_a_follower_revokes_nothing() -> None:
     assert lease_count(again) == 1
 
 
-def test_a_refused_revoke_comes_up_again_after_the_retry_interval() -> None:
+def test_rejected_revoke_is_retried_after_the_retry_interval() -> None:
     rig = rig_with_leases(1)
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT)
     rig.clock.advance(2)
@@ -97,7 +97,7 @@ def test_a_refused_revoke_comes_up_again_after_the_retry_interval() -> None:
         assert lease_count(rig) == left
 
 
-def test_stopping_with_many_expired_leases_answers_them_all() -> None:
+def test_stop_clears_all_pending_revokes_of_expired_leases() -> None:
     rig = rig_with_leases(REVOKE_RATE // 2)
     rig.clock.advance(2)
     rig.engine.step_leases()
@@ -117,7 +117,7 @@ def test_checkpoints_of_long_leases_go_through_the_log() -> None:
     assert again.engine.lessor.time_to_live(1, keys=False) == (701, 1000, [])
 
 
-def test_a_leader_that_was_replaced_meanwhile_revokes_nothing() -> None:
+def test_deposed_leader_does_not_revoke_expired_leases() -> None:
     cluster = EngineCluster().serve()
     old = cluster.leader_id
     rig = cluster.rigs[old]

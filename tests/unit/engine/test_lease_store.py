@@ -9,7 +9,7 @@ from tests.support.memory_backend import MemoryBackend
 EXAMPLE_ID = 0x7BA4A2041717B80A
 
 
-def test_a_record_is_the_one_seen_on_a_real_server() -> None:
+def test_lease_record_matches_the_bytes_written_by_etcd() -> None:
     backend = MemoryBackend()
     BackendLeaseStore(backend).save(EXAMPLE_ID, 600, 0)
     value = backend.batch_tx.get(LEASE_BUCKET, bytes.fromhex("7ba4a2041717b80a"))
@@ -26,7 +26,9 @@ LEASES = [
 
 
 @pytest.mark.parametrize("lease", LEASES)
-def test_a_record_is_protobufs(lease: tuple[int, int, int]) -> None:
+def test_lease_record_matches_the_protobuf_encoding(
+    lease: tuple[int, int, int],
+) -> None:
     backend = MemoryBackend()
     BackendLeaseStore(backend).save(*lease)
     [(key, value)] = backend.batch_tx.range(LEASE_BUCKET, b"")
@@ -36,7 +38,7 @@ def test_a_record_is_protobufs(lease: tuple[int, int, int]) -> None:
     assert int.from_bytes(key, "big", signed=True) == lease_id
 
 
-def test_all_come_back_and_the_deleted_do_not() -> None:
+def test_load_returns_saved_leases_and_omits_deleted_leases() -> None:
     backend = MemoryBackend()
     store = BackendLeaseStore(backend)
     for lease in LEASES:
@@ -49,7 +51,7 @@ def test_all_come_back_and_the_deleted_do_not() -> None:
 
 
 @pytest.mark.parametrize("value", [b"\x08", b"\x0a\x01a", b"\xff"])
-def test_a_damaged_record_is_told_with_its_id(value: bytes) -> None:
+def test_corrupt_lease_record_is_reported_with_its_id(value: bytes) -> None:
     backend = MemoryBackend()
     backend.batch_tx.put(LEASE_BUCKET, (7).to_bytes(8, "big"), value)
     with pytest.raises(DataError, match="lease 0000000000000007"):

@@ -23,7 +23,7 @@ def log_bytes(rig):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("line", ["3.4", "3.6"])
-def test_log_keeps_what_fits_and_a_restart_loads_less(line):
+def test_log_fits_the_limit_and_a_restart_loads_at_most_half_the_limit(line):
     release, random = release_of(line), Random(1)
     rig = EngineRig(
         log_bytes_max=LIMIT, memory_snapshot_count=release.memory_snapshot_count

@@ -62,7 +62,7 @@ def test_a_crash_between_steps_replays_the_whole_entry(rig):
     assert restarted.state() == rig.state()
 
 
-def test_later_entries_are_committed_meanwhile_and_applied_afterwards(rig):
+def test_later_entries_commit_during_a_long_entry_and_apply_after_it(rig):
     applied = rig.engine.applied_index
     put, read = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"k00")), rig.read()
     turns(rig)
@@ -74,7 +74,7 @@ def test_later_entries_are_committed_meanwhile_and_applied_afterwards(rig):
     assert (put[0].revision, read) == (rig.answers[0].revision + 1, [None])
 
 
-def test_leases_are_renewed_and_the_request_does_not_time_out(rig):
+def test_long_entry_neither_blocks_lease_renewals_nor_times_out(rig):
     for _ in range(20):
         rig.clock.advance(1)
         rig.engine.tick()

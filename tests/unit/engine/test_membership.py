@@ -77,7 +77,7 @@ def test_absent_and_null_parts_read_as_empty() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"[]", b"{}", b'{"id":"1"}', b"\xff", b"null"])
-def test_what_is_no_member_is_a_value_error(text: bytes) -> None:
+def test_invalid_member_json_raises_value_error(text: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         Member.from_json(text)
 
@@ -85,7 +85,9 @@ def test_what_is_no_member_is_a_value_error(text: bytes) -> None:
 # ---- changes
 
 
-def test_a_member_added_has_no_name_until_it_tells_one(membership: Membership) -> None:
+def test_added_member_has_no_name_until_its_attributes_are_set(
+    membership: Membership,
+) -> None:
     membership.apply(addition(FOUNDER))
     assert membership.members == [FOUNDER]
     membership.set_attributes(MEMBER.member_id, MEMBER.name, list(MEMBER.client_urls))
@@ -120,7 +122,7 @@ def test_a_removed_member_is_remembered(
     assert again.removed == {MEMBER.member_id}
 
 
-def test_members_come_in_order_of_their_ids(membership: Membership) -> None:
+def test_members_are_sorted_by_id(membership: Membership) -> None:
     for member_id in (300, 2, 10):
         membership.save(Member(member_id, ()))
     assert [member.member_id for member in membership.members] == [2, 10, 300]
@@ -129,7 +131,9 @@ def test_members_come_in_order_of_their_ids(membership: Membership) -> None:
 # ---- the backend
 
 
-def test_the_buckets_are_etcds(backend: MemoryBackend, membership: Membership) -> None:
+def test_membership_buckets_use_the_etcd_format(
+    backend: MemoryBackend, membership: Membership
+) -> None:
     membership.save(MEMBER)
     membership.set_version("3.4.0")
     membership.apply(ConfChange(0, ConfChangeType.REMOVE_NODE, 0xABC))
@@ -139,7 +143,7 @@ def test_the_buckets_are_etcds(backend: MemoryBackend, membership: Membership) -
     assert tx.get(MEMBERS_REMOVED_BUCKET, b"abc") == b"removed"
 
 
-def test_a_restart_brings_all_back(
+def test_restart_restores_members_and_cluster_version(
     backend: MemoryBackend, membership: Membership
 ) -> None:
     membership.save(MEMBER)
@@ -157,7 +161,7 @@ def test_an_empty_backend_has_no_members_and_no_version(
     assert (again.members, again.cluster_version) == ([], "")
 
 
-def test_a_damaged_member_is_told(backend: MemoryBackend) -> None:
+def test_corrupt_member_record_is_reported(backend: MemoryBackend) -> None:
     backend.batch_tx.put(MEMBERS_BUCKET, b"1", b"{")
     with pytest.raises(DataError, match="member b'1'"):
         Membership(backend, CLUSTER_ID).restore()

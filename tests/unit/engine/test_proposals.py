@@ -23,7 +23,7 @@ def failed_total(rig: EngineRig) -> int:
     return rig.engine.statistics().proposals_failed_total
 
 
-def test_an_answer_comes_when_the_entry_is_applied() -> None:
+def test_proposal_responds_when_its_entry_is_applied() -> None:
     rig = EngineRig().started()
     answers = rig.ask(RequestKind.PUT, PUT)
     assert rig.engine.statistics().proposals_pending == 1
@@ -32,7 +32,7 @@ def test_an_answer_comes_when_the_entry_is_applied() -> None:
     assert rig.engine.statistics().proposals_pending == 0
 
 
-def test_proposals_of_one_turn_share_one_write() -> None:
+def test_proposals_made_together_are_batched_into_one_ready() -> None:
     rig = EngineRig().started()
     for _ in range(5):
         rig.ask(RequestKind.PUT, PUT)
@@ -41,7 +41,7 @@ def test_proposals_of_one_turn_share_one_write() -> None:
     assert len(ready.entries) == 5
 
 
-def test_a_request_that_came_decoded_is_not_decoded_again() -> None:
+def test_already_decoded_request_is_not_decoded_again() -> None:
     rig = EngineRig().started()
     body = PUT.SerializeToString()
     rig.engine.propose(RequestKind.PUT, body, ignore, PutRequest(b"as decoded"))
@@ -49,7 +49,7 @@ def test_a_request_that_came_decoded_is_not_decoded_again() -> None:
     assert rig.engine.store.index.entry(b"as decoded") is not None
 
 
-def test_another_entry_in_its_place_is_decoded() -> None:
+def test_different_entry_at_the_proposed_index_is_decoded_from_its_data() -> None:
     rig = EngineRig().started()
     proposals = rig.engine._proposals
     index = rig.engine.applied_index + 1
@@ -69,7 +69,7 @@ def test_proposals_wait_for_a_leader() -> None:
     assert asked == [PutResult(2)]
 
 
-def test_what_times_out_without_a_leader_is_never_proposed() -> None:
+def test_request_that_times_out_without_a_leader_is_never_proposed() -> None:
     rig = EngineRig(request_timeout_s=7.0)
     asked = rig.ask(RequestKind.PUT, PUT)
     rig.clock.advance(7.0)
@@ -79,7 +79,7 @@ def test_what_times_out_without_a_leader_is_never_proposed() -> None:
     assert rig.started().engine.store.current_revision == 1
 
 
-def test_an_entry_may_be_as_large_as_the_limit_and_no_larger() -> None:
+def test_entry_at_the_size_limit_is_accepted_and_larger_is_rejected() -> None:
     rig = EngineRig(max_request_bytes=1000).started()
     overhead = len(b"".join(encode(RequestKind.PUT, 1 << 62, b"")))
 
@@ -95,7 +95,7 @@ def test_an_entry_may_be_as_large_as_the_limit_and_no_larger() -> None:
     assert rig.engine.store.current_revision == 2
 
 
-def test_limit_for_requests_of_clients_is_none_for_those_of_the_member() -> None:
+def test_max_request_bytes_does_not_apply_to_internal_requests() -> None:
     rig = EngineRig(max_request_bytes=1).started()
     assert isinstance(rig.put(b"k"), RequestTooLargeError)
     assert rig.engine.membership.cluster_version
@@ -119,7 +119,7 @@ def test_a_request_times_out_and_may_still_be_applied() -> None:
     ("behind", "errors"),
     [(APPLY_LAG_MAX, []), (APPLY_LAG_MAX + 1, [TooManyRequestsError])],
 )
-def test_too_many_entries_to_apply_turn_requests_away(
+def test_requests_are_rejected_when_the_apply_backlog_is_too_large(
     behind: int, errors: list[type[RequestError]]
 ) -> None:
     # As after a crash: all of the log is committed, nothing of it is applied yet.
@@ -132,7 +132,7 @@ def test_too_many_entries_to_apply_turn_requests_away(
     assert [type(answer) for answer in answers] == errors
 
 
-def test_a_stopped_member_applies_nothing_that_was_not_in_the_log() -> None:
+def test_stopped_member_rejects_new_proposals() -> None:
     rig = EngineRig().started()
     rig.engine.stop()
     [answer] = rig.ask(RequestKind.PUT, PUT)
@@ -140,7 +140,7 @@ def test_a_stopped_member_applies_nothing_that_was_not_in_the_log() -> None:
     assert not rig.turn()
 
 
-def test_a_stop_forgets_what_raft_has_not_got() -> None:
+def test_stop_fails_proposals_not_yet_passed_to_raft() -> None:
     rig = EngineRig().started()
     answers = rig.ask(RequestKind.PUT, PUT)
     rig.engine.stop()

@@ -35,7 +35,9 @@ class FirstConnected:
         ("3.6", 1, 1, True),
     ],
 )
-def test_addition(version, size, connected, is_accepted, is_learner):
+def test_member_add_requires_enough_connected_voters(
+    version, size, connected, is_accepted, is_learner
+):
     clock, membership = ManualClock(), Membership(MemoryBackend(), 1)
     for number in range(1, size + 1):
         membership.save(Member(number, (f"http://m{number}:2380",), f"m{number}"))

@@ -12,16 +12,16 @@ from miniet.mvcc import RangeQuery
 PUT = PutRequest(b"key", b"value")
 
 
-def test_a_put_costs_its_bytes_and_256() -> None:
+def test_put_cost_is_key_and_value_size_plus_256_bytes() -> None:
     assert put_cost_bytes(PUT) == 256 + 3 + 5
 
 
-def test_a_txn_costs_its_dearer_branch() -> None:
+def test_txn_cost_is_the_cost_of_the_larger_branch() -> None:
     assert txn_cost_bytes(TxnRequest([], [PUT, PUT], [PUT]), False) == 2 * 264
     assert txn_cost_bytes(TxnRequest([], [PUT], [PUT, PUT]), False) == 2 * 264
 
 
-def test_only_the_puts_of_the_txn_itself_cost() -> None:
+def test_txn_cost_counts_only_top_level_puts() -> None:
     others: list[TxnOp] = [
         DeleteRangeRequest(b"k"),
         RangeQuery(b"k"),
@@ -48,6 +48,6 @@ def test_a_write_must_stay_below_the_quota(
     assert Quota(quota_bytes).allows(size_bytes, cost_bytes) == allowed
 
 
-def test_no_quota_given_is_two_gibibytes() -> None:
+def test_default_quota_is_2_gib() -> None:
     assert Quota().quota_bytes == 2_147_483_648
     assert Quota(-1).quota_bytes == -1

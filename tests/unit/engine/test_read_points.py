@@ -15,7 +15,7 @@ def add(points: ReadPoints) -> list[RequestError | None]:
     return answers
 
 
-def test_all_who_wait_share_one_question() -> None:
+def test_waiting_readers_share_one_read_index_request() -> None:
     points = ReadPoints(7.0)
     assert not points.is_asking_due
     first, second = add(points), add(points)
@@ -27,7 +27,7 @@ def test_all_who_wait_share_one_question() -> None:
     assert first == second == [None]
 
 
-def test_who_comes_after_the_question_waits_for_the_next() -> None:
+def test_reader_added_after_a_read_index_request_waits_for_the_next() -> None:
     points = ReadPoints(7.0)
     add(points)
     points.ask(b"1")
@@ -38,7 +38,7 @@ def test_who_comes_after_the_question_waits_for_the_next() -> None:
     assert late == []
 
 
-def test_a_reader_waits_until_the_state_has_caught_up() -> None:
+def test_reader_waits_until_the_read_index_is_applied() -> None:
     points = ReadPoints(7.0)
     answers = add(points)
     points.ask(b"1")
@@ -50,7 +50,7 @@ def test_a_reader_waits_until_the_state_has_caught_up() -> None:
     assert answers == [None]
 
 
-def test_an_answer_to_no_question_of_ours_is_passed_over() -> None:
+def test_read_index_response_with_an_unknown_context_is_ignored() -> None:
     points = ReadPoints(7.0)
     answers = add(points)
     points.ask(b"1")
@@ -60,7 +60,7 @@ def test_an_answer_to_no_question_of_ours_is_passed_over() -> None:
 
 
 @pytest.mark.parametrize("stage", ["waiting", "asked", "confirmed"])
-def test_a_stop_answers_readers_at_every_stage(stage: str) -> None:
+def test_stop_fails_readers_at_every_stage(stage: str) -> None:
     points = ReadPoints(7.0)
     answers = add(points)
     if stage != "waiting":
@@ -103,7 +103,7 @@ def test_a_read_writes_nothing_to_the_log() -> None:
     assert rig.engine.applied_index == applied_index
 
 
-def test_a_read_that_comes_before_the_leader_waits_for_it() -> None:
+def test_read_waits_until_a_leader_is_elected() -> None:
     rig = EngineRig()
     answers = rig.read()
     rig.run()
@@ -112,7 +112,7 @@ def test_a_read_that_comes_before_the_leader_waits_for_it() -> None:
     assert answers == [None]
 
 
-def test_a_read_at_the_start_of_a_term_sees_what_was_acknowledged_before() -> None:
+def test_read_at_the_start_of_a_term_sees_earlier_acknowledged_writes() -> None:
     rig = EngineRig().started()
     rig.put(b"k")
     again = rig.restarted()
@@ -126,7 +126,7 @@ def test_a_read_at_the_start_of_a_term_sees_what_was_acknowledged_before() -> No
     assert seen == [2]
 
 
-def test_a_late_response_counts_although_the_request_was_repeated():
+def test_late_read_index_response_is_accepted_after_a_retry():
     points = ReadPoints(7.0)
     answers = add(points)
     points.ask(b"1")

@@ -19,7 +19,7 @@ def expire(rig: EngineRig) -> None:
     rig.run()
 
 
-def test_a_renewal_needs_no_entry_and_answers_at_once(rig: EngineRig) -> None:
+def test_renewal_responds_immediately_without_a_raft_entry(rig: EngineRig) -> None:
     rig.clock.advance(9)
     applied_index = rig.engine.applied_index
     assert rig.renew(1) == [10]
@@ -28,11 +28,13 @@ def test_a_renewal_needs_no_entry_and_answers_at_once(rig: EngineRig) -> None:
     assert not rig.turn()
 
 
-def test_a_lease_that_never_was_has_no_time(rig: EngineRig) -> None:
+def test_renewal_of_an_unknown_lease_returns_ttl_zero(rig: EngineRig) -> None:
     assert rig.renew(2) == [0]
 
 
-def test_a_renewal_too_late_waits_until_the_keys_are_gone(rig: EngineRig) -> None:
+def test_renewal_of_an_expired_lease_waits_until_its_keys_are_deleted(
+    rig: EngineRig,
+) -> None:
     rig.put(b"k", lease=1)
     rig.clock.advance(10)
     answers = [rig.renew(1), rig.renew(1)]
@@ -44,14 +46,16 @@ def test_a_renewal_too_late_waits_until_the_keys_are_gone(rig: EngineRig) -> Non
     assert pairs(rig.engine.store) == {}
 
 
-def test_a_client_may_end_the_lease_that_a_renewal_waits_for(rig: EngineRig) -> None:
+def test_client_revoke_completes_a_pending_renewal_with_ttl_zero(
+    rig: EngineRig,
+) -> None:
     rig.clock.advance(10)
     answer = rig.renew(1)
     rig.revoke(1)
     assert answer == [0]
 
 
-def test_a_revoke_that_was_refused_ends_no_wait(rig: EngineRig) -> None:
+def test_renewal_keeps_waiting_when_the_revoke_is_rejected(rig: EngineRig) -> None:
     rig.alarm(AlarmAction.ACTIVATE, AlarmType.CORRUPT)
     rig.clock.advance(10)
     answer = rig.renew(1)
@@ -63,7 +67,7 @@ def test_a_revoke_that_was_refused_ends_no_wait(rig: EngineRig) -> None:
     assert answer == [0]
 
 
-def test_a_checkpointed_lease_is_renewed_for_its_whole_time() -> None:
+def test_checkpointed_lease_is_renewed_to_its_full_ttl() -> None:
     rig = EngineRig(lease_checkpoints=True).started()
     rig.grant(1, 1000)
     rig.clock.advance(300)
@@ -75,7 +79,7 @@ def test_a_checkpointed_lease_is_renewed_for_its_whole_time() -> None:
     assert rig.engine.lessor.time_to_live(1, keys=False) == (1000, 1000, [])
 
 
-def test_a_checkpoint_refused_by_a_stop_answers_the_renewal() -> None:
+def test_stop_fails_a_renewal_that_waits_for_a_checkpoint() -> None:
     rig = EngineRig(lease_checkpoints=True).started()
     rig.grant(1, 1000)
     rig.clock.advance(300)
@@ -85,19 +89,19 @@ def test_a_checkpoint_refused_by_a_stop_answers_the_renewal() -> None:
     assert [type(each) for each in answer] == [StoppedError]
 
 
-def test_who_does_not_lead_cannot_renew(rig: EngineRig) -> None:
+def test_renewal_on_a_non_leader_fails_with_not_primary(rig: EngineRig) -> None:
     [answer] = rig.restarted(crash=False).renew(1)
     assert isinstance(answer, NotPrimaryError)
 
 
-def test_a_stop_answers_who_waits(rig: EngineRig) -> None:
+def test_stop_fails_pending_renewals(rig: EngineRig) -> None:
     rig.clock.advance(10)
     answer = rig.renew(1)
     rig.engine.stop()
     assert [type(each) for each in answer] == [StoppedError]
 
 
-def test_a_reset_answers_who_waits(rig: EngineRig) -> None:
+def test_reset_completes_pending_renewals_with_ttl_zero(rig: EngineRig) -> None:
     rig.clock.advance(10)
     answer = rig.renew(1)
     rig.engine.reset()

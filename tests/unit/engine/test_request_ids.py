@@ -4,7 +4,7 @@ NO_LEASES: dict[int, object] = {}
 MEMBER_ID = 0xDE347C11059B7BA4
 
 
-def test_an_id_is_16_bits_of_the_member_then_time_then_a_count() -> None:
+def test_id_consists_of_member_prefix_timestamp_and_counter() -> None:
     unix_s = 1_600_000_000.0
     ids = RequestIds(MEMBER_ID, unix_s)
     milliseconds = 1_600_000_000_000 & (1 << 40) - 1
@@ -12,20 +12,20 @@ def test_an_id_is_16_bits_of_the_member_then_time_then_a_count() -> None:
     assert ids.next() == 0x7BA4 << 48 | milliseconds << 8 | 2
 
 
-def test_ids_look_like_those_seen_on_a_real_server() -> None:
+def test_lease_id_matches_an_id_generated_by_etcd() -> None:
     # 7ba4a2041717b8xx: the middle is milliseconds modulo 2**40.
     ids = RequestIds(MEMBER_ID, ((1 << 40) + 0xA2041717B8) / 1000)
     assert ids.next_lease_id(NO_LEASES.get) == 0x7BA4A2041717B801
 
 
-def test_the_count_runs_over_into_the_time() -> None:
+def test_counter_overflow_carries_into_the_timestamp() -> None:
     ids = RequestIds(1, 1.0)
     for _ in range(256):
         last = ids.next()
     assert last == 1 << 48 | 1001 << 8
 
 
-def test_the_count_wraps_and_leaves_the_member_alone() -> None:
+def test_wraparound_leaves_the_member_prefix_unchanged() -> None:
     ids = RequestIds(1, ((1 << 40) - 1) / 1000)
     for _ in range(255):
         assert ids.next() >> 48 == 1
@@ -47,14 +47,14 @@ def test_a_lease_id_is_never_zero() -> None:
     assert ids.next_lease_id(NO_LEASES.get) == 1
 
 
-def test_a_lease_id_is_not_that_of_a_lease_after_a_clock_went_back() -> None:
+def test_new_lease_id_skips_existing_leases_after_a_clock_rollback() -> None:
     before = RequestIds(MEMBER_ID, 1_600_000_000.0)
     leases = {before.next_lease_id(NO_LEASES.get): "lease" for _ in range(3)}
     after = RequestIds(MEMBER_ID, 1_600_000_000.0)
     assert after.next_lease_id(leases.get) == max(leases) + 1
 
 
-def test_a_restart_a_millisecond_later_repeats_nothing() -> None:
+def test_ids_do_not_repeat_after_a_restart_one_millisecond_later() -> None:
     before = RequestIds(1, 1_600_000_000.000)
     used = {before.next() for _ in range(256)}
     assert RequestIds(1, 1_600_000_000.001).next() not in used

@@ -124,7 +124,7 @@ MESSAGES: dict[RequestKind, tuple[str, Message, Request]] = {
 }
 
 
-def test_every_kind_is_in_the_table() -> None:
+def test_every_request_kind_has_a_sample_message() -> None:
     assert set(MESSAGES) == set(RequestKind)
 
 
@@ -138,20 +138,22 @@ def frame(field: str, message: Message, request_id: int) -> bytes:
 
 @pytest.mark.parametrize("kind", RequestKind)
 @pytest.mark.parametrize("request_id", [1, 127, 128, REQUEST_ID, 2**64 - 1])
-def test_a_frame_is_protobufs(kind: RequestKind, request_id: int) -> None:
+def test_encoded_entry_matches_the_protobuf_encoding(
+    kind: RequestKind, request_id: int
+) -> None:
     field, message, _ = MESSAGES[kind]
     body = message.SerializeToString()
     assert encoded(kind, request_id, body) == frame(field, message, request_id)
 
 
 @pytest.mark.parametrize("kind", RequestKind)
-def test_an_empty_request_is_framed_too(kind: RequestKind) -> None:
+def test_empty_request_matches_the_protobuf_encoding(kind: RequestKind) -> None:
     field, message, _ = MESSAGES[kind]
     assert encoded(kind, 1, b"") == frame(field, type(message)(), 1)
 
 
 @pytest.mark.parametrize("kind", RequestKind)
-def test_a_request_comes_back_as_it_went_in(kind: RequestKind) -> None:
+def test_request_round_trips_through_encode_and_decode(kind: RequestKind) -> None:
     _, message, request = MESSAGES[kind]
     data = encoded(kind, REQUEST_ID, message.SerializeToString())
     assert decode(data) == (REQUEST_ID, request, None)
@@ -163,12 +165,12 @@ OWN_KINDS = [
 
 
 @pytest.mark.parametrize("kind", OWN_KINDS)
-def test_own_requests_are_encoded_as_their_messages(kind: RequestKind) -> None:
+def test_internal_requests_encode_as_their_protobuf_messages(kind: RequestKind) -> None:
     _, message, request = MESSAGES[kind]
     assert encode_body(request) == (kind, message.SerializeToString())  # type: ignore[arg-type]
 
 
-def test_an_alarm_beyond_the_enums_keeps_its_numbers() -> None:
+def test_alarm_request_preserves_unknown_enum_values() -> None:
     request = AlarmRequest(9, 1, -8)
     assert decode(encoded(*_framing(request))) == (1, request, None)
 
@@ -178,7 +180,7 @@ def _framing(request: OwnRequest) -> tuple[RequestKind, int, bytes]:
     return kind, 1, body
 
 
-def test_a_clients_bytes_pass_through() -> None:
+def test_client_request_bytes_are_stored_unchanged_in_the_entry() -> None:
     # Fields out of order, a default written out, one that nobody knows.
     body = b"\x12\x01v" + b"\x0a\x01k" + b"\x18\x00" + b"\xf8\x01\x07"
     data = encoded(RequestKind.PUT, 1, body)
@@ -197,13 +199,13 @@ def test_a_clients_bytes_pass_through() -> None:
         frame("range", rpc_pb2.RangeRequest(key=b"k"), 1),
     ],
 )
-def test_what_is_no_request_of_ours_is_a_value_error(data: bytes) -> None:
+def test_invalid_entry_data_raises_value_error(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"entry data|request type|internal request"):
         decode(data)
 
 
 @given(st.binary(max_size=40))
-def test_garbage_is_a_request_or_a_value_error(data: bytes) -> None:
+def test_decode_parses_or_rejects_any_bytes(data: bytes) -> None:
     with suppress(ValueError):
         decode(data)
 
@@ -231,7 +233,7 @@ _pieces = st.one_of(
 @example(b"\x0a\x01k\x12\x81\x80\x00v", 0)  # lengths may be longer than they must
 @example(b"\x0a\x01k\x12" + b"\x81" * 10 + b"v", 0)  # but not by any measure
 @example(b"\x0a\x01k\x12" + varint(2**64 - 1), 0)
-def test_a_put_is_read_as_the_library_reads_it(body: bytes, cut: int) -> None:
+def test_read_put_matches_the_protobuf_parser(body: bytes, cut: int) -> None:
     body = body[: len(body) - cut]
     try:
         message = rpc_pb2.PutRequest.FromString(body)
@@ -263,7 +265,7 @@ _entries = st.builds(
 
 
 @given(_entries, st.integers(0, 3))
-def test_a_put_in_the_log_is_read_as_the_library_reads_it(
+def test_decode_of_a_put_entry_matches_the_protobuf_parser(
     data: bytes, cut: int
 ) -> None:
     data = data[: len(data) - cut]
@@ -281,13 +283,15 @@ def test_a_put_in_the_log_is_read_as_the_library_reads_it(
 
 @pytest.mark.parametrize("key_bytes", [1, 16, 127, 128, 300])
 @pytest.mark.parametrize("value_bytes", [0, 1, 127, 128, 256, 16_383, 16_384, 2**20])
-def test_a_put_of_any_size_is_read(key_bytes: int, value_bytes: int) -> None:
+def test_read_put_handles_any_key_and_value_size(
+    key_bytes: int, value_bytes: int
+) -> None:
     key, value = b"k" * key_bytes, b"v" * value_bytes
     body = rpc_pb2.PutRequest(key=key, value=value).SerializeToString()
     assert read_put(body) == (body, PutRequest(key, value))
 
 
-def test_a_range_keeps_every_field() -> None:
+def test_range_query_preserves_every_request_field() -> None:
     message = rpc_pb2.RangeRequest(
         key=b"a",
         range_end=b"b",
@@ -323,7 +327,9 @@ def test_a_range_keeps_every_field() -> None:
 
 @pytest.mark.parametrize("field", ["sort_order", "sort_target"])
 @pytest.mark.parametrize("number", [-1, 5, 1000])
-def test_an_unknown_sort_option_is_named(field: str, number: int) -> None:
+def test_invalid_sort_option_error_names_the_option_and_value(
+    field: str, number: int
+) -> None:
     message = rpc_pb2.RangeRequest(key=b"k")
     setattr(message, field, number)
     with pytest.raises(InvalidSortOptionError) as refused:
@@ -392,7 +398,7 @@ def test_a_compare_reads_the_operand_of_its_target(name: str) -> None:
     assert decoded_txn(rpc_pb2.TxnRequest(compare=[message])) == TxnRequest([compare])
 
 
-def test_a_compare_of_unknown_numbers_keeps_them() -> None:
+def test_compare_preserves_unknown_enum_values() -> None:
     message = rpc_pb2.Compare(key=b"k", version=7)
     message.target, message.result = 9, 8  # type: ignore[assignment]
     assert decoded_txn(rpc_pb2.TxnRequest(compare=[message])) == TxnRequest(
@@ -410,7 +416,7 @@ def nested(depth: int) -> bytes:
     return b"\x12" + varint(len(operation)) + operation
 
 
-def test_a_nested_txn_is_read_to_its_end() -> None:
+def test_deeply_nested_txn_is_fully_decoded() -> None:
     request: object = decode(encoded(RequestKind.TXN, 1, nested(40)))[1]
     for _ in range(40):
         assert isinstance(request, TxnRequest)

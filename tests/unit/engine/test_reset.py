@@ -22,7 +22,7 @@ def rig() -> EngineRig:
     return rig
 
 
-def test_nothing_is_left_but_the_member(rig: EngineRig) -> None:
+def test_reset_clears_all_state_except_membership(rig: EngineRig) -> None:
     rig.engine.reset()
     rig.run()
     assert rig.state() == EngineRig().started().state()
@@ -30,13 +30,13 @@ def test_nothing_is_left_but_the_member(rig: EngineRig) -> None:
     assert rig.engine.is_serving
 
 
-def test_revisions_begin_again(rig: EngineRig) -> None:
+def test_reset_restarts_revision_numbering(rig: EngineRig) -> None:
     rig.engine.reset()
     assert rig.put(b"k") == PutResult(2)
     assert pairs(rig.engine.store) == {b"k": b"v"}
 
 
-def test_the_raft_log_is_emptied_and_goes_on(rig: EngineRig) -> None:
+def test_reset_empties_the_raft_log_and_keeps_the_applied_index(rig: EngineRig) -> None:
     applied_index = rig.engine.applied_index
     rig.engine.reset()
     storage = rig.engine.statistics().raft.storage
@@ -45,7 +45,7 @@ def test_the_raft_log_is_emptied_and_goes_on(rig: EngineRig) -> None:
     assert rig.engine.applied_index == applied_index + 1
 
 
-def test_log_is_emptied_right_after_a_snapshot_in_memory() -> None:
+def test_reset_empties_the_log_right_after_an_in_memory_snapshot() -> None:
     rig = EngineRig(memory_snapshot_count=20).started()
     while rig.engine.statistics().raft.storage.snapshot_index == 0:
         rig.put(b"k")
@@ -53,7 +53,7 @@ def test_log_is_emptied_right_after_a_snapshot_in_memory() -> None:
     assert rig.engine.statistics().raft.storage.entry_count == 0
 
 
-def test_leases_live_and_expire_as_before(rig: EngineRig) -> None:
+def test_leases_renew_and_expire_normally_after_a_reset(rig: EngineRig) -> None:
     rig.engine.reset()
     rig.grant(7, 2)
     rig.put(b"leased", lease=7)
@@ -64,13 +64,13 @@ def test_leases_live_and_expire_as_before(rig: EngineRig) -> None:
     assert pairs(rig.engine.store) == {}
 
 
-def test_one_that_follows_another_at_once_changes_nothing(rig: EngineRig) -> None:
+def test_reset_is_idempotent(rig: EngineRig) -> None:
     rig.engine.reset()
     rig.engine.reset()
     assert rig.put(b"k") == PutResult(2)
 
 
-def test_reads_and_writes_under_way_are_answered(rig: EngineRig) -> None:
+def test_in_flight_reads_and_writes_complete_after_a_reset(rig: EngineRig) -> None:
     put = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"k"))
     read = rig.read()
     rig.engine.reset()
@@ -78,7 +78,7 @@ def test_reads_and_writes_under_way_are_answered(rig: EngineRig) -> None:
     assert (put, read) == ([PutResult(2)], [None])
 
 
-def test_a_physical_compaction_under_way_is_answered(rig: EngineRig) -> None:
+def test_pending_physical_compaction_completes_after_a_reset(rig: EngineRig) -> None:
     message = rpc_pb2.CompactionRequest(revision=8, physical=True)
     answers = rig.ask(RequestKind.COMPACTION, message)
     rig.run()
@@ -87,7 +87,7 @@ def test_a_physical_compaction_under_way_is_answered(rig: EngineRig) -> None:
     assert answers == [CompactionResult(12, is_physical=True)]
 
 
-def test_revokes_waiting_in_line_are_forgotten(rig: EngineRig) -> None:
+def test_reset_discards_queued_lease_revokes(rig: EngineRig) -> None:
     rig.alarm(AlarmAction.DEACTIVATE, AlarmType.NOSPACE)
     for lease_id in range(100, 150):
         rig.grant(lease_id, 2)
@@ -99,7 +99,7 @@ def test_revokes_waiting_in_line_are_forgotten(rig: EngineRig) -> None:
     assert rig.engine.applied_index == applied_index
 
 
-def test_before_the_term_has_begun_it_begins_all_the_same() -> None:
+def test_member_serves_after_a_reset_right_after_its_election() -> None:
     rig = EngineRig()
     rig.engine.campaign_soon()
     while not rig.engine.is_leader:

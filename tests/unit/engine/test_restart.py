@@ -60,7 +60,9 @@ BEGINNINGS: dict[str, Callable[[EngineRig], object]] = {
 
 @pytest.mark.parametrize("name", BEGINNINGS)
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_a_first_start_can_be_cut_off_after(name: str, is_committed: bool) -> None:
+def test_restart_recovers_from_a_crash_at_any_stage_of_bootstrap(
+    name: str, is_committed: bool
+) -> None:
     rig = EngineRig()
     BEGINNINGS[name](rig)
     if is_committed:
@@ -71,7 +73,7 @@ def test_a_first_start_can_be_cut_off_after(name: str, is_committed: bool) -> No
     assert again.put(b"k").revision == 2
 
 
-def test_the_founding_entry_names_no_client_urls() -> None:
+def test_bootstrap_entry_contains_no_client_urls() -> None:
     rig = EngineRig()
     rig.turn()
     [member] = rig.engine.membership.members
@@ -82,7 +84,7 @@ def test_the_founding_entry_names_no_client_urls() -> None:
 # ---- exactly once
 
 
-def test_what_the_backend_holds_is_not_applied_again() -> None:
+def test_entries_already_in_the_backend_are_not_reapplied() -> None:
     rig = EngineRig().started()
     rig.put(b"k")
     rig.put(b"k")
@@ -91,7 +93,7 @@ def test_what_the_backend_holds_is_not_applied_again() -> None:
     assert again.engine.statistics().store.put_total == 0
 
 
-def test_what_the_backend_lacks_is_applied_from_the_log() -> None:
+def test_entries_missing_from_the_backend_are_replayed_from_the_log() -> None:
     rig = EngineRig().started()
     rig.put(b"k")
     rig.backend.commit()
@@ -101,7 +103,7 @@ def test_what_the_backend_lacks_is_applied_from_the_log() -> None:
     assert again.engine.statistics().store.put_total == 1
 
 
-def test_first_turn_applies_all_that_the_backend_has() -> None:
+def test_first_turn_advances_the_applied_index_to_the_consistent_index() -> None:
     """So no database is sent with an older index than that of its changes."""
     rig = EngineRig().started()
     rig.put(b"k")
@@ -112,7 +114,7 @@ def test_first_turn_applies_all_that_the_backend_has() -> None:
     assert again.engine.applied_index == rig.engine.applied_index
 
 
-def test_what_was_never_durable_is_gone() -> None:
+def test_unpersisted_write_is_lost_after_a_crash() -> None:
     rig = EngineRig().started()
     rig.put(b"k")
     rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"lost"))
@@ -130,7 +132,7 @@ def test_leases_keep_their_keys_over_a_restart() -> None:
     assert pairs(again.engine.store) == {}
 
 
-def test_a_restart_answers_nobody_of_before() -> None:
+def test_replay_does_not_respond_to_requests_from_before_the_restart() -> None:
     rig = EngineRig().started()
     answers = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"k"))
     first_write(rig)
@@ -154,7 +156,7 @@ def rig_with_log_tail(data: bytes) -> EngineRig:
     return EngineRig(log, rig.backend.crashed())
 
 
-def test_an_entry_that_cannot_be_read_stops_the_member_and_is_named() -> None:
+def test_undecodable_entry_stops_startup_and_reports_its_index() -> None:
     rig = rig_with_log_tail(b"\xff\xff")
     with pytest.raises(DataError, match="entry 5 of the raft log"):
         rig.started()

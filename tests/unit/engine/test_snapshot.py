@@ -25,7 +25,7 @@ def put_until(rig: EngineRig, applied_index: int) -> None:
         rig.put(b"k%d" % number)
 
 
-def test_is_due_one_entry_after_the_count() -> None:
+def test_snapshot_is_taken_one_entry_after_snapshot_count() -> None:
     rig = EngineRig(snapshot_count=20).started()
     put_until(rig, 20)
     assert rig.engine.statistics().snapshot_index == 0
@@ -37,7 +37,7 @@ def test_is_due_one_entry_after_the_count() -> None:
     assert rig.engine.statistics().snapshot_index == 42
 
 
-def test_holds_the_membership_at_its_index() -> None:
+def test_snapshot_contains_the_membership_at_its_index() -> None:
     rig = EngineRig(snapshot_count=20).started()
     put_until(rig, 21)
     snapshot = rig.log.snapshot
@@ -49,7 +49,9 @@ def test_holds_the_membership_at_its_index() -> None:
 @pytest.mark.parametrize(
     ("catchup_entries", "first_index"), [(5, 17), (0, 22), (21, 2), (5000, 2)]
 )
-def test_keeps_the_catch_up_entries(catchup_entries: int, first_index: int) -> None:
+def test_snapshot_retains_the_catchup_entries(
+    catchup_entries: int, first_index: int
+) -> None:
     rig = EngineRig(snapshot_count=20, catchup_entries=catchup_entries).started()
     put_until(rig, 21)
     storage = rig.engine.statistics().raft.storage
@@ -57,14 +59,14 @@ def test_keeps_the_catch_up_entries(catchup_entries: int, first_index: int) -> N
     assert storage.entry_count == 21 - first_index + 1
 
 
-def test_a_second_one_within_the_catch_up_entries_drops_nothing_more() -> None:
+def test_second_snapshot_within_the_catchup_window_drops_no_entries() -> None:
     rig = EngineRig(snapshot_count=20, catchup_entries=5000).started()
     put_until(rig, 42)
     storage = rig.engine.statistics().raft.storage
     assert (storage.snapshot_index, storage.first_index) == (42, 2)
 
 
-def test_a_restart_from_one_replays_only_what_came_after() -> None:
+def test_restart_from_a_snapshot_replays_only_later_entries() -> None:
     rig = EngineRig(snapshot_count=20, catchup_entries=5).started()
     put_until(rig, 25)
     again = rig.restarted()
@@ -73,7 +75,7 @@ def test_a_restart_from_one_replays_only_what_came_after() -> None:
     assert again.engine.is_snapshot_due is False
 
 
-def test_a_restart_from_one_keeps_the_membership_for_the_next() -> None:
+def test_snapshot_after_a_restart_keeps_the_conf_state() -> None:
     rig = EngineRig(snapshot_count=20, catchup_entries=5).started()
     put_until(rig, 21)
     again = rig.restarted().started()
@@ -81,7 +83,7 @@ def test_a_restart_from_one_keeps_the_membership_for_the_next() -> None:
     assert again.log.snapshot.conf_state == ConfState(voters=(MEMBER.member_id,))
 
 
-def test_one_taken_in_the_middle_of_a_replay_loses_nothing() -> None:
+def test_snapshot_taken_during_replay_loses_no_data() -> None:
     rig = EngineRig().started()
     for number in range(6):
         rig.put(b"%d" % number, bytes(400_000))  # two in one Ready
@@ -95,7 +97,7 @@ def test_one_taken_in_the_middle_of_a_replay_loses_nothing() -> None:
     assert once_more.state() == rig.state()
 
 
-def test_the_backend_is_never_older_even_if_nothing_was_written() -> None:
+def test_backend_is_never_older_than_the_snapshot_even_without_writes() -> None:
     rig = EngineRig(snapshot_count=20).started()
     rig.put(b"k")
     rig.backend.commit()
@@ -105,7 +107,7 @@ def test_the_backend_is_never_older_even_if_nothing_was_written() -> None:
     assert rig.restarted().started().state() == rig.state()
 
 
-def test_a_backend_older_than_the_snapshot_is_refused() -> None:
+def test_backend_older_than_the_snapshot_is_rejected() -> None:
     rig = EngineRig(snapshot_count=20).started()
     older = rig.backend.crashed()
     put_until(rig, 21)
@@ -133,7 +135,7 @@ def put_batches(rig: EngineRig, batches: int, size: int) -> int:
     return longest
 
 
-def test_log_in_memory_is_cut_every_100_entries_without_the_disk() -> None:
+def test_memory_log_is_compacted_every_100_entries_without_disk_snapshot() -> None:
     rig = EngineRig(**LIKE_3_6, catchup_entries=5).started()
     put_until(rig, 100)
     assert rig.engine.statistics().raft.storage.first_index == 1
@@ -146,7 +148,7 @@ def test_log_in_memory_is_cut_every_100_entries_without_the_disk() -> None:
     assert rig.engine.statistics().raft.storage.first_index == 198
 
 
-def test_log_of_3_6_keeps_the_catch_up_entries_and_no_more_than_100() -> None:
+def test_log_of_3_6_keeps_the_catchup_entries_plus_at_most_100() -> None:
     rig = EngineRig(
         snapshot_count=1_000, memory_snapshot_count=100, catchup_entries=500
     ).started()
@@ -155,7 +157,7 @@ def test_log_of_3_6_keeps_the_catch_up_entries_and_no_more_than_100() -> None:
     assert 1_001 <= rig.log.snapshot.index <= 1_010
 
 
-def test_a_log_of_3_4_keeps_everything_until_the_disk_has_a_snapshot() -> None:
+def test_log_of_3_4_keeps_all_entries_until_a_disk_snapshot() -> None:
     rig = EngineRig().started()
     put_batches(rig, 20, 100)
     storage = rig.engine.statistics().raft.storage
@@ -163,7 +165,7 @@ def test_a_log_of_3_4_keeps_everything_until_the_disk_has_a_snapshot() -> None:
 
 
 @pytest.mark.extended
-def test_snapshot_in_memory_is_not_there_after_a_restart() -> None:
+def test_in_memory_snapshot_does_not_survive_a_restart() -> None:
     rig = EngineRig(**LIKE_3_6, catchup_entries=5).started()
     put_until(rig, 250)
     again = rig.restarted()
@@ -174,7 +176,7 @@ def test_snapshot_in_memory_is_not_there_after_a_restart() -> None:
 
 
 @pytest.mark.extended
-def test_snapshot_for_the_disk_takes_the_place_of_one_in_memory() -> None:
+def test_disk_snapshot_replaces_the_in_memory_snapshot() -> None:
     rig = EngineRig(snapshot_count=150, memory_snapshot_count=100).started()
     put_until(rig, 320)
     statistics = rig.engine.statistics()
@@ -183,7 +185,7 @@ def test_snapshot_for_the_disk_takes_the_place_of_one_in_memory() -> None:
     assert rig.restarted().started().state() == rig.state()
 
 
-def test_disk_gets_the_snapshot_that_memory_has_of_the_same_entry() -> None:
+def test_disk_snapshot_reuses_the_in_memory_snapshot_at_the_same_index() -> None:
     rig = EngineRig(snapshot_count=1_000, memory_snapshot_count=20).started()
     put_until(rig, 21)
     in_memory = rig.engine._raft_storage.snapshot()

@@ -43,11 +43,11 @@ def test_a_write_that_just_fits_passes_the_check() -> None:
         rig.engine.check_quota(QUOTA_BYTES)
 
 
-def test_a_request_without_cost_passes_a_full_disk() -> None:
+def test_zero_cost_request_passes_when_the_quota_is_exhausted() -> None:
     full_rig().engine.check_quota(0)
 
 
-def test_a_refusal_before_the_log_raises_the_alarm() -> None:
+def test_failed_quota_precheck_raises_the_nospace_alarm() -> None:
     rig = full_rig()
     with pytest.raises(NoSpaceError):
         rig.engine.check_quota(1)
@@ -56,7 +56,7 @@ def test_a_refusal_before_the_log_raises_the_alarm() -> None:
     assert rig.engine.alarms.matching(AlarmType.NONE) == [NO_SPACE]
 
 
-def test_refusals_under_the_alarm_do_not_fill_the_log() -> None:
+def test_rejected_writes_append_no_entries_once_the_alarm_is_active() -> None:
     rig = full_rig()
     for _ in range(3):
         with pytest.raises(NoSpaceError):
@@ -69,13 +69,13 @@ def test_refusals_under_the_alarm_do_not_fill_the_log() -> None:
     assert rig.engine.applied_index == before
 
 
-def test_the_write_that_reaches_the_quota_is_applied_and_refused() -> None:
+def test_write_that_reaches_the_quota_is_applied_but_returns_no_space() -> None:
     rig = full_rig()
     assert isinstance(rig.put(b"b"), NoSpaceError)
     assert rig.engine.store.current_revision == 3
 
 
-def test_its_answer_comes_when_the_alarm_is_up() -> None:
+def test_over_quota_write_responds_only_after_the_alarm_is_active() -> None:
     rig = full_rig()
     answers = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"b"))
     while not answers:
@@ -84,7 +84,7 @@ def test_its_answer_comes_when_the_alarm_is_up() -> None:
     assert rig.engine.alarms.is_up(AlarmType.NOSPACE)
 
 
-def test_under_the_alarm_its_answer_comes_at_once() -> None:
+def test_concurrent_over_quota_writes_both_return_no_space() -> None:
     rig = full_rig()
     answers = [rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"b")) for _ in range(2)]
     rig.run()
@@ -99,7 +99,9 @@ def test_under_the_alarm_its_answer_comes_at_once() -> None:
         pytest.param(lambda rig: rig.propose(RequestKind.TXN, txn(put=True)), id="txn"),
     ],
 )
-def test_the_alarm_refuses_what_needs_space(write: Callable[[EngineRig], Any]) -> None:
+def test_nospace_alarm_rejects_requests_that_need_space(
+    write: Callable[[EngineRig], Any],
+) -> None:
     rig = alarmed_rig()
     before = rig.state()
     assert isinstance(write(rig), NoSpaceError)
@@ -116,7 +118,7 @@ def txn(*, put: bool) -> rpc_pb2.TxnRequest:
     return request
 
 
-def test_the_alarm_lets_through_what_frees_space_or_needs_none() -> None:
+def test_nospace_alarm_allows_requests_that_need_no_space() -> None:
     rig = alarmed_rig()
     assert isinstance(rig.propose(RequestKind.TXN, txn(put=False)), TxnResult)
     assert isinstance(rig.delete(b"a"), DeleteRangeResult)
@@ -132,7 +134,7 @@ def test_a_lease_can_be_revoked_under_the_alarm() -> None:
     assert rig.revoke(1).revision == 3
 
 
-def test_writes_go_on_when_the_alarm_is_lifted() -> None:
+def test_writes_resume_after_the_alarm_is_disarmed() -> None:
     rig = alarmed_rig()
     rig.alarm(AlarmAction.DEACTIVATE, AlarmType.NOSPACE)
     assert isinstance(rig.put(b"b"), PutResult)
@@ -145,7 +147,7 @@ def test_the_alarm_outlives_a_restart() -> None:
     assert isinstance(rig.restarted().started().put(b"b"), NoSpaceError)
 
 
-def test_a_replayed_write_over_the_quota_is_there_and_the_alarm_not_lost() -> None:
+def test_over_quota_write_and_alarm_are_restored_by_replay() -> None:
     rig = full_rig()
     rig.put(b"b")
     again = rig.restarted().started()

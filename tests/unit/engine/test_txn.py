@@ -107,7 +107,9 @@ ACTUAL = {
 
 
 @pytest.mark.parametrize("target", CompareTarget)
-def test_a_pair_is_compared_by(bench: Bench, target: CompareTarget) -> None:
+def test_compare_evaluates_each_target_and_operator(
+    bench: Bench, target: CompareTarget
+) -> None:
     for result, operand, holds in orders(*ACTUAL[target]):
         compare = Compare(b"c", b"", result, target, operand)
         assert bench.holds(compare) == holds, compare
@@ -121,7 +123,7 @@ def test_a_missing_key_compares_as_zeros(bench: Bench, target: CompareTarget) ->
 
 
 @pytest.mark.parametrize("result", [*CompareResult, 9])
-def test_a_missing_key_has_no_value_whatever_the_operator(
+def test_value_compare_on_a_missing_key_is_always_false(
     bench: Bench, result: int
 ) -> None:
     assert not bench.holds(Compare(b"absent", b"", result, VALUE, b""))
@@ -134,14 +136,14 @@ def test_a_deleted_key_compares_as_missing(bench: Bench) -> None:
     assert not bench.holds(Compare(b"c", b"", NOT_EQUAL, VALUE, b"22"))
 
 
-def test_every_pair_of_a_range_must_satisfy(bench: Bench) -> None:
+def test_range_compare_must_hold_for_every_key(bench: Bench) -> None:
     assert bench.holds(Compare(b"b", b"d", GREATER, CREATE, 1))
     assert not bench.holds(Compare(b"b", b"d", GREATER, CREATE, 2))
     assert bench.holds(Compare(b"a", b"\x00", LESS, MOD, 5))
     assert not bench.holds(Compare(b"a", b"\x00", LESS, MOD, 4))
 
 
-def test_an_empty_range_compares_as_one_pair_of_zeros(bench: Bench) -> None:
+def test_empty_range_compares_as_a_missing_key(bench: Bench) -> None:
     assert bench.holds(Compare(b"x", b"z", EQUAL, VERSION, 0))
     assert not bench.holds(Compare(b"x", b"z", GREATER, VERSION, 0))
     assert bench.holds(Compare(b"z", b"a", EQUAL, MOD, 0))
@@ -158,7 +160,7 @@ def test_an_unknown_operator_is_true(bench: Bench) -> None:
     assert bench.holds(Compare(b"c", b"", 17, MOD, 99))
 
 
-def test_compares_are_a_conjunction_and_none_is_true(bench: Bench) -> None:
+def test_all_compares_must_hold_and_an_empty_list_is_true(bench: Bench) -> None:
     true, false = Compare(b"c", b"", EQUAL, MOD, 4), Compare(b"c", b"", EQUAL, MOD, 3)
     assert bench.holds()
     assert bench.holds(true, true)
@@ -192,7 +194,7 @@ def outline(result: TxnResult) -> tuple[bool, list[Any]]:
     ],
     ids=str,
 )
-def test_update_of_one_key_equals_the_general_path(line, revision, key, options):
+def test_single_key_fast_path_matches_the_general_path(line, revision, key, options):
     """A second, equal comparison keeps a txn off the short path."""
     outcomes = []
     for count in (1, 2):
@@ -210,7 +212,7 @@ def test_update_of_one_key_equals_the_general_path(line, revision, key, options)
     assert outcomes[0] == outcomes[1]
 
 
-def test_one_branch_runs_and_the_answer_says_which(bench: Bench) -> None:
+def test_txn_runs_one_branch_and_sets_succeeded_accordingly(bench: Bench) -> None:
     compare = Compare(b"b", b"", EQUAL, VERSION, 1)
     request = TxnRequest([compare], [PutRequest(b"then")], [PutRequest(b"else")])
     assert bench.execute(request) == TxnResult(5, True, [PutResult(5)])
@@ -219,7 +221,7 @@ def test_one_branch_runs_and_the_answer_says_which(bench: Bench) -> None:
     assert set(pairs(bench.store)) == {b"b", b"c", b"then", b"else"}
 
 
-def test_nested_txns_choose_from_the_starting_state(bench: Bench) -> None:
+def test_nested_compares_see_the_state_before_the_txn(bench: Bench) -> None:
     absent = Compare(b"new", b"", EQUAL, VERSION, 0)
     inner = TxnRequest([absent], [PutRequest(b"seen as absent")], [])
     answer = bench.run(PutRequest(b"new"), inner, TxnRequest(success=[inner]))
@@ -239,7 +241,7 @@ def test_a_nested_txn_takes_its_own_branch(bench: Bench) -> None:
 # ---- checks: all before anything is written
 
 
-def test_a_put_that_cannot_be_refuses_the_whole_txn(bench: Bench) -> None:
+def test_invalid_put_fails_the_whole_txn(bench: Bench) -> None:
     other = PutRequest(b"other")
     bench.refuse(KeyNotFoundError, other, PutRequest(b"absent", ignore_value=True))
     bench.refuse(KeyNotFoundError, other, PutRequest(b"absent", ignore_lease=True))
@@ -249,7 +251,7 @@ def test_a_put_that_cannot_be_refuses_the_whole_txn(bench: Bench) -> None:
     )
 
 
-def test_a_key_that_the_txn_itself_puts_is_still_missing(bench: Bench) -> None:
+def test_ignore_value_fails_for_a_key_created_in_the_same_txn(bench: Bench) -> None:
     bench.refuse(
         KeyNotFoundError,
         TxnRequest(success=[PutRequest(b"new")]),
@@ -257,7 +259,7 @@ def test_a_key_that_the_txn_itself_puts_is_still_missing(bench: Bench) -> None:
     )
 
 
-def test_a_missing_key_is_told_before_an_unknown_lease(bench: Bench) -> None:
+def test_missing_key_error_takes_precedence_over_unknown_lease(bench: Bench) -> None:
     put = PutRequest(b"absent", lease=77, ignore_value=True)
     bench.refuse(KeyNotFoundError, put)
 
@@ -268,7 +270,7 @@ def test_puts_are_checked_before_ranges(bench: Bench) -> None:
     )
 
 
-def test_an_operation_of_no_kind_is_refused(bench: Bench) -> None:
+def test_empty_operation_is_rejected(bench: Bench) -> None:
     bench.refuse(KeyNotFoundError, PutRequest(b"other"), EmptyOp())
 
 
@@ -293,7 +295,9 @@ def test_ranges_are_checked_before_anything_is_written(bench: Bench) -> None:
         bench.run(RangeQuery(b"b", revision=revision))
 
 
-def test_a_negative_revision_is_taken_literally(bench: Bench) -> None:
+def test_range_at_a_negative_revision_fails_only_after_a_compaction(
+    bench: Bench,
+) -> None:
     bench.run(RangeQuery(b"b", revision=-1))
     compact(bench.store, 3)
     bench.refuse(CompactedError, RangeQuery(b"b", revision=-1))
@@ -317,7 +321,7 @@ def test_later_operations_see_earlier_writes(bench: Bench) -> None:
     assert KeyValue.decode(pair) == KeyValue(b"n", 5, 5, 1, b"new")
 
 
-def test_pairs_of_the_answer_outlive_later_writes(bench: Bench) -> None:
+def test_returned_key_values_are_unaffected_by_later_writes(bench: Bench) -> None:
     stored = KeyValue(b"b", 2, 2, 1, b"1").encode()
     read, put, deleted = bench.run(
         RangeQuery(b"b"),
@@ -332,7 +336,7 @@ def test_pairs_of_the_answer_outlive_later_writes(bench: Bench) -> None:
     assert deleted.prev_kvs == [KeyValue(b"b", 2, 5, 2, b"new").encode()]
 
 
-def test_a_range_at_an_older_revision_does_not_see_them(bench: Bench) -> None:
+def test_range_at_an_older_revision_does_not_see_the_txns_writes(bench: Bench) -> None:
     answer = bench.run(PutRequest(b"b", b"new"), RangeQuery(b"b", revision=4))
     found = answer.responses[1]
     assert isinstance(found, RangeResult)
@@ -340,7 +344,7 @@ def test_a_range_at_an_older_revision_does_not_see_them(bench: Bench) -> None:
     assert KeyValue.decode(pair).value == b"1"
 
 
-def test_all_writes_are_one_revision(bench: Bench) -> None:
+def test_all_writes_of_a_txn_share_one_revision(bench: Bench) -> None:
     answer = bench.run(
         PutRequest(b"x"),
         DeleteRangeRequest(b"b", b"d"),
@@ -352,7 +356,7 @@ def test_all_writes_are_one_revision(bench: Bench) -> None:
     assert bench.store.current_revision == 5
 
 
-def test_a_delete_of_nothing_makes_no_revision_of_its_own(bench: Bench) -> None:
+def test_delete_of_a_missing_key_does_not_advance_the_revision(bench: Bench) -> None:
     nothing = DeleteRangeRequest(b"absent")
     assert bench.run(nothing) == TxnResult(4, True, [DeleteRangeResult(4, 0, [])])
     answer = bench.run(nothing, PutRequest(b"x"), nothing)
@@ -367,7 +371,7 @@ def test_put_flags_work_inside_a_txn(bench: Bench) -> None:
     assert KeyValue.decode(pair) == KeyValue(b"c", 3, 5, 3, b"22")
 
 
-def test_ranges_alone_open_no_write(bench: Bench) -> None:
+def test_read_only_txn_opens_no_write_transaction(bench: Bench) -> None:
     answer = bench.run(RangeQuery(b"b"), TxnRequest(success=[RangeQuery(b"c")]))
     assert answer.revision == 4
     with bench.store.write():
@@ -397,7 +401,7 @@ WAYS = {
 
 
 @pytest.mark.parametrize("name", WAYS)
-def test_only_ranges_need_no_log(name: str) -> None:
+def test_txn_is_classified_as_read_only_and_serializable_by_its_ops(name: str) -> None:
     request, read_only, serializable = WAYS[name]
     assert is_read_only(request) == read_only
     assert is_serializable(request) == serializable

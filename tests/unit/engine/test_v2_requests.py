@@ -35,7 +35,7 @@ ATTRIBUTES = '{"name":"a","clientURLs":["http://a:1"]}'
         ("SYNC", "", "", V2Request()),
     ],
 )
-def test_only_facts_about_the_cluster_are_taken(
+def test_only_cluster_metadata_is_decoded_from_v2_requests(
     method: str, path: str, value: str, request_: Request
 ) -> None:
     # All fields are written, also those with their default.
@@ -46,7 +46,7 @@ def test_only_facts_about_the_cluster_are_taken(
 
 
 @pytest.mark.parametrize("value", ["", "[]", "{", '{"clientURLs":1}'])
-def test_attributes_that_are_none_are_a_value_error(value: str) -> None:
+def test_invalid_member_attributes_raise_value_error(value: str) -> None:
     path = "/0/members/1/attributes"
     message = etcdserver_pb2.Request(ID=1, Method="PUT", Path=path, Val=value)
     with pytest.raises(ValueError, match="invalid member attributes"):

@@ -54,7 +54,7 @@ def test_members_are_encoded_as_etcds_v2_store(membership: Membership) -> None:
     assert history["Queue"]["Capacity"] == 1000
 
 
-def test_learners_are_told(membership: Membership) -> None:
+def test_learner_flag_is_encoded_in_raft_attributes(membership: Membership) -> None:
     membership.save(Member(1, ("http://a:1",), is_learner=True))
     members = json.loads(encode_members(membership, 1))["Root"]["Children"]["0"]
     member = members["Children"]["members"]["Children"]["1"]
@@ -79,7 +79,7 @@ def test_a_member_is_read_from_a_raft_snapshot(membership: Membership) -> None:
             member_in_snapshot(other, 7)
 
 
-def test_each_change_of_the_members_is_in_the_next_tree(
+def test_every_membership_change_alters_the_encoded_tree(
     membership: Membership,
 ) -> None:
     membership.save(MEMBER)

@@ -58,7 +58,7 @@ def puts(count: int) -> list[TxnOp]:
         ),
     ],
 )
-def test_a_put_that_contradicts_itself_is_refused(
+def test_put_with_invalid_or_conflicting_fields_is_rejected(
     request_: PutRequest, error: type[RequestError]
 ) -> None:
     with pytest.raises(error):
@@ -74,7 +74,7 @@ def test_a_put_that_contradicts_itself_is_refused(
         PutRequest(b"k", b"v", ignore_lease=True),
     ],
 )
-def test_a_sound_put_passes(request_: PutRequest) -> None:
+def test_valid_put_is_accepted(request_: PutRequest) -> None:
     check_put(request_)
 
 
@@ -179,7 +179,7 @@ REFUSED: dict[str, tuple[TxnRequest, type[RequestError]]] = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_a_txn_is_refused_for(name: str) -> None:
+def test_invalid_txn_is_rejected(name: str) -> None:
     request, error = REFUSED[name]
     with pytest.raises(error):
         check_txn(request, OPS_MAX)
@@ -209,11 +209,11 @@ PASSES: dict[str, TxnRequest] = {
 
 
 @pytest.mark.parametrize("name", PASSES)
-def test_a_txn_passes_with(name: str) -> None:
+def test_valid_txn_is_accepted(name: str) -> None:
     check_txn(PASSES[name], OPS_MAX)
 
 
-def test_the_error_names_the_key_and_the_counts() -> None:
+def test_txn_errors_report_the_duplicate_key_or_operation_counts() -> None:
     with pytest.raises(DuplicateKeyError) as duplicate:
         check_txn(then(K, then(K)), OPS_MAX)
     assert duplicate.value.key == b"k"
@@ -276,7 +276,9 @@ def naive(operations: list[TxnOp]) -> tuple[set[bytes], list[Callable[[bytes], b
         ),
     )
 )
-def test_overlaps_are_those_of_the_definition(operations: list[TxnOp]) -> None:
+def test_duplicate_key_check_matches_a_naive_implementation(
+    operations: list[TxnOp],
+) -> None:
     try:
         naive(operations)
     except DuplicateKeyError:
@@ -286,7 +288,7 @@ def test_overlaps_are_those_of_the_definition(operations: list[TxnOp]) -> None:
         check_txn(then(*operations), OPS_MAX)
 
 
-def test_a_wide_nest_is_checked_in_a_moment() -> None:
+def test_wide_nested_txn_is_validated_within_five_cpu_seconds() -> None:
     def leaf(number: int) -> TxnRequest:
         keys = [b"%d.%d" % (number, key) for key in range(21)]
         deletes = [DeleteRangeRequest(b"d" + key) for key in keys]

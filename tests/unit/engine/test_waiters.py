@@ -12,7 +12,7 @@ def waiting(waiters: Waiters, request_id: int, now_s: float = 0.0) -> Answers:
     return answers
 
 
-def test_a_result_goes_to_who_waits_for_it_once() -> None:
+def test_result_is_delivered_once_to_the_matching_waiter() -> None:
     waiters = Waiters(7.0)
     first, second = waiting(waiters, 1), waiting(waiters, 2)
     waiters.resolve(1, DoneResult())
@@ -21,11 +21,11 @@ def test_a_result_goes_to_who_waits_for_it_once() -> None:
     assert len(waiters) == 1
 
 
-def test_a_result_that_nobody_waits_for_is_dropped() -> None:
+def test_result_without_a_waiter_is_dropped() -> None:
     Waiters(7.0).resolve(1, DoneResult())
 
 
-def test_each_has_its_own_deadline() -> None:
+def test_each_waiter_has_its_own_deadline() -> None:
     waiters = Waiters(7.0)
     first, second = waiting(waiters, 1, now_s=0.0), waiting(waiters, 2, now_s=1.0)
     assert waiters.expire(6.9) == 0
@@ -35,7 +35,7 @@ def test_each_has_its_own_deadline() -> None:
     assert [type(each) for each in second] == [RequestTimeoutError]
 
 
-def test_who_was_answered_does_not_expire() -> None:
+def test_resolved_waiter_does_not_expire() -> None:
     waiters = Waiters(7.0)
     answers = waiting(waiters, 1)
     waiters.resolve(1, DoneResult())
@@ -43,7 +43,7 @@ def test_who_was_answered_does_not_expire() -> None:
     assert answers == [DoneResult()]
 
 
-def test_answered_requests_leave_no_deadlines_behind() -> None:
+def test_resolved_requests_leave_no_deadlines_behind() -> None:
     waiters = Waiters(7.0)
     for request_id in range(1000):
         waiting(waiters, request_id)
@@ -52,7 +52,7 @@ def test_answered_requests_leave_no_deadlines_behind() -> None:
     assert not waiters._deadlines
 
 
-def test_what_is_taken_has_no_deadline() -> None:
+def test_waiter_removed_with_take_does_not_expire() -> None:
     waiters = Waiters(7.0)
     answers = waiting(waiters, 1)
     answer = waiters.take(1)
@@ -62,7 +62,7 @@ def test_what_is_taken_has_no_deadline() -> None:
     assert len(waiters) == 0
 
 
-def test_an_answer_may_ask_again() -> None:
+def test_callback_can_register_a_new_waiter() -> None:
     waiters = Waiters(7.0)
     again: list[Answers] = []
     waiters.add(1, lambda _: again.append(waiting(waiters, 2, now_s=7.0)), 0.0)
@@ -71,7 +71,7 @@ def test_an_answer_may_ask_again() -> None:
     assert again == [[DoneResult()]]
 
 
-def test_a_stop_answers_everyone() -> None:
+def test_stop_fails_all_waiters() -> None:
     waiters = Waiters(7.0)
     both = [waiting(waiters, 1), waiting(waiters, 2)]
     waiters.stop()

@@ -5,7 +5,7 @@ import pytest
 from miniet.lease import FOREVER_REMAINING_S, Lease
 
 
-def test_new_lease_has_no_time_and_no_keys() -> None:
+def test_new_lease_has_no_expiry_and_no_keys() -> None:
     lease = Lease(7, 10)
     assert lease.expiry_s == inf
     assert lease.sorted_keys() == []
@@ -25,7 +25,7 @@ def test_new_lease_has_no_time_and_no_keys() -> None:
         (13.5, -3, True),
     ],
 )
-def test_remaining_is_cut_towards_zero(
+def test_remaining_ttl_is_truncated_towards_zero(
     passed_s: float, remaining_s: int, expired: bool
 ) -> None:
     lease = Lease(7, 10)
@@ -38,7 +38,7 @@ def test_remaining_is_cut_towards_zero(
     ("remaining_ttl_s", "extend_s", "expiry_s"),
     [(0, 0.0, 160.0), (0, 1.5, 161.5), (20, 0.0, 120.0), (20, 1.0, 121.0)],
 )
-def test_refresh_grants_checkpointed_rest_before_ttl(
+def test_refresh_prefers_the_checkpointed_remaining_ttl(
     remaining_ttl_s: int, extend_s: float, expiry_s: float
 ) -> None:
     lease = Lease(7, 60, remaining_ttl_s)
@@ -46,7 +46,7 @@ def test_refresh_grants_checkpointed_rest_before_ttl(
     assert lease.expiry_s == expiry_s
 
 
-def test_last_key_detached_frees_the_set() -> None:
+def test_detaching_the_last_key_frees_the_key_set() -> None:
     lease = Lease(7, 60)
     lease.add_key(b"b")
     lease.add_key(b"a")

@@ -37,7 +37,7 @@ def test_equal_times_are_popped_in_heap_order() -> None:
     assert [lease_id for lease_id, _ in drain(notifier)] == [1, 4, 3, 2]
 
 
-def test_of_two_equal_children_the_left_one_goes_up() -> None:
+def test_sift_down_prefers_the_left_child_on_a_tie() -> None:
     notifier = LeaseExpiredNotifier()
     for lease_id, time_s in [(1, 1.0), (2, 2.0), (3, 2.0), (4, 5.0)]:
         notifier.register_or_update(lease_id, time_s)

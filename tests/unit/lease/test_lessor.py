@@ -44,7 +44,7 @@ def test_grant_raises_ttl_to_the_minimum(asked_s: int, granted_s: int) -> None:
         (7, LEASE_TTL_S_MAX + 1, LeaseTtlTooLargeError),
     ],
 )
-def test_refused_grant_changes_nothing(
+def test_rejected_grant_changes_nothing(
     lease_id: int, ttl_s: int, error: type[Exception]
 ) -> None:
     bench = Bench()
@@ -58,7 +58,7 @@ def test_refused_grant_changes_nothing(
 
 
 @pytest.mark.parametrize("lease_id", [-1, -(2**63), 1, 2**63 - 1])
-def test_any_int64_but_zero_is_an_id(lease_id: int) -> None:
+def test_any_nonzero_int64_is_a_valid_lease_id(lease_id: int) -> None:
     bench = Bench()
     bench.lessor.grant(lease_id, 10)
     assert bench.lessor.renew(lease_id) == 10
@@ -110,7 +110,7 @@ def test_revoke_forgets_attached_keys_that_do_not_exist() -> None:
     assert bench.lessor.lease_of(b"ghost") == 0
 
 
-def test_revoke_of_unknown_lease_is_refused() -> None:
+def test_revoke_of_unknown_lease_is_rejected() -> None:
     with pytest.raises(LeaseNotFoundError) as caught:
         Bench().lessor.revoke(7)
     assert caught.value.lease_id == 7
@@ -127,7 +127,7 @@ def test_revoke_of_keys_needs_the_range_deleter() -> None:
     assert bench.lessor.lookup(7) is not None
 
 
-def test_revoked_lease_leaves_its_heap_element_until_it_is_the_earliest() -> None:
+def test_revoked_lease_stays_in_the_heap_until_it_reaches_the_top() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.lessor.grant(2, 20)
@@ -181,7 +181,7 @@ def test_attach_to_the_same_lease_again_changes_nothing() -> None:
     assert next(iter(bench.lessor._holder_of_key)) is kept
 
 
-def test_attach_to_unknown_lease_leaves_the_key_where_it_was() -> None:
+def test_attach_to_unknown_lease_keeps_the_current_attachment() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.lessor.attach(1, b"k")
@@ -196,7 +196,7 @@ def test_attach_to_unknown_lease_leaves_the_key_where_it_was() -> None:
     [(1, b"k", 0), (2, b"k", 1), (3, b"k", 1), (1, b"x", 1)],
     ids=["holder", "other lease", "unknown lease", "other key"],
 )
-def test_detach_touches_only_what_that_lease_holds(
+def test_detach_removes_a_key_only_from_the_given_lease(
     lease_id: int, key: bytes, held_by: int
 ) -> None:
     bench = Bench()
@@ -232,7 +232,7 @@ def test_retained_memory_is_attributed_to_the_lease_package() -> None:
     assert not {id(i) for i in lease_ids} & {id(i) for i in bench.lessor._leases}
 
 
-def test_key_is_kept_once_for_both_maps() -> None:
+def test_lease_and_lessor_share_one_key_object() -> None:
     bench = Bench()
     lease = bench.lessor.grant(1, 10)
     bench.lessor.attach(1, b"key")
@@ -265,7 +265,9 @@ def test_renew_restarts_the_ttl() -> None:
         (True, 7, LeaseExpiredError),
     ],
 )
-def test_renew_is_refused(primary: bool, lease_id: int, error: type[Exception]) -> None:
+def test_renew_rejects_unknown_or_expired_leases_and_non_primaries(
+    primary: bool, lease_id: int, error: type[Exception]
+) -> None:
     bench = Bench(primary=primary)
     bench.lessor.grant(7, 10)
     bench.clock.advance(10)
@@ -285,7 +287,7 @@ def test_expired_lease_still_exists_until_it_is_revoked() -> None:
     assert bench.lessor.time_to_live(7, keys=False) is None
 
 
-def test_only_leases_that_ran_out_count_as_expired() -> None:
+def test_expired_total_excludes_leases_revoked_before_expiry() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.lessor.grant(2, 20)
@@ -299,7 +301,7 @@ def test_only_leases_that_ran_out_count_as_expired() -> None:
 # ---- expiry
 
 
-def test_expired_leases_come_earliest_first_and_up_to_the_limit() -> None:
+def test_take_expired_returns_the_earliest_leases_up_to_the_limit() -> None:
     bench = Bench()
     for lease_id, ttl_s in [(1, 30), (2, 10), (3, 20), (4, 40)]:
         bench.lessor.grant(lease_id, ttl_s)
@@ -321,7 +323,7 @@ def test_expired_lease_is_returned_again_after_the_retry_interval() -> None:
     check_invariants(bench.lessor)
 
 
-def test_no_more_than_500_expire_per_call() -> None:
+def test_take_expired_returns_at_most_500_leases_per_call() -> None:
     bench = Bench()
     for lease_id in range(1, 702):
         bench.lessor.grant(lease_id, 10)
@@ -379,7 +381,7 @@ def test_promote_spreads_out_simultaneous_expiries() -> None:
     assert len(bench.lessor.take_expired(limit=5000)) == 750
 
 
-def test_demote_stops_time_and_empties_the_heaps() -> None:
+def test_demote_suspends_expiry_and_empties_the_heaps() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(1, 10)
     bench.lessor.grant(2, 1000)
@@ -411,7 +413,7 @@ def test_promote_after_demote_restarts_the_ttl() -> None:
     assert bench.remaining_s(1) == 10
 
 
-def test_promote_twice_schedules_once() -> None:
+def test_second_promote_adds_no_duplicate_heap_entries() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(1, 1000)
     bench.lessor.promote(0.0)
@@ -453,7 +455,7 @@ def test_checkpoints_repeat_until_the_remaining_ttl_is_short() -> None:
 
 
 @pytest.mark.parametrize("why", ["revoked", "expired", "just renewed"])
-def test_due_checkpoint_is_skipped(why: str) -> None:
+def test_checkpoint_is_skipped_for_revoked_expired_or_renewed_leases(why: str) -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(7, 301)
     if why == "revoked":
@@ -501,7 +503,7 @@ def test_renew_grants_the_ttl_once_the_checkpoint_is_reset() -> None:
     assert not bench.lessor.needs_checkpoint_reset(8)
 
 
-def test_restored_remaining_ttl_stays_without_checkpoints() -> None:
+def test_renew_keeps_restored_remaining_ttl_when_checkpoints_are_off() -> None:
     bench = Bench()
     bench.store.records = {7: (1000, 400)}
     bench.lessor.restore()
@@ -519,7 +521,7 @@ def test_checkpoint_of_unknown_lease_is_ignored() -> None:
 
 
 @pytest.mark.parametrize(("persist", "stored_s"), [(False, 0), (True, 100)])
-def test_checkpoint_reaches_the_store_only_if_asked(
+def test_checkpoint_is_stored_only_when_persistence_is_enabled(
     persist: bool, stored_s: int
 ) -> None:
     bench = Bench(checkpoints=True, persist=persist)

@@ -39,7 +39,7 @@ def run(steps, lessor):
     return work.result
 
 
-def test_promotion_list_and_demotion(lessor):
+def test_stepped_promote_list_and_demote_cover_every_lease(lessor):
     run(lessor.promote_steps(1.0), lessor)
     leases = run(lessor.leases_steps(), lessor)
     assert [lease.id for lease in leases] == list(range(COUNT, 0, -1))
@@ -49,13 +49,13 @@ def test_promotion_list_and_demotion(lessor):
     assert lessor.statistics().heap_element_count == 0
 
 
-def test_restore(lessor):
+def test_stepped_restore_reloads_every_lease(lessor):
     before = [(lease.id, lease.ttl_s) for lease in lessor.leases()]
     run(lessor.restore_steps(), lessor)
     assert [(lease.id, lease.ttl_s) for lease in lessor.leases()] == before
 
 
-def test_an_expired_lease_is_found_behind_many_revoked_ones(lessor, clock):
+def test_expired_lease_is_found_behind_many_revoked_leases(lessor, clock):
     lessor.promote(0)
     for lease_id in range(2, COUNT + 1):
         lessor.revoke(lease_id)

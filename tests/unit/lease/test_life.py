@@ -79,7 +79,9 @@ def state_of(bench: Bench) -> State:
 
 
 @pytest.mark.parametrize(("state", "name"), list(product(State, INPUTS)))
-def test_every_input_in_every_state_follows_the_table(state: State, name: str) -> None:
+def test_lessor_matches_the_lease_state_transition_table(
+    state: State, name: str
+) -> None:
     bench = bench_in(state)
     expected = TABLE[name][list(State).index(state)]
     if isinstance(expected, State):

@@ -14,25 +14,25 @@ def expiries_after(leases):
     return [expiry_s - expiries[0] for expiry_s in expiries]
 
 
-def test_fewer_leases_than_the_rate_stay_together() -> None:
+def test_expiries_are_not_spread_below_the_revoke_rate() -> None:
     assert set(expiries_after(leases_of(REVOKE_RATE - 1))) == {0.0}
 
 
-def test_first_750_of_a_pile_keep_their_expiry() -> None:
+def test_first_750_simultaneous_leases_keep_their_expiry() -> None:
     later_s = expiries_after(leases_of(REVOKE_RATE))
     assert set(later_s[:750]) == {0.0}
     assert later_s[750] == pytest.approx(751 / 750)
     assert later_s[999] == pytest.approx(1000 / 750)
 
 
-def test_no_second_of_a_big_pile_holds_more_than_the_rate() -> None:
+def test_expiries_per_second_never_exceed_the_revoke_rate() -> None:
     later_s = sorted(expiries_after(leases_of(10_000)))
     for position in range(len(later_s) - REVOKE_RATE):
         assert later_s[position + REVOKE_RATE] - later_s[position] > 1.0
     assert later_s[-1] == pytest.approx(10_000 / 750)
 
 
-def test_delay_within_a_window_counts_from_its_beginning() -> None:
+def test_expiry_delay_is_measured_from_the_start_of_the_window() -> None:
     # 800 at 10 s, 200 at 11 s: still the first window, which ends a second after
     # its beginning, so the later ones need a second less of delay.
     later_s = expiries_after(leases_of(800) + leases_of(200, ttl_s=11))
@@ -40,7 +40,7 @@ def test_delay_within_a_window_counts_from_its_beginning() -> None:
     assert later_s[800] == pytest.approx(801 / 750)
 
 
-def test_leases_beyond_the_window_start_a_new_one() -> None:
+def test_leases_expiring_after_the_window_start_a_new_window() -> None:
     later_s = expiries_after(leases_of(700) + leases_of(700, ttl_s=12))
     assert later_s == [0.0] * 700 + [2.0] * 700
 
@@ -51,7 +51,7 @@ def test_new_window_counts_its_first_lease() -> None:
     assert later_s[1450] == pytest.approx(2 + 751 / 750)
 
 
-def test_delay_moves_the_end_of_the_window() -> None:
+def test_delayed_expiries_extend_the_window() -> None:
     # The last one ends 2 s after the window's beginning; the 2000 before it have moved
     # the window's end beyond that.
     leases = leases_of(2000) + leases_of(1, ttl_s=12)

@@ -34,7 +34,7 @@ def by_name(made: Capture) -> dict[str, Account]:
 
 
 @pytest.mark.parametrize("made", CAPTURES.values(), ids=CAPTURES)
-def test_rows_add_up_to_what_is_resident(made: Capture) -> None:
+def test_rows_add_up_to_rss(made: Capture) -> None:
     assert made.process is not None
     rows = accounts(made)
     assert sum(row.bytes for row in rows) == made.process.resident_bytes
@@ -61,14 +61,14 @@ def test_every_component_is_a_row_while_tracing_is_on() -> None:
     }
 
 
-def test_without_tracing_the_remainder_says_that_components_are_in_it() -> None:
+def test_unexplained_row_notes_that_tracing_is_off() -> None:
     rows = by_name(capture())
     assert list(rows) == ["baseline", "mapped database file", "unexplained"]
     assert rows["unexplained"].bytes == 10_000 - 3_900 - 500
     assert "tracing is off" in rows["unexplained"].note
 
 
-def test_pages_of_the_file_are_not_counted_in_the_baseline_too() -> None:
+def test_mapped_file_pages_are_not_double_counted_in_the_baseline() -> None:
     made = capture(
         process=ProcessMemory(resident_bytes=4_000, mapped_bytes=100),
         baseline=ProcessMemory(resident_bytes=4_000, mapped_bytes=100),
@@ -83,7 +83,7 @@ def test_a_negative_remainder_is_shown_with_its_reason() -> None:
     assert "also counted in the baseline" in remainder.note
 
 
-def test_a_real_etcd_has_the_parts_of_its_heap() -> None:
+def test_etcd_capture_has_rows_for_its_go_heap_parts() -> None:
     rows = by_name(CAPTURES["real etcd, lazily freed"])
     assert [rows[name].bytes for name in list(rows)[:-1]] == [6, 1, 70, 2]
 
@@ -94,7 +94,7 @@ def test_a_process_on_another_machine_has_no_accounts() -> None:
 
 @pytest.mark.traced
 @needs_proc
-def test_of_this_process_what_was_allocated_is_found() -> None:
+def test_allocation_in_this_process_appears_in_the_accounts() -> None:
     tracing.start()
     try:
         trim()  # otherwise, `kept` can reuse resident memory that earlier tests freed

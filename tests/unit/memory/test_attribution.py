@@ -27,18 +27,18 @@ TRANSPARENT = [
 ]
 
 
-def test_the_innermost_frame_of_a_component_decides() -> None:
+def test_innermost_component_frame_determines_the_owner() -> None:
     assert owner_of([LIBRARY, RAFT, MVCC]) == (Component.RAFT, RAFT)
     assert owner_of([MVCC, RAFT]) == (Component.MVCC, MVCC)
 
 
 @pytest.mark.parametrize("frame", TRANSPARENT, ids=lambda frame: Path(frame[0]).name)
-def test_what_is_no_component_is_looked_through(frame: tuple[str, int]) -> None:
+def test_frames_outside_components_are_skipped(frame: tuple[str, int]) -> None:
     assert owner_of([frame, MVCC]) == (Component.MVCC, MVCC)
     assert owner_of([frame]) is None
 
 
-def test_measurement_does_not_count_for_the_component_that_takes_it() -> None:
+def test_tracing_allocations_are_not_attributed_to_the_caller() -> None:
     assert owner_of([LIBRARY, (f"{HOME}/memory/tracing.py", 1), MVCC]) is None
 
 
@@ -50,11 +50,11 @@ def test_every_component_is_a_package(component: Component) -> None:
     assert owner_of([frame]) == (component, frame)
 
 
-def test_a_file_is_shown_as_it_lies_in_the_project() -> None:
+def test_shown_path_is_relative_to_the_project_root() -> None:
     assert shown_path(RAFT[0]) == "miniet/raft/log.py"
 
 
-def test_imported_code_does_not_count_for_its_importer():
+def test_import_allocations_are_not_attributed_to_the_importer():
     importer = "<frozen importlib._bootstrap>", 1
     assert owner_of([importer, MVCC]) is None
     # A user's module may fill a store while it is being imported.

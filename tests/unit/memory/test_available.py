@@ -24,7 +24,9 @@ V1 = {
     ("files", "expected"),
     [({}, None), (HOST, 8192), (HOST | V2, 400), (HOST | V1, 103)],
 )
-def test_available_memory(tmp_path, files, expected):
+def test_available_memory_is_bounded_by_host_and_cgroup_limits(
+    tmp_path, files, expected
+):
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(content)

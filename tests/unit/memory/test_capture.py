@@ -24,12 +24,14 @@ CAPTURES = {
 
 
 @pytest.mark.parametrize("made", CAPTURES.values(), ids=CAPTURES)
-def test_what_is_saved_is_loaded(tmp_path: Path, made: Capture) -> None:
+def test_capture_round_trips_through_save_and_load(
+    tmp_path: Path, made: Capture
+) -> None:
     made.save(tmp_path / "a.json")
     assert Capture.load(tmp_path / "a.json") == made
 
 
-def test_components_are_keys_by_their_names() -> None:
+def test_json_uses_component_names_as_keys() -> None:
     made = capture(traced=traced(raft=400))
     document = made.to_json()
     assert document["traced"]["bytes_by_component"]["raft"] == 400
@@ -74,7 +76,7 @@ DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
 
 
 @pytest.mark.parametrize(("damage", "message"), DAMAGES.values(), ids=DAMAGES)
-def test_damage_is_refused_in_one_line_with_the_field(
+def test_invalid_field_is_rejected_with_a_one_line_error_naming_it(
     tmp_path: Path, damage: dict[str, Any], message: str
 ) -> None:
     file = tmp_path / "a.json"
@@ -84,7 +86,7 @@ def test_damage_is_refused_in_one_line_with_the_field(
     assert str(refusal.value) == f"{file}: {message}"
 
 
-def test_an_unknown_component_is_refused() -> None:
+def test_unknown_component_is_rejected() -> None:
     document = capture(traced=traced()).to_json()
     document["traced"]["lines"] = {"rafts": []}
     with pytest.raises(ValueError, match=r"^traced\.lines: expected a component"):
@@ -101,7 +103,7 @@ def test_an_unknown_component_is_refused() -> None:
     ],
     ids=["empty", "cut off", "binary", "list"],
 )
-def test_what_is_no_capture_is_refused_in_one_line(
+def test_non_capture_file_is_rejected_with_a_one_line_error(
     tmp_path: Path, content: bytes, message: str
 ) -> None:
     file = tmp_path / "a.json"
@@ -112,6 +114,6 @@ def test_what_is_no_capture_is_refused_in_one_line(
     assert "\n" not in str(refusal.value)
 
 
-def test_no_file_is_an_error_of_the_system(tmp_path: Path) -> None:
+def test_missing_file_raises_file_not_found_error(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         Capture.load(tmp_path / "none")

@@ -10,14 +10,14 @@ from miniet.memory.traced import Line
 from tests.unit.memory.captures import capture, go_memory, traced
 
 
-def test_nothing_has_grown_between_a_capture_and_itself() -> None:
+def test_comparing_a_capture_with_itself_shows_no_growth() -> None:
     made = capture(traced=traced(raft=400, other=7))
     found = compare(made, made)
     assert found.counts == found.process == found.components == found.notes == ()
     assert found.seconds == found.other_growth_bytes == 0
 
 
-def test_only_figures_that_changed_are_there() -> None:
+def test_comparison_lists_only_changed_values() -> None:
     before = capture()
     after = capture(
         time_s=before.time_s + 5,
@@ -33,7 +33,7 @@ def test_only_figures_that_changed_are_there() -> None:
     assert found.process == (Change("resident_bytes", 10_000, 12_000),)
 
 
-def test_components_come_by_growth_either_way() -> None:
+def test_components_are_sorted_by_absolute_growth() -> None:
     found = compare(
         capture(traced=traced(raft=4_000, mvcc=400, wal=80)),
         capture(traced=traced(raft=400, mvcc=1_200, wal=80, other=5)),
@@ -68,7 +68,7 @@ def test_lines_of_a_component_add_up_to_its_growth() -> None:
     assert found.growth_bytes == sum(line.bytes for line in found.lines) == 550
 
 
-def test_a_tracing_that_began_later_counts_from_its_beginning() -> None:
+def test_growth_counts_from_zero_if_tracing_began_between_captures() -> None:
     after = traced(raft=400)
     for before in (None, replace(traced(raft=300), since_s=1.0)):
         found = compare(capture(traced=before), capture(traced=after))
@@ -78,7 +78,7 @@ def test_a_tracing_that_began_later_counts_from_its_beginning() -> None:
         )
 
 
-def test_without_tracing_there_is_no_growth_by_component_and_it_says_so() -> None:
+def test_growth_by_component_is_reported_unavailable_without_tracing() -> None:
     found = compare(capture(traced=traced(raft=400)), capture())
     assert found.components == ()
     assert found.notes == (
@@ -87,12 +87,12 @@ def test_without_tracing_there_is_no_growth_by_component_and_it_says_so() -> Non
     )
 
 
-def test_nobody_misses_the_tracing_of_a_real_etcd() -> None:
+def test_etcd_captures_get_no_note_about_tracing() -> None:
     etcd = capture(go=go_memory())
     assert compare(etcd, etcd).notes == ()
 
 
-def test_different_products_are_compared_and_it_says_so() -> None:
+def test_comparing_different_products_adds_a_note() -> None:
     found = compare(capture(product="etcd 3.4.23"), capture())
     assert (
         "the captures are from different server versions, etcd 3.4.23 and miniet 0.1.0"

@@ -23,11 +23,11 @@ def memory(version: str, next_gc_mib: float, alloc_mib: int = 500) -> GoMemory:
     ("version", "gogc", "next_gc_mib"),
     [("1.16.3", 100, 200), ("1.19.8", 100, 220), ("1.26.8", 50, 160), ("", 100, 220)],
 )
-def test_goal_of_the_next_collection_tells_what_was_alive(
+def test_live_heap_is_derived_from_the_next_gc_goal(
     version: str, gogc: int, next_gc_mib: float
 ) -> None:
     assert memory(version, next_gc_mib).live_bytes(gogc) == 100 * MIB
 
 
-def test_no_more_is_alive_than_there_is() -> None:
+def test_live_heap_is_capped_at_the_allocated_heap() -> None:
     assert memory("1.19.8", 2000, alloc_mib=30).live_bytes() == 30 * MIB

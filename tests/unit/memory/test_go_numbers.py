@@ -13,5 +13,7 @@ from miniet.memory.go_numbers import go_integer
         ("1e3", None), ("٣", None),
     ],
 )  # fmt: skip
-def test_number_is_what_go_makes_of_it(text: str, number: int | None) -> None:
+def test_go_integer_parses_numbers_as_go_flags_do(
+    text: str, number: int | None
+) -> None:
     assert go_integer(text) == number

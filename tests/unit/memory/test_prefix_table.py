@@ -62,7 +62,7 @@ def test_kubernetes_has_a_row_for_each_resource() -> None:
     assert table.rows[0].main_part_bytes == 400 * len(_CLUSTER[1])
 
 
-def test_depth_divides_every_prefix() -> None:
+def test_explicit_depth_splits_every_prefix_at_that_depth() -> None:
     assert _rows(_table(_CLUSTER, 1)) == {"/registry/": 585, "compact_*": 1}
     rows = _rows(_table(_CLUSTER, 3))
     assert rows["/registry/events/prod/"] == 400
@@ -95,13 +95,13 @@ def test_depth_divides_every_prefix() -> None:
         "no text", "few kinds", "ids below a directory",
     ],
 )  # fmt: skip
-def test_rows_tell_kinds_of_keys_and_not_their_names(
+def test_rows_group_keys_by_kind_instead_of_by_name(
     keys: list[bytes], rows: dict[str, int]
 ) -> None:
     assert _rows(_table(keys)) == rows
 
 
-def test_too_many_rows_are_added_up() -> None:
+def test_rows_beyond_the_maximum_are_merged_into_other() -> None:
     rng = random.Random(3)
     keys = [b"%d/%d" % (n, rng.randrange(9)) for n in range(ROWS_MAX + 7)]
     table = _table(keys, 1)
@@ -109,7 +109,7 @@ def test_too_many_rows_are_added_up() -> None:
     assert table.other.key_count == 7
 
 
-def test_table_survives_json() -> None:
+def test_table_round_trips_through_json() -> None:
     row = PrefixRow(prefix="/a/", counts=PrefixCounts(key_count=2), main_part="/a/b/")
     table = PrefixTable(
         rows=(row,), total=row.counts, unseen=("log_bytes",), estimated={"a": "b"}

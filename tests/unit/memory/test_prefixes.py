@@ -54,11 +54,13 @@ def _keys_by_prefix(tally: PrefixTally) -> dict[bytes, int]:
         (b"1/2/3/4/5/6/7/8/9/10", b"1/2/3/4/5/6/7/8/"),
     ],
 )
-def test_key_counts_for_its_directory_or_first_word(key: bytes, prefix: bytes) -> None:
+def test_key_is_tallied_under_its_directory_or_first_word(
+    key: bytes, prefix: bytes
+) -> None:
     assert _keys_by_prefix(_tally([key, key])) == {prefix: 2}
 
 
-def test_depth_limits_the_directories() -> None:
+def test_depth_limits_the_number_of_prefix_segments() -> None:
     keys = [b"/registry/events/%d/x" % n for n in range(5)] + [b"/registry/x", b"y"]
     found = _keys_by_prefix(_tally(keys, depth=2))
     assert found == {b"/registry/events/": 5, b"/registry/": 1, b"y": 1}
@@ -70,7 +72,7 @@ def test_depth_limits_the_directories() -> None:
     "shape",
     [b"%d/state", b"/a/%d/x", b"/a/%d/%d/x", b"word%c%d", b"/a/b/%d/c/d/%d/x"],
 )
-def test_names_in_the_place_of_directories_take_bounded_room(shape: bytes) -> None:
+def test_prefix_count_is_bounded_for_high_cardinality_directories(shape: bytes) -> None:
     rng = random.Random(7)
     fields = shape.count(b"%")
     keys = [
@@ -83,7 +85,7 @@ def test_names_in_the_place_of_directories_take_bounded_room(shape: bytes) -> No
     assert len([*tally.root.walk()]) <= 1001
 
 
-def test_many_names_below_one_prefix_leave_the_others_apart() -> None:
+def test_collapsing_one_large_prefix_keeps_other_prefixes_separate() -> None:
     keys = [b"/registry/ids/%d/x" % n for n in range(3000)]
     keys += [b"/registry/%d/%d/x" % (n % 30, n % 7) for n in range(3000)]
     found = _keys_by_prefix(_tally(keys, prefixes_max=1000))
@@ -102,7 +104,7 @@ def test_order_of_keys_does_not_matter() -> None:
         assert _keys_by_prefix(_tally(keys, prefixes_max=1000)) == found
 
 
-def test_million_first_parts_are_one_row() -> None:
+def test_too_many_top_level_prefixes_collapse_into_the_root() -> None:
     tally = PrefixTally()
     for n in range(PREFIXES_MAX + 1):
         tally.row(b"%d/x" % n).log_entry_count += 1

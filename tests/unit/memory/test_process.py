@@ -64,7 +64,7 @@ def child() -> Iterator[subprocess.Popen[bytes]]:
         running.kill()
 
 
-def test_what_is_allocated_is_resident_and_anonymous(
+def test_allocation_increases_resident_and_anonymous_bytes(
     child: "subprocess.Popen[bytes]",
 ) -> None:
     before, now = hold(child, 0), hold(child, 64 * MIB)
@@ -75,7 +75,7 @@ def test_what_is_allocated_is_resident_and_anonymous(
     assert now.anonymous_bytes - before.anonymous_bytes == grown
 
 
-def test_anonymous_and_file_pages_are_all_that_is_resident() -> None:
+def test_resident_bytes_equal_anonymous_plus_file_bytes() -> None:
     now = read_process()
     assert now.anonymous_bytes is not None
     assert now.file_bytes is not None
@@ -107,7 +107,7 @@ def test_mapped_bytes_are_the_touched_pages_of_the_file(
     assert found.file_bytes > 3 * MIB
 
 
-def test_a_path_is_found_by_its_relative_name_and_through_a_link(
+def test_mapped_path_resolves_relative_paths_and_symlinks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mapped = mapping(tmp_path / "a file", MIB)
@@ -117,7 +117,7 @@ def test_a_path_is_found_by_its_relative_name_and_through_a_link(
     mapped.close()
 
 
-def test_a_file_that_is_not_mapped_has_no_figure(tmp_path: Path) -> None:
+def test_mapped_bytes_is_none_for_an_unmapped_file(tmp_path: Path) -> None:
     assert read_process(mapped_path=tmp_path / "other").mapped_bytes is None
 
 
@@ -133,16 +133,16 @@ def test_the_peak_stays_until_it_is_reset(child: "subprocess.Popen[bytes]") -> N
     assert peak < spiked - 32 * MIB
 
 
-def test_the_peak_of_no_process_cannot_be_reset() -> None:
+def test_reset_peak_returns_false_for_a_missing_process() -> None:
     assert not reset_peak(2**22 + 1)
 
 
-def test_no_process_is_said_to_be_none() -> None:
+def test_missing_process_raises_process_lookup_error() -> None:
     with pytest.raises(ProcessLookupError, match="there is no process 4194305"):
         read_process(2**22 + 1)
 
 
-def test_where_the_mappings_may_not_be_read_the_status_is(
+def test_proc_status_is_used_when_mappings_are_unreadable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     folder = tmp_path / "77"
@@ -162,7 +162,7 @@ def test_where_the_mappings_may_not_be_read_the_status_is(
         )
 
 
-def test_without_proc_ps_says_what_is_resident(
+def test_rss_is_read_from_ps_when_proc_is_missing(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, child: "subprocess.Popen[bytes]"
 ) -> None:
     monkeypatch.setattr(process, "_PROC", tmp_path)

@@ -57,7 +57,7 @@ def test_a_point_is_taken_when_it_is_due(clock: ManualClock, source: Source) -> 
     assert [point.time_s for point in timeline.points] == [0.0, 2.0]
 
 
-def test_a_slow_reading_is_not_followed_by_the_next_at_once(
+def test_full_period_elapses_after_a_slow_reading(
     clock: ManualClock, source: Source
 ) -> None:
     source.read_s = 3.0
@@ -65,7 +65,9 @@ def test_a_slow_reading_is_not_followed_by_the_next_at_once(
     assert timeline.step() == 2.0
 
 
-def test_a_long_time_fits_into_few_points(clock: ManualClock, source: Source) -> None:
+def test_long_timeline_is_downsampled_to_points_max(
+    clock: ManualClock, source: Source
+) -> None:
     timeline = Timeline(source.read, clock, points_max=8)
     run(timeline, clock, 1_000)
     times = [point.time_s for point in timeline.points]
@@ -78,7 +80,9 @@ def test_a_long_time_fits_into_few_points(clock: ManualClock, source: Source) ->
     assert source.count < 60
 
 
-def test_the_peak_outlives_its_point(clock: ManualClock, source: Source) -> None:
+def test_peak_is_kept_after_its_point_is_dropped(
+    clock: ManualClock, source: Source
+) -> None:
     timeline = Timeline(source.read, clock, points_max=4)
     run(timeline, clock, 3)
     source.resident_bytes = 9_000
@@ -91,7 +95,7 @@ def test_the_peak_outlives_its_point(clock: ManualClock, source: Source) -> None
     assert 9_000 not in [point.resident_bytes for point in timeline.points]
 
 
-def test_growth_is_between_the_points_of_a_time(
+def test_growth_compares_the_points_within_a_time_range(
     clock: ManualClock, source: Source
 ) -> None:
     timeline = Timeline(source.read, clock)
@@ -106,7 +110,7 @@ def test_growth_is_between_the_points_of_a_time(
         timeline.growth(7, 9)
 
 
-def test_a_process_that_cannot_be_read_has_no_peak_to_speak_of(
+def test_peak_is_zero_when_the_process_cannot_be_read(
     clock: ManualClock,
 ) -> None:
     timeline = Timeline(lambda: capture(process=None), clock)
@@ -116,6 +120,8 @@ def test_a_process_that_cannot_be_read_has_no_peak_to_speak_of(
 
 
 @pytest.mark.parametrize(("period_s", "points_max"), [(0.0, 8), (1.0, 3)])
-def test_what_cannot_work_is_refused(period_s: float, points_max: int) -> None:
+def test_invalid_period_or_points_max_is_rejected(
+    period_s: float, points_max: int
+) -> None:
     with pytest.raises(ValueError, match="a timeline needs"):
         Timeline(capture, ManualClock(), period_s=period_s, points_max=points_max)

@@ -75,7 +75,7 @@ def filled_storage(count: int) -> MemoryStorage:
 
 
 @pytest.mark.usefixtures("traced")
-def test_blocks_are_booked_to_the_component_whose_line_allocates_them() -> None:
+def test_blocks_are_attributed_to_the_allocating_component_and_line() -> None:
     before = read_traced().bytes_by_component
     storage = filled_storage(1000)
     found = read_traced()
@@ -89,7 +89,7 @@ def test_blocks_are_booked_to_the_component_whose_line_allocates_them() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_blocks_of_nobody_are_other() -> None:
+def test_blocks_outside_any_component_count_as_other() -> None:
     before = read_traced()
     kept = [varint(1000 + number) for number in range(5000)]
     found = read_traced()
@@ -99,7 +99,7 @@ def test_blocks_of_nobody_are_other() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_all_that_is_traced_is_booked_once() -> None:
+def test_every_traced_byte_is_attributed_exactly_once() -> None:
     kept = [bytearray(1000) for _ in range(100)]
     total = tracemalloc.get_traced_memory()[0]
     found = read_traced()
@@ -114,7 +114,7 @@ def test_all_that_is_traced_is_booked_once() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_reading_says_what_tracing_costs_and_since_when_it_is_on() -> None:
+def test_reading_reports_tracing_overhead_and_start_time() -> None:
     spike = bytearray(1_000_000)
     del spike
     found = read_traced()
@@ -125,7 +125,7 @@ def test_a_reading_says_what_tracing_costs_and_since_when_it_is_on() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_child_reads_the_same() -> None:
+def test_child_process_reading_matches_the_in_process_reading() -> None:
     storage = filled_storage(5000)
     here, apart = read_traced(), read_traced_apart()
     for component in Component:
@@ -138,7 +138,7 @@ def test_a_child_reads_the_same() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_child_lets_go_of_all_that_is_open(
+def test_child_process_closes_inherited_file_descriptors(
     children: Queue[int], permit: Path
 ) -> None:
     receiver, sender = os.pipe()
@@ -164,7 +164,7 @@ def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_program_that_waits_for_no_child_gets_its_reading(permit: Path) -> None:
+def test_child_process_reading_works_when_sigchld_is_ignored(permit: Path) -> None:
     before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
         with pytest.raises(TracingError, match="exit code 1"):
@@ -176,7 +176,9 @@ def test_a_program_that_waits_for_no_child_gets_its_reading(permit: Path) -> Non
 
 
 @pytest.mark.usefixtures("traced")
-def test_threads_go_on_while_a_child_reads(children: Queue[int], permit: Path) -> None:
+def test_other_threads_keep_running_while_a_child_process_reads(
+    children: Queue[int], permit: Path
+) -> None:
     ended = threading.Event()
 
     def read() -> None:
@@ -193,14 +195,14 @@ def test_threads_go_on_while_a_child_reads(children: Queue[int], permit: Path) -
     assert ended.is_set()
 
 
-def test_nothing_is_read_while_tracing_is_off() -> None:
+def test_reading_raises_tracing_error_when_tracing_is_off() -> None:
     assert not tracing.is_tracing()
     for read in (read_traced, read_traced_apart):
         with pytest.raises(TracingError, match="tracing is off"):
             read()
 
 
-def test_on_and_off_may_be_said_twice() -> None:
+def test_start_and_stop_are_idempotent() -> None:
     tracing.start(3)
     tracing.start(5)
     since_s = read_traced().since_s
@@ -213,7 +215,7 @@ def test_on_and_off_may_be_said_twice() -> None:
     assert not tracing.is_tracing()
 
 
-def test_statistics_of_lmdb_intern_no_new_string(tmp_path: Path) -> None:
+def test_lmdb_statistics_intern_no_new_strings(tmp_path: Path) -> None:
     with lmdb.open(str(tmp_path)) as environment:
         keys = [*environment.stat(), *environment.info()]
     assert {*map(id, keys)} <= {*map(id, tracing._LMDB_KEYS)}

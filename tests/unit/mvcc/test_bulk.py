@@ -22,7 +22,7 @@ PAIRS = [
 ]
 
 
-def test_columns_have_an_item_for_each_pair():
+def test_decode_columns_returns_one_item_per_key_value():
     columns = decode_columns([pair.encode() for pair in PAIRS])
     assert columns.keys == [pair.key for pair in PAIRS]
     assert columns.create_revisions == [2, 2**40, 3, 3]
@@ -31,7 +31,7 @@ def test_columns_have_an_item_for_each_pair():
     assert columns.leases == [0, -5, 2**62, 0]
 
 
-def test_bare_pairs_differ_only_in_their_values():
+def test_bare_pairs_strip_only_the_values():
     bare, expected = BarePairs(), []
     for batch in (PAIRS[:1], PAIRS[1:]):
         bare.add([memoryview(pair.encode()) for pair in batch])
@@ -57,7 +57,7 @@ def restored(backend, step_items):
 
 
 @pytest.mark.parametrize("position", [0, 4, 8])
-def test_restore_in_batches_treats_each_bit_flip_as_a_single_record_does(position):
+def test_batched_and_unbatched_restore_agree_on_every_bit_flip(position):
     records = [
         KeyValue(b"k%d" % number, 2, 2 + number, 1, b"val", number % 2).encode()
         for number in range(9)

@@ -51,14 +51,14 @@ LEFT_AFTER = {
 
 @pytest.mark.parametrize("batch_limit", [1, 2, 3, 1000])
 @pytest.mark.parametrize("revision", LEFT_AFTER)
-def test_compaction_leaves_what_a_real_server_leaves(
+def test_compaction_keeps_the_same_revisions_as_etcd(
     store: Store, revision: int, batch_limit: int
 ) -> None:
     compact(store, revision, batch_limit)
     assert " ".join(stored_revisions(store)) == LEFT_AFTER[revision]
 
 
-def test_compactions_one_after_another_leave_the_same(store: Store) -> None:
+def test_successive_compactions_keep_the_same_revisions_as_etcd(store: Store) -> None:
     for revision, left in LEFT_AFTER.items():
         compact(store, revision)
         assert " ".join(stored_revisions(store)) == left
@@ -85,7 +85,7 @@ def test_key_deleted_at_the_compact_revision_is_gone(store: Store) -> None:
 
 
 @pytest.mark.parametrize("revision", [12, 11, 0, -1, -5])
-def test_revision_not_above_the_last_compaction_is_refused(
+def test_revision_not_above_the_last_compaction_is_rejected(
     store: Store, revision: int
 ) -> None:
     compact(store, 12)
@@ -95,14 +95,14 @@ def test_revision_not_above_the_last_compaction_is_refused(
     assert not store.compaction_pending
 
 
-def test_future_revision_is_refused(store: Store) -> None:
+def test_future_revision_is_rejected(store: Store) -> None:
     with pytest.raises(FutureRevisionError):
         store.compact(14)
     assert (store.compact_revision, store.compaction_pending) == (-1, False)
     store.compact(13)
 
 
-def test_zero_is_accepted_once_on_a_fresh_store_and_negatives_never() -> None:
+def test_fresh_store_accepts_revision_zero_once_and_rejects_negatives() -> None:
     store = new_store()
     with pytest.raises(CompactedError):
         store.compact(-1)
@@ -112,7 +112,7 @@ def test_zero_is_accepted_once_on_a_fresh_store_and_negatives_never() -> None:
     finish_compactions(store)
 
 
-def test_accepted_compaction_is_marked_and_committed_before_any_step(
+def test_scheduled_compact_revision_is_committed_before_the_first_step(
     store: Store,
 ) -> None:
     store.compact(12)
@@ -124,7 +124,7 @@ def test_accepted_compaction_is_marked_and_committed_before_any_step(
     assert len(stored_revisions(store)) == 14
 
 
-def test_finished_compaction_is_marked(store: Store) -> None:
+def test_finished_compaction_records_finished_compact_rev(store: Store) -> None:
     compact(store, 12)
     assert mark(store, b"finishedCompactRev") == revision_key(12, 0)
     assert store.finished_compact_revision == 12
@@ -146,7 +146,7 @@ def test_batch_limit_bounds_the_records_of_a_step(store: Store) -> None:
     assert max(a - b for a, b in pairwise(left)) <= 3
 
 
-def test_index_part_is_stepped_too() -> None:
+def test_index_compaction_runs_in_steps() -> None:
     store = new_store()
     with store.write() as txn:
         for number in range(2 * step_items() + 1):
@@ -159,11 +159,11 @@ def test_index_part_is_stepped_too() -> None:
     check_invariants(store)
 
 
-def test_nothing_to_do_is_not_an_error(store: Store) -> None:
+def test_step_compaction_returns_false_when_nothing_is_pending(store: Store) -> None:
     assert store.step_compaction() is False
 
 
-def test_compactions_run_in_the_order_they_came(store: Store) -> None:
+def test_compactions_run_in_request_order(store: Store) -> None:
     store.compact(5)
     store.compact(10)
     assert store.statistics().compaction_count == 2
@@ -176,7 +176,7 @@ def test_compactions_run_in_the_order_they_came(store: Store) -> None:
     assert " ".join(stored_revisions(store)) == LEFT_AFTER[10]
 
 
-def test_writes_between_steps_are_not_touched(store: Store) -> None:
+def test_compaction_preserves_writes_made_between_its_steps(store: Store) -> None:
     store.compact(12)
     number = 0
     while store.step_compaction(2):
@@ -223,7 +223,7 @@ def test_revision_does_not_go_back_when_the_newest_tombstone_is_compacted() -> N
         finish_compactions(again)
 
 
-def test_survivors_are_held_only_while_compacting(store: Store) -> None:
+def test_keep_set_is_held_only_while_compacting(store: Store) -> None:
     store.compact(12)
     assert store.statistics().compaction_keep_count == 0
     store.step_compaction()

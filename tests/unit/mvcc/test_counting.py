@@ -37,7 +37,7 @@ def test_a_revision_from_before_a_restart_is_counted_by_scanning(store):
     assert sum(store.read().range_steps(page(4))) < 10
 
 
-def test_a_full_log_drops_whole_revisions():
+def test_full_key_log_drops_whole_revisions():
     log = KeyLog(range(500_000))
     log.add_all([b"a"] * 40_000, 2)
     log.add_all([b"b"] * 30_000, 3)

@@ -17,7 +17,7 @@ def hash_of(store: Store, revision: int = 0) -> int:
     return store.hash_by_revision(revision).hash
 
 
-def test_hashes_of_a_growing_history_equal_a_real_servers() -> None:
+def test_hashes_of_a_growing_history_match_etcd() -> None:
     store = new_store()
     hashes = [hash_of(store)]
     for key, value in [(b"a", b"1"), (b"b", b"2"), (b"a", b"3"), (b"b", None)]:
@@ -39,7 +39,7 @@ def test_hashes_of_a_growing_history_equal_a_real_servers() -> None:
     assert [hash_of(store, revision) for revision in range(1, 7)] == hashes
 
 
-def test_hashes_around_compactions_equal_a_real_servers() -> None:
+def test_hashes_before_and_after_compactions_match_etcd() -> None:
     store = new_store()
     put(store, b"a", b"b")
     delete(store, b"a")
@@ -56,7 +56,7 @@ def test_hashes_around_compactions_equal_a_real_servers() -> None:
     assert hash_of(store) == 3295600495
 
 
-def test_hash_does_not_depend_on_how_far_a_compaction_is() -> None:
+def test_hash_does_not_depend_on_compaction_progress() -> None:
     store = new_store()
     real_server_history(store)
     store.compact(10)
@@ -67,7 +67,7 @@ def test_hash_does_not_depend_on_how_far_a_compaction_is() -> None:
     assert len(hashes) == 1
 
 
-def test_hash_names_the_revisions_it_belongs_to() -> None:
+def test_hash_reports_its_hashed_current_and_compact_revisions() -> None:
     store = new_store()
     real_server_history(store)
     compact(store, 5)
@@ -78,7 +78,7 @@ def test_hash_names_the_revisions_it_belongs_to() -> None:
     assert new_store().hash_by_revision(0).compact_revision == -1
 
 
-def test_revisions_out_of_reach_are_refused() -> None:
+def test_hash_rejects_compacted_and_future_revisions() -> None:
     store = new_store()
     real_server_history(store)
     compact(store, 5)
@@ -91,7 +91,7 @@ def test_revisions_out_of_reach_are_refused() -> None:
         store.prepare_hash(14)
 
 
-def test_negative_revision_hashes_nothing() -> None:
+def test_negative_revision_returns_the_hash_of_an_empty_store() -> None:
     store = new_store()
     real_server_history(store)
     assert hash_of(store, -5) == hash_of(new_store())
@@ -100,7 +100,9 @@ def test_negative_revision_hashes_nothing() -> None:
 
 
 @pytest.mark.parametrize("revision", [0, 11, 13])
-def test_prepared_hash_is_of_the_moment_of_its_read_transaction(revision: int) -> None:
+def test_prepared_hash_ignores_changes_after_its_read_transaction(
+    revision: int,
+) -> None:
     store = new_store()
     real_server_history(store)
     compact(store, 10)

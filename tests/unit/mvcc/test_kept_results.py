@@ -35,7 +35,9 @@ def store():
 @pytest.mark.parametrize("query", QUERIES)
 @pytest.mark.parametrize("read", READS)
 @pytest.mark.parametrize("kind", ["read", "pin", "write"])
-def test_read_returns_its_own_bytes(store, kind, read, query):
+def test_read_result_stays_valid_after_overwrite_and_compaction(
+    store, kind, read, query
+):
     put(store, b"a", b"old")
     txn = getattr(store, kind)()
     kept = READS[read](txn, QUERIES[query])
@@ -46,7 +48,7 @@ def test_read_returns_its_own_bytes(store, kind, read, query):
 
 
 @pytest.mark.parametrize("put_count", [3, 40])  # a long history changes in place
-def test_generations_do_not_follow_later_changes(store, put_count):
+def test_returned_generations_are_unaffected_by_later_changes(store, put_count):
     for _ in range(put_count):
         put(store, b"a")
     store.delete_keys([b"a"])
@@ -73,7 +75,7 @@ def test_server_copies_no_value_for_a_small_read(monkeypatch):
 @pytest.mark.parametrize(
     "owner", [read_tx.Reader, mapped_file.Buckets, ports.ReadTx, records]
 )
-def test_call_that_returns_a_view_says_so_first(owner):
+def test_memoryview_results_are_noted_in_the_docstring_summary(owner):
     first_lines = {
         name: function.__doc__.splitlines()[0]
         for name, function in inspect.getmembers(owner, inspect.isfunction)

@@ -103,7 +103,7 @@ def test_compact_retains_the_expected_revisions(at: int, keeps: str, left: str) 
 
 
 @pytest.mark.parametrize(("at", "keeps", "left"), COMPACTIONS)
-def test_keep_predicts_compact_and_changes_nothing(
+def test_keep_matches_compact_without_modifying_the_entry(
     at: int, keeps: str, left: str
 ) -> None:
     entry, keep = worked_example(), set[bytes]()
@@ -123,7 +123,7 @@ def test_keep_predicts_compact_and_changes_nothing(
         (12, "9.0", "9.0"),
     ],
 )
-def test_compacted_live_key_keeps_its_version_and_creation(
+def test_compacted_live_key_keeps_its_version_and_create_revision(
     at: int, keeps: str, left: str
 ) -> None:
     entry, keep = live_example(), set[bytes]()
@@ -178,18 +178,20 @@ def test_delete_and_put_in_one_transaction_start_a_generation() -> None:
 
 
 @pytest.mark.parametrize(("main", "sub"), [(9, 0), (8, 5), (1, 0)])
-def test_put_below_the_newest_revision_is_a_bug(main: int, sub: int) -> None:
+def test_put_below_the_newest_revision_raises_invariant_error(
+    main: int, sub: int
+) -> None:
     with pytest.raises(InvariantError):
         live_example().put(main, sub)
 
 
 @pytest.mark.parametrize(("main", "sub"), [(15, 0), (14, 9)])
-def test_put_below_the_tombstone_is_a_bug(main: int, sub: int) -> None:
+def test_put_below_the_tombstone_raises_invariant_error(main: int, sub: int) -> None:
     with pytest.raises(InvariantError):
         worked_example().put(main, sub)
 
 
-def test_deleting_a_deleted_key_is_a_bug() -> None:
+def test_deleting_a_deleted_key_raises_invariant_error() -> None:
     entry = worked_example()
     with pytest.raises(InvariantError):
         entry.tombstone(16, 0)
@@ -221,7 +223,7 @@ COPIED_MAX = COPIED_BYTES_MAX // 16
 
 
 @pytest.mark.parametrize("count", [COPIED_MAX - 1, COPIED_MAX, COPIED_MAX + 1, 100])
-def test_short_and_long_histories_read_the_same(count: int) -> None:
+def test_get_finds_every_revision_in_short_and_long_histories(count: int) -> None:
     entry = long_example(count + 1)
     assert entry.revision_count == count
     assert [entry.get(at) for at in range(1, count + 2)] == [

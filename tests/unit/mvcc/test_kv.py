@@ -46,16 +46,18 @@ PAIRS = st.builds(
         ),
     ],
 )
-def test_pair_has_etcds_bytes(name: str, pair: KeyValue, encoded: str) -> None:
+def test_key_value_encoding_matches_etcd(
+    name: str, pair: KeyValue, encoded: str
+) -> None:
     assert pair.encode().hex(" ") == encoded
 
 
-def test_tombstone_is_the_key_alone() -> None:
+def test_tombstone_encodes_only_the_key() -> None:
     assert encode_tombstone(b"b") == b"\x0a\x01b"
     assert KeyValue.decode(encode_tombstone(b"b")) == KeyValue(b"b")
 
 
-def test_deleted_pair_is_key_and_revision() -> None:
+def test_deleted_key_value_encodes_only_key_and_mod_revision() -> None:
     assert KeyValue.decode(encode_deleted(b"b", 300)) == KeyValue(
         b"b", mod_revision=300
     )
@@ -64,7 +66,7 @@ def test_deleted_pair_is_key_and_revision() -> None:
 @given(PAIRS)
 @example(KeyValue(bytes(127), 127, 128, 129, bytes(128), -(2**63)))
 @example(KeyValue(bytes(2**14), 2**14 - 1, 2**14, 2**21, bytes(2**14 - 1), 2**63 - 1))
-def test_decoded_is_what_was_encoded(pair: KeyValue) -> None:
+def test_key_value_round_trips_and_matches_protobuf(pair: KeyValue) -> None:
     """Shortcuts:
 
     mvcc/kv (128): varints of several bytes.
@@ -74,7 +76,7 @@ def test_decoded_is_what_was_encoded(pair: KeyValue) -> None:
 
 
 @given(PAIRS)
-def test_without_value_keeps_every_other_field(pair: KeyValue) -> None:
+def test_stripping_the_value_keeps_every_other_field(pair: KeyValue) -> None:
     bare = BarePairs()
     bare.add([memoryview(pair.encode())])
     pair.value = b""
@@ -82,7 +84,7 @@ def test_without_value_keeps_every_other_field(pair: KeyValue) -> None:
 
 
 @given(PAIRS, st.data())
-def test_cut_pair_is_refused_or_loses_whole_fields(
+def test_truncated_key_value_is_rejected_or_loses_whole_fields(
     pair: KeyValue, data: st.DataObject
 ) -> None:
     encoded = pair.encode()
@@ -107,12 +109,12 @@ def test_cut_pair_is_refused_or_loses_whole_fields(
         ("text", b"hello"),
     ],
 )
-def test_damaged_pair_is_refused(name: str, encoded: bytes) -> None:
+def test_corrupt_key_value_is_rejected(name: str, encoded: bytes) -> None:
     with pytest.raises(ValueError, match=r"field|varint|truncated"):
         KeyValue.decode(encoded)
 
 
-def test_decoded_pair_does_not_live_on_the_buffer() -> None:
+def test_decoded_key_value_does_not_alias_the_buffer() -> None:
     buffer = bytearray(KeyValue(b"b", 3, 3, 1, b"2").encode())
     pair = KeyValue.decode(memoryview(buffer))
     buffer[:] = b"\x00" * len(buffer)

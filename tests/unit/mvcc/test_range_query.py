@@ -87,7 +87,7 @@ def ask(store: Store, **options: Any) -> tuple[str, int, bool]:
         ({"min_mod_revision": 99}, "", False),
     ],
 )
-def test_limit_and_filters_choose(
+def test_limit_and_filters_select_keys_without_changing_the_count(
     store: Store, options: dict[str, Any], keys: str, more: bool
 ) -> None:
     assert ask(store, **options) == (keys, 4, more)
@@ -117,14 +117,14 @@ ASCEND, DESCEND, NONE = SortOrder.ASCEND, SortOrder.DESCEND, SortOrder.NONE
         (SortTarget.VALUE, NONE, 1, "b"),
     ],
 )
-def test_sort(
+def test_range_sorts_by_each_target_and_order(
     store: Store, target: SortTarget, order: SortOrder, limit: int, keys: str
 ) -> None:
     found = ask(store, sort_target=target, sort_order=order, limit=limit)
     assert found == (keys, 4, len(keys) < 4)
 
 
-def test_filters_come_before_sort_and_limit(store: Store) -> None:
+def test_filters_apply_before_sort_and_limit(store: Store) -> None:
     found = ask(
         store,
         sort_target=SortTarget.MOD,
@@ -137,20 +137,20 @@ def test_filters_come_before_sort_and_limit(store: Store) -> None:
 
 @pytest.mark.parametrize("target", SortTarget)
 @pytest.mark.parametrize("order", SortOrder)
-def test_the_greatest_limit_is_as_good_as_none(
+def test_max_int64_limit_behaves_like_no_limit(
     store: Store, target: SortTarget, order: SortOrder
 ) -> None:
     options = {"sort_target": target, "sort_order": order}
     assert ask(store, limit=2**63 - 1, **options) == ask(store, **options)
 
 
-def test_pairs_are_what_was_stored(store: Store) -> None:
+def test_range_returns_the_stored_key_value_bytes(store: Store) -> None:
     result = store.read().range(RangeQuery(b"e"))
     assert result.kvs == [KeyValue(b"e", 9, 9, 1, b"2", 7).encode()]
     assert (result.count, result.more, result.revision) == (1, False, 9)
 
 
-def test_pairs_are_views_until_they_are_owned(store: Store) -> None:
+def test_results_are_views_until_own_copies_them(store: Store) -> None:
     query = RangeQuery(b"a", b"c")
     views, owned = store.read().range(query), store.read().range(query).own()
     assert owned == views
@@ -158,7 +158,7 @@ def test_pairs_are_views_until_they_are_owned(store: Store) -> None:
     assert owned.kvs == store.read().range(query).kvs != views.kvs
 
 
-def test_a_revision_that_the_backend_has_lost_is_damage(store: Store) -> None:
+def test_revision_missing_from_the_backend_raises_invariant_error(store: Store) -> None:
     store.batch_tx.delete(KEY_BUCKET, revision_key(4, 0))
     with pytest.raises(InvariantError, match=r"revision 4\.0 is not in the backend"):
         store.read().range(RangeQuery(b"a", b"z"))
@@ -170,7 +170,7 @@ def test_keys_only_leaves_out_the_value_and_nothing_else(store: Store) -> None:
 
 
 @pytest.mark.parametrize("filters", [{}, {"max_mod_revision": 8}])
-def test_index_and_backend_answer_the_same_keys(
+def test_keys_only_results_from_index_and_backend_match(
     store: Store, filters: dict[str, int]
 ) -> None:
     from_index = filled_store(release_of("3.7"))
@@ -191,7 +191,7 @@ def test_index_and_backend_answer_the_same_keys(
         (7, {b"a": b"3", b"b": b"0", b"c": b"2"}),
     ],
 )
-def test_older_revision_shows_what_was(
+def test_range_at_an_older_revision_returns_historical_values(
     store: Store, revision: int, pairs: dict[bytes, bytes]
 ) -> None:
     result = store.read().range(RangeQuery(b"\x00", b"\x00", revision=revision))
@@ -200,17 +200,19 @@ def test_older_revision_shows_what_was(
 
 
 @pytest.mark.parametrize("revision", [0, -1, 9])
-def test_no_revision_is_the_current_one(store: Store, revision: int) -> None:
+def test_non_positive_revision_reads_the_current_revision(
+    store: Store, revision: int
+) -> None:
     assert ask(store, revision=revision) == ("abce", 4, False)
 
 
-def test_future_revision_is_refused(store: Store) -> None:
+def test_future_revision_is_rejected(store: Store) -> None:
     with pytest.raises(FutureRevisionError) as caught:
         store.read().range(RangeQuery(b"a", revision=10))
     assert (caught.value.revision, caught.value.current_revision) == (10, 9)
 
 
-def test_only_revisions_below_the_compact_revision_are_refused(store: Store) -> None:
+def test_only_revisions_below_the_compact_revision_are_rejected(store: Store) -> None:
     compact(store, 6)
     assert ask(store, revision=6) == ("abcd", 4, False)
     with pytest.raises(CompactedError) as caught:
@@ -218,12 +220,12 @@ def test_only_revisions_below_the_compact_revision_are_refused(store: Store) -> 
     assert (caught.value.revision, caught.value.compact_revision) == (5, 6)
 
 
-def test_refusals_hold_for_a_count_too(store: Store) -> None:
+def test_count_only_rejects_a_future_revision(store: Store) -> None:
     with pytest.raises(FutureRevisionError):
         ask(store, revision=10, count_only=True)
 
 
-def test_single_key_count(store: Store) -> None:
+def test_count_of_a_single_key_is_one_only_if_the_key_exists(store: Store) -> None:
     def count(key: bytes) -> int:
         return store.read().range(RangeQuery(key, count_only=True)).count
 

@@ -35,7 +35,7 @@ def test_empty_backend_is_a_store_at_revision_1() -> None:
 
 
 @pytest.mark.parametrize("compacted", [None, 5, 10, 13])
-def test_restored_store_answers_as_before(compacted: int | None) -> None:
+def test_restored_store_returns_the_same_ranges_and_hash(compacted: int | None) -> None:
     store = new_store()
     real_server_history(store)
     if compacted is not None:
@@ -51,7 +51,7 @@ def test_restored_store_answers_as_before(compacted: int | None) -> None:
     assert again.hash_by_revision(0) == store.hash_by_revision(0)
 
 
-def test_versions_go_on_after_compaction_and_restart() -> None:
+def test_key_version_continues_after_compaction_and_restart() -> None:
     store = new_store()
     for _ in range(4):
         put(store, b"a")
@@ -62,7 +62,7 @@ def test_versions_go_on_after_compaction_and_restart() -> None:
     assert kv == KeyValue(b"a", 2, 6, 5, b"x").encode()
 
 
-def test_keys_join_the_lease_of_their_last_put() -> None:
+def test_restore_attaches_keys_to_the_lease_of_their_last_put() -> None:
     store = new_store(lessor=LeaseStub(7, 8, 9))
     put(store, b"moved", lease=7)
     put(store, b"moved", lease=8)
@@ -76,7 +76,7 @@ def test_keys_join_the_lease_of_their_last_put() -> None:
     assert again.lessor.holder_of == {b"moved": 8}
 
 
-def test_restore_forgets_what_was_there() -> None:
+def test_restore_discards_the_previous_in_memory_state() -> None:
     store = new_store()
     put(store, b"a")
     store.backend.commit()
@@ -88,7 +88,7 @@ def test_restore_forgets_what_was_there() -> None:
     assert (store.current_revision, len(store.index)) == (1, 0)
 
 
-def test_tombstone_of_an_unknown_key_is_passed_over() -> None:
+def test_tombstone_of_an_unknown_key_is_skipped() -> None:
     backend = MemoryBackend()  # as etcd 3.6 leaves it after a compaction at 5
     backend.batch_tx.append(KEY_BUCKET, tombstone_key(5, 0), encode_tombstone(b"a"))
     for mark in (b"scheduledCompactRev", b"finishedCompactRev"):
@@ -128,7 +128,7 @@ DELETED = (tombstone_key(3, 0), encode_tombstone(b"a"))
         ),
     ],
 )
-def test_damaged_record_is_refused(
+def test_corrupt_record_is_rejected(
     name: str, records: list[tuple[bytes, bytes]]
 ) -> None:
     backend = MemoryBackend()
@@ -141,7 +141,7 @@ def test_damaged_record_is_refused(
     assert (len(store.index), store.current_revision) == (0, 1)
 
 
-def test_damaged_mark_is_refused() -> None:
+def test_corrupt_finished_compact_rev_is_rejected() -> None:
     backend = MemoryBackend()
     backend.batch_tx.put(META_BUCKET, b"finishedCompactRev", b"nonsense")
     with pytest.raises(StoreDamagedError, match="finishedCompactRev"):
@@ -163,7 +163,7 @@ class _OutOfOrder(MemoryBackend):
         setattr(self.batch_tx, "range", reversed_walk)  # noqa: B010
 
 
-def test_record_out_of_order_is_refused() -> None:
+def test_out_of_order_record_is_rejected() -> None:
     store = new_store()
     put(store, b"a")
     put(store, b"b")

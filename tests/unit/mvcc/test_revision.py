@@ -7,7 +7,7 @@ from miniet.mvcc.revision import parse_revision_key, revision_key, tombstone_key
 NUMBER = st.integers(0, 2**63 - 1)
 
 
-def test_tombstone_key_has_etcds_bytes() -> None:
+def test_tombstone_key_encoding_matches_etcd() -> None:
     assert tombstone_key(300, 1).hex(" ") == (
         "00 00 00 00 00 00 01 2c 5f 00 00 00 00 00 00 00 01 74"
     )
@@ -18,7 +18,7 @@ def test_put_key_is_the_tombstone_key_without_its_mark() -> None:
 
 
 @given(NUMBER, NUMBER)
-def test_keys_decode_to_what_was_encoded(main: int, sub: int) -> None:
+def test_revision_keys_round_trip(main: int, sub: int) -> None:
     assert parse_revision_key(revision_key(main, sub)) == (main, sub, False)
     assert parse_revision_key(memoryview(tombstone_key(main, sub))) == (main, sub, True)
 
@@ -44,6 +44,6 @@ def test_byte_order_is_revision_order(
         ("negative sub", revision_key(3, 0)[:9] + b"\xff" * 8),
     ],
 )
-def test_what_is_not_a_revision_is_refused(name: str, key: bytes) -> None:
+def test_invalid_revision_key_is_rejected(name: str, key: bytes) -> None:
     with pytest.raises(ValueError, match="invalid revision"):
         parse_revision_key(key)

@@ -43,7 +43,7 @@ def test_history_is_read_in_order(first: int, last: int, events: list[str]) -> N
     assert read(store, first, last) == events
 
 
-def test_read_events_are_the_events_watchers_heard() -> None:
+def test_read_events_match_the_events_sent_to_watchers() -> None:
     store = new_store(lessor=LeaseStub(7))
     heard: list[Event] = []
     store.on_changes = lambda revision, events: heard.extend(events)
@@ -64,7 +64,7 @@ def test_history_below_the_compact_revision_has_gaps() -> None:
     ]  # fmt: skip
 
 
-def test_lessors_keys_are_deleted_in_one_revision() -> None:
+def test_delete_keys_deletes_all_keys_in_one_revision() -> None:
     store = new_store(lessor=LeaseStub(7))
     for key in (b"b", b"a", b"c"):
         put(store, key, lease=7)
@@ -76,7 +76,7 @@ def test_lessors_keys_are_deleted_in_one_revision() -> None:
     assert store.current_revision == 5
 
 
-def test_reset_store_is_an_empty_one_and_keeps_its_totals() -> None:
+def test_reset_empties_the_store_and_keeps_its_totals() -> None:
     store = new_store()
     real_server_history(store)
     store.compact(10)
@@ -93,7 +93,7 @@ def test_reset_store_is_an_empty_one_and_keeps_its_totals() -> None:
     assert pairs(store) == {b"a": b"v"}
 
 
-def test_statistics_count_what_the_index_holds() -> None:
+def test_statistics_reflect_the_index_contents() -> None:
     store = new_store()
     put(store, b"key")
     put(store, b"key")

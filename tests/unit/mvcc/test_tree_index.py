@@ -59,7 +59,7 @@ def test_get_returns_none_for_unknown_and_deleted_keys(index: TreeIndex) -> None
     assert index.get(b"c", 6) == (5, 0, 5, 1)
 
 
-def test_index_owns_its_keys() -> None:
+def test_index_stores_its_own_copy_of_each_key() -> None:
     index, key = TreeIndex(), b"key"
     entry = index.put(key, 2, 0)
     assert entry.key == key
@@ -87,7 +87,7 @@ def test_put_returns_its_create_revision_and_version() -> None:
     check_invariants(index)
 
 
-def test_deleting_an_unknown_key_is_a_bug(index: TreeIndex) -> None:
+def test_deleting_an_unknown_key_raises_invariant_error(index: TreeIndex) -> None:
     with pytest.raises(InvariantError):
         index.tombstone(b"nope", 9, 0)
     check_invariants(index)
@@ -142,7 +142,7 @@ def test_compaction_counts_revisions_dropped_from_remaining_keys() -> None:
     assert cut(index) == (9 + 2, 2)
 
 
-def test_counts_of_a_compaction_appear_together_at_its_end(index: TreeIndex) -> None:
+def test_compaction_counters_update_only_after_the_last_step(index: TreeIndex) -> None:
     for main in range(8, 11):
         index.put(b"a", main, 0)
         index.put(b"\xff\xff", main, 1)
@@ -184,7 +184,7 @@ def test_compaction_in_steps_equals_compaction_in_one_call(
     assert len(index) == 4
 
 
-def test_keep_is_what_compaction_keeps(index: TreeIndex) -> None:
+def test_keep_returns_the_revisions_that_compact_retains(index: TreeIndex) -> None:
     for at in range(1, 9):
         keep: set[bytes] = set()
         foretold = index.keep(at)
@@ -192,7 +192,7 @@ def test_keep_is_what_compaction_keeps(index: TreeIndex) -> None:
         assert foretold == keep
 
 
-def test_writes_between_compaction_steps_are_not_touched(index: TreeIndex) -> None:
+def test_compaction_preserves_writes_made_between_its_steps(index: TreeIndex) -> None:
     keep: set[bytes] = set()
     position = index.compact(7, keep, b"", 2)
     index.put(b"a", 8, 0)

@@ -45,7 +45,9 @@ def test_first_write_makes_revision_2(store: Store) -> None:
     assert store.current_revision == 2
 
 
-def test_changes_of_a_transaction_share_main_and_count_sub(store: Store) -> None:
+def test_changes_share_the_main_revision_and_increment_the_sub_revision(
+    store: Store,
+) -> None:
     put(store, b"b")
     put(store, b"c")
     with store.write() as txn:
@@ -83,7 +85,9 @@ def test_empty_delete_returns_the_revision_of_earlier_changes(
         assert txn.delete_range(b"nope") == (0, 2)
 
 
-def test_range_inside_sees_earlier_changes_at_the_new_revision(store: Store) -> None:
+def test_range_in_a_write_txn_sees_earlier_changes_at_the_new_revision(
+    store: Store,
+) -> None:
     put(store, b"a", b"old")
     with store.write() as txn:
         before = txn.range(RangeQuery(b"a")).own()
@@ -135,7 +139,9 @@ def test_read_view_stays_at_its_revision(store: Store) -> None:
     assert (decoded(result.kvs)[0].value, result.revision) == (b"old", 2)
 
 
-def test_read_view_that_compaction_passed_is_refused(store: Store) -> None:
+def test_read_view_below_the_compact_revision_raises_compacted_error(
+    store: Store,
+) -> None:
     put(store, b"a")
     read = store.read()
     put(store, b"a")
@@ -197,7 +203,7 @@ def test_transaction_without_changes_notifies_no_watcher(store: Store) -> None:
     assert heard == []
 
 
-def test_key_and_value_may_be_views(store: Store) -> None:
+def test_put_accepts_memoryview_keys_and_values(store: Store) -> None:
     buffer = bytearray(b"key value")
     with store.write() as txn:
         txn.put(memoryview(buffer)[:3], memoryview(buffer)[4:])
@@ -209,7 +215,7 @@ def test_key_and_value_may_be_views(store: Store) -> None:
     assert [event.key for event in txn.changes] == [b"key", b"key"]
 
 
-def test_empty_value_is_a_value(store: Store) -> None:
+def test_put_with_an_empty_value_stores_the_key(store: Store) -> None:
     put(store, b"a", b"")
     assert pairs(store) == {b"a": b""}
 
@@ -242,13 +248,13 @@ def test_key_follows_the_lease_of_its_last_put(
     assert pair.lease == holder
 
 
-def test_deleted_key_leaves_its_lease(store: Store) -> None:
+def test_deleted_key_is_detached_from_its_lease(store: Store) -> None:
     put(store, b"a", lease=7)
     delete(store, b"a")
     assert lessor_of(store).holder_of == {}
 
 
-def test_unknown_lease_refuses_the_put_and_changes_nothing(store: Store) -> None:
+def test_put_with_an_unknown_lease_fails_and_changes_nothing(store: Store) -> None:
     put(store, b"a", b"old", 7)
     with pytest.raises(NoSuchLeaseError), store.write() as txn:
         txn.put(b"a", b"new", 99)
@@ -262,7 +268,9 @@ def test_unknown_lease_refuses_the_put_and_changes_nothing(store: Store) -> None
 # Ends, good and bad
 
 
-def test_only_one_write_transaction_is_open(store: Store) -> None:
+def test_open_write_transaction_excludes_other_writes_and_compaction(
+    store: Store,
+) -> None:
     with store.write():
         with pytest.raises(InvariantError):
             store.write()
@@ -286,7 +294,7 @@ def test_ended_transaction_rejects_further_calls(store: Store) -> None:
     assert store.current_revision == 2
 
 
-def test_exception_before_a_change_leaves_the_store_as_it_was(store: Store) -> None:
+def test_exception_before_a_change_leaves_the_store_unchanged(store: Store) -> None:
     with pytest.raises(ZeroDivisionError), store.write() as txn:
         txn.put(b"a", b"%d" % (1 // 0))
     check_invariants(store)

@@ -16,7 +16,7 @@ def version(module: Path) -> str:
     return match[1]
 
 
-def test_generated_modules_are_those_of_the_sources(tmp_path: Path) -> None:
+def test_generated_modules_are_up_to_date_with_the_protos(tmp_path: Path) -> None:
     pytest.importorskip("grpc_tools", reason="grpcio-tools is not installed")
     generate = runpy.run_path(str(ROOT / "protos" / "generate.py"))["generate"]
     written: list[Path] = generate(tmp_path)

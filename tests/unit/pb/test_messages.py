@@ -20,7 +20,9 @@ from tests.support.messages import message_classes, random_message
 
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(message_classes()), st.randoms(use_true_random=False))
-def test_message_survives_its_bytes(kind: type[Message], random: Random) -> None:
+def test_message_round_trips_through_serialization(
+    kind: type[Message], random: Random
+) -> None:
     message = random_message(kind.DESCRIPTOR, random)
     assert kind.FromString(message.SerializeToString()) == message
 
@@ -71,7 +73,7 @@ def test_proto3_leaves_zeros_out() -> None:
     assert kv_pb2.KeyValue(key=b"", version=0, lease=0).SerializeToString() == b""
 
 
-def test_union_holds_one_member_and_says_which() -> None:
+def test_oneof_holds_only_the_last_field_set() -> None:
     operation = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=b"k"))
     assert operation.WhichOneof("request") == "request_put"
     operation.request_range.CopyFrom(rpc_pb2.RangeRequest(key=b"r"))
@@ -80,7 +82,7 @@ def test_union_holds_one_member_and_says_which() -> None:
     assert rpc_pb2.RequestOp().WhichOneof("request") is None
 
 
-def test_compare_keeps_an_explicit_zero_in_its_union() -> None:
+def test_compare_keeps_an_explicit_zero_in_its_oneof() -> None:
     compare = rpc_pb2.Compare(key=b"k", version=0)
     again = rpc_pb2.Compare.FromString(compare.SerializeToString())
     assert again.WhichOneof("target_union") == "version"
@@ -97,11 +99,11 @@ def test_watch_filters_are_read_packed_and_unpacked() -> None:
     assert list(packed.filters) == list(unpacked.filters) == [0, 1]
 
 
-def test_unknown_fields_are_passed_over() -> None:
+def test_unknown_fields_are_ignored() -> None:
     assert rpc_pb2.PutRequest.FromString(b"\x0a\x01k\xfa\x3f\x01z").key == b"k"
 
 
-def test_raft_request_is_written_in_number_order() -> None:
+def test_raft_request_is_serialized_in_field_number_order() -> None:
     request = raft_internal_pb2.InternalRaftRequest(
         header=raft_internal_pb2.RequestHeader(ID=1),
         put=rpc_pb2.PutRequest(key=b"k"),

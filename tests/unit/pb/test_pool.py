@@ -37,7 +37,7 @@ assert rpc_pb2.AlarmType.Name(rpc_pb2.NOSPACE) == "NOSPACE"
 
 @pytest.mark.parametrize("implementation", ["upb", "python"])
 @pytest.mark.parametrize("script", [CLASH + OURS, OURS + CLASH], ids=["1st", "2nd"])
-def test_client_with_the_same_names_loads_before_or_after(
+def test_client_with_the_same_proto_names_imports_in_either_order(
     script: str, implementation: str
 ) -> None:
     # A process of its own: the default pool cannot forget.
@@ -56,7 +56,7 @@ def test_client_with_the_same_names_loads_before_or_after(
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_messages_live_in_the_private_pool_alone() -> None:
+def test_messages_are_registered_only_in_the_private_pool() -> None:
     name = "etcdserverpb.PutRequest"
     found = _pool.POOL.FindMessageTypeByName(name)
     assert found is rpc_pb2.PutRequest.DESCRIPTOR

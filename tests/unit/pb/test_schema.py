@@ -26,9 +26,9 @@ def etcds() -> set[str]:
     return {line for line in lines if line and not line.startswith("#")}
 
 
-def test_every_item_of_etcds_schema_is_there() -> None:
+def test_schema_contains_every_item_of_the_etcd_schema() -> None:
     assert sorted(etcds() - ours()) == []
 
 
-def test_nothing_is_there_that_etcd_does_not_have() -> None:
+def test_schema_contains_no_items_beyond_the_etcd_schema() -> None:
     assert sorted(ours() - etcds()) == []

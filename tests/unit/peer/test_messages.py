@@ -28,11 +28,11 @@ DECODED = Message(
 
 
 @pytest.mark.parametrize("encoded", APP.values(), ids=APP)
-def test_the_form_of_each_release_is_read(encoded: str) -> None:
+def test_message_encoding_of_each_etcd_release_is_decoded(encoded: str) -> None:
     assert decode_message(bytes.fromhex(encoded)) == DECODED
 
 
-def test_a_message_has_the_form_that_all_releases_were_seen_to_take() -> None:
+def test_message_is_encoded_in_the_format_all_releases_accept() -> None:
     expected = f"{_IDS} 3a06 0800 1002 1803 4002 5000 5800"
     assert encode_message(DECODED).hex() == bytes.fromhex(expected).hex()
 
@@ -63,7 +63,7 @@ MESSAGES = {
 
 
 @pytest.mark.parametrize("message", MESSAGES.values(), ids=MESSAGES)
-def test_a_message_survives_its_encoding_which_protobuf_reads(message: Message) -> None:
+def test_message_round_trips_and_parses_with_protobuf(message: Message) -> None:
     encoded = encode_message(message)
     assert decode_message(encoded) == Message(
         message.type,
@@ -101,6 +101,6 @@ def test_a_message_survives_its_encoding_which_protobuf_reads(message: Message) 
         ("0004", "field number 0"),
     ],
 )
-def test_other_bytes_are_refused(encoded: str, reason: str) -> None:
+def test_malformed_message_bytes_are_rejected(encoded: str, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         decode_message(bytes.fromhex(encoded))

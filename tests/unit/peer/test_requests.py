@@ -29,7 +29,7 @@ def check(path: str, **changed: str | None) -> tuple[StreamKind, int] | Refusal:
     )
 
 
-def test_a_member_gets_the_stream_that_it_asks_for() -> None:
+def test_valid_stream_request_returns_its_kind_and_member_id() -> None:
     assert stream_path(StreamKind.APPEND, ASKER.member_id) == PATH
     assert check(PATH) == (StreamKind.APPEND, ASKER.member_id)
 
@@ -52,7 +52,7 @@ REFUSED: dict[str, tuple[str, dict[str, str | None], Refusal]] = {
 
 
 @pytest.mark.parametrize(("path", "changed", "refusal"), REFUSED.values(), ids=REFUSED)
-def test_other_requests_are_refused_as_by_etcd(
+def test_invalid_stream_requests_are_rejected_as_in_etcd(
     path: str, changed: dict[str, str | None], refusal: Refusal
 ) -> None:
     assert check(path, **changed) == refusal

@@ -65,7 +65,7 @@ def test_a_recorded_append_stream_is_read(release: str, size: int) -> None:
     ]
 
 
-def test_an_append_that_goes_on_is_written_as_etcd_writes_it() -> None:
+def test_consecutive_append_uses_the_compact_encoding_of_etcd() -> None:
     writer = AppendWriter()
     assert writer.encode(DECODED) == full(encode_message(DECODED).hex())
     writer.encode(app(3, *(Entry(2, index) for index in range(4, 9))))
@@ -79,7 +79,7 @@ def test_an_append_that_goes_on_is_written_as_etcd_writes_it() -> None:
     [app(3, Entry(2, 4)), app(5, Entry(3, 6), term=3), app(7)],
     ids=["again", "next term", "gap"],
 )
-def test_an_append_that_does_not_go_on_is_written_in_full(message: Message) -> None:
+def test_non_consecutive_append_is_encoded_in_full(message: Message) -> None:
     writer = AppendWriter()
     writer.encode(app(3, Entry(2, 4), Entry(2, 5)))
     assert writer.encode(message) == full(encode_message(message).hex())
@@ -93,7 +93,7 @@ def test_an_append_that_does_not_go_on_is_written_in_full(message: Message) -> N
     ),
     st.integers(1, 60),
 )
-def test_all_appends_arrive_as_they_were_sent(
+def test_appends_round_trip_in_any_chunk_size(
     sent: list[tuple[int, int, list[bytes]]], size: int
 ) -> None:
     messages = [
@@ -136,7 +136,7 @@ def test_a_message_stream_is_read_without_its_link_heartbeats() -> None:
     assert received == [heartbeat, heartbeat]
 
 
-def test_the_message_of_a_snapshot_ends_where_the_database_begins() -> None:
+def test_snapshot_head_separates_the_message_from_the_database() -> None:
     message = Message(MessageType.SNAP, TO, FROM, 2, snapshot=Snapshot(135, 2))
     data = encode_snapshot_head(message) + b"database"
     head = SnapshotHead()
@@ -169,7 +169,7 @@ NONSENSE: dict[str, tuple[Callable[[bytes], object], bytes, str]] = {
 
 
 @pytest.mark.parametrize(("receive", "data", "reason"), NONSENSE.values(), ids=NONSENSE)
-def test_nonsense_is_refused_at_once(
+def test_malformed_stream_data_is_rejected_immediately(
     receive: Callable[[bytes], object], data: bytes, reason: str
 ) -> None:
     with pytest.raises(ValueError, match=reason):

@@ -99,7 +99,7 @@ def test_conf_change_leaves_out_only_an_empty_context() -> None:
 
 @quick
 @given(ENTRIES)
-def test_entry_comes_back_from_its_bytes(entry: Entry) -> None:
+def test_entry_round_trips(entry: Entry) -> None:
     encoded = encode_entry(entry)
     assert decode_entry(encoded) == entry
     assert decode_entry(memoryview(encoded)) == entry
@@ -108,13 +108,13 @@ def test_entry_comes_back_from_its_bytes(entry: Entry) -> None:
 
 @quick
 @given(st.builds(HardState, UINT64, UINT64, UINT64))
-def test_hard_state_comes_back_from_its_bytes(state: HardState) -> None:
+def test_hard_state_round_trips(state: HardState) -> None:
     assert decode_hard_state(encode_hard_state(state)) == state
 
 
 @quick
 @given(st.builds(Snapshot, UINT64, UINT64, CONF_STATES, st.binary(max_size=9)))
-def test_snapshot_comes_back_from_its_bytes(snapshot: Snapshot) -> None:
+def test_snapshot_round_trips(snapshot: Snapshot) -> None:
     assert decode_snapshot(encode_snapshot(snapshot)) == snapshot
     conf_state = snapshot.conf_state
     assert decode_conf_state(encode_conf_state(conf_state)) == conf_state
@@ -130,11 +130,11 @@ def test_snapshot_comes_back_from_its_bytes(snapshot: Snapshot) -> None:
         st.binary(max_size=9),
     )
 )
-def test_conf_change_comes_back_from_its_bytes(change: ConfChange) -> None:
+def test_conf_change_round_trips(change: ConfChange) -> None:
     assert decode_conf_change(encode_conf_change(change)) == change
 
 
-def test_a_field_may_come_late_and_twice() -> None:
+def test_decoder_accepts_reordered_and_repeated_fields() -> None:
     encoded = bytes.fromhex("22 01 61 18 07 10 02 18 03 22 01 62 08 00")
     assert decode_entry(encoded) == Entry(2, 3, data=b"b")
 
@@ -153,7 +153,7 @@ def test_unknown_fields_are_skipped() -> None:
         pytest.param("20 01", id="a number where bytes belong"),
     ],
 )
-def test_malformed_entry_is_refused(encoded: str) -> None:
+def test_malformed_entry_is_rejected(encoded: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         decode_entry(bytes.fromhex(encoded))
 

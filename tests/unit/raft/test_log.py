@@ -27,7 +27,7 @@ def _log(stable: list[int], unstable: list[int]) -> RaftLog:
     return log
 
 
-def test_slice_cut_in_the_stable_part_leaves_no_gap() -> None:
+def test_slice_truncated_in_stable_entries_omits_unstable_entries() -> None:
     log = _log([1, 100], [1])
     assert [entry.index for entry in log.slice(1, 4, 50)] == [1]
 
@@ -56,7 +56,7 @@ def test_slice_is_the_longest_run_within_the_limit(
         assert encoded_bytes(longer) > bytes_max
 
 
-def test_commit_of_what_is_committed_is_no_news() -> None:
+def test_maybe_commit_returns_false_for_a_committed_index() -> None:
     log = _log([1, 1], [])
     assert log.maybe_commit(EntryId(1, 2))
     assert not log.maybe_commit(EntryId(1, 2))
@@ -64,13 +64,13 @@ def test_commit_of_what_is_committed_is_no_news() -> None:
 
 
 @pytest.mark.parametrize("at", [EntryId(0, 1), EntryId(2, 1), EntryId(1, 3)])
-def test_commit_needs_the_very_entry(at: EntryId) -> None:
+def test_maybe_commit_requires_a_matching_index_and_term(at: EntryId) -> None:
     log = _log([1, 1], [])
     assert not log.maybe_commit(at)
     assert log.committed == 0
 
 
-def test_next_committed_entries_continue_over_both_parts() -> None:
+def test_next_committed_entries_include_unstable_entries_if_allowed() -> None:
     log = _log([1, 1], [1, 1])
     log.commit_to(3)
     found = log.next_committed_entries(allow_unstable=True)
@@ -91,7 +91,7 @@ def test_conflict_is_logged_with_both_terms() -> None:
     assert log.unstable.offset == 2
 
 
-def test_restore_is_logged_with_the_marks() -> None:
+def test_restore_logs_the_old_indexes_and_resets_the_log() -> None:
     log = _log([1], [])
     log.restore(Snapshot(7, 3))
     logger = log._logger
@@ -121,7 +121,7 @@ def test_applied_stays_between_its_last_value_and_committed(index: int) -> None:
         log.applied_to(index, 0)
 
 
-def test_applying_stays_below_committed() -> None:
+def test_applying_index_cannot_exceed_committed() -> None:
     log = _log([1, 1], [])
     log.commit_to(1)
     with pytest.raises(RaftInvariantError, match=r"applying\(2\) is out of range"):
@@ -141,7 +141,7 @@ def test_unapplied_entries_compacted_away_are_an_error() -> None:
         list(log.scan(1, 3, 10))
 
 
-def test_what_is_being_applied_counts_against_the_limit() -> None:
+def test_entries_being_applied_count_against_the_size_limit() -> None:
     log = _log([10, 10, 10, 10], [])
     size = encoded_bytes(log.entries(1)[:1])
     log.applying_bytes_max = 3 * size

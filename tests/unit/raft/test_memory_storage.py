@@ -80,7 +80,7 @@ def test_snapshot_data_is_copied() -> None:
     assert made.data == b"abc"
 
 
-def test_snapshot_of_the_dummy_is_possible() -> None:
+def test_snapshot_can_be_created_at_the_compacted_index() -> None:
     storage = _filled(5)
     storage.compact(5)
     assert storage.create_snapshot(5).term == 1

@@ -19,7 +19,7 @@ def _progress(state: ProgressState) -> Progress:
 @pytest.mark.parametrize(
     ("state", "following"), list(product(ProgressState, ProgressState))
 )
-def test_every_change_of_state_follows_the_table(
+def test_state_transitions_match_the_transition_table(
     state: ProgressState, following: ProgressState
 ) -> None:
     progress = _progress(state)
@@ -45,14 +45,14 @@ def test_every_change_of_state_follows_the_table(
         assert str(progress) == before
 
 
-def test_no_entries_are_sent_while_a_snapshot_is_on_its_way() -> None:
+def test_sending_entries_in_snapshot_state_raises_invariant_error() -> None:
     progress = _progress(ProgressState.PROBE)
     progress.become_snapshot(9)
     with pytest.raises(RaftInvariantError):
         progress.sent_entries(1, 1)
 
 
-def test_copy_does_not_follow_the_original() -> None:
+def test_copy_is_independent_of_the_original() -> None:
     progress = _progress(ProgressState.REPLICATE)
     copy = progress.copy()
     assert str(copy) == str(progress)

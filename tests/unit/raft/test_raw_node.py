@@ -45,7 +45,7 @@ def _crash(member: Member) -> Member:
 # Fresh start
 
 
-def test_bootstrap_hands_out_first_entry_to_write_and_apply() -> None:
+def test_bootstrap_ready_has_the_first_entry_to_persist_and_apply() -> None:
     member = Member()
     ready = member.node.ready()
     [entry] = ready.entries
@@ -69,7 +69,7 @@ def test_node_without_bootstrap_never_campaigns() -> None:
     assert "WARN 1 is unpromotable and can not campaign" in member.logger.lines
 
 
-def test_bootstrap_over_a_log_is_an_error() -> None:
+def test_bootstrap_with_an_existing_log_is_an_error() -> None:
     member = Member()
     member.settle()
     with pytest.raises(RaftInvariantError):
@@ -159,7 +159,7 @@ def test_vote_of_the_newest_term_counts() -> None:
     assert member.node.status().soft_state.state is StateType.LEADER
 
 
-def test_acknowledged_write_of_an_earlier_term_does_not_stabilize() -> None:
+def test_append_ack_from_an_earlier_term_leaves_entries_unstable() -> None:
     member = Member()
     ready = member.node.ready()
     member.persist(ready)
@@ -201,7 +201,7 @@ def test_proposal_is_written_before_it_is_committed() -> None:
     assert not ready.must_sync
 
 
-def test_proposals_during_a_write_share_the_next_one() -> None:
+def test_proposals_during_a_write_are_batched_into_the_next_ready() -> None:
     member = Member().elect()
     member.node.propose(b"a")
     ready = member.node.ready()
@@ -216,7 +216,7 @@ def test_proposals_during_a_write_share_the_next_one() -> None:
     assert member.data == [b"a", b"b", b"c"]
 
 
-def test_acknowledgement_covers_only_what_was_handed_out() -> None:
+def test_advance_acknowledges_only_the_entries_in_the_ready() -> None:
     member = Member().elect()
     member.node.propose(b"a")
     member.persist(member.node.ready())
@@ -237,7 +237,7 @@ def test_proposal_without_leader_is_dropped(candidate: bool) -> None:
     assert member.node.statistics().unstable_entry_count == 0
 
 
-def test_data_is_copied_where_it_is_kept() -> None:
+def test_propose_copies_the_data() -> None:
     member = Member().elect()
     data = bytes(b"abc" * 10)
     member.node.propose(data)
@@ -266,7 +266,7 @@ def test_proposals_beyond_uncommitted_limit_are_dropped() -> None:
     assert member.data[-1] == b"z"
 
 
-def test_stepped_proposal_is_one_unit() -> None:
+def test_multi_entry_proposal_is_accepted_or_dropped_as_a_whole() -> None:
     member = Member(uncommitted_bytes_max=10).elect()
     several = [Entry(data=b"x" * 6), Entry(data=b"x" * 6)]
     member.node.propose(b"1")
@@ -287,7 +287,7 @@ def test_empty_proposal_message_is_an_error() -> None:
 # Committed entries per Ready
 
 
-def test_committed_entries_come_in_portions() -> None:
+def test_committed_entries_are_split_by_the_ready_size_limit() -> None:
     size = entry_size(Entry(2, 3, data=b"x" * 20))
     member = Member(ready_committed_bytes_max=2 * size).elect()
     for _ in range(5):
@@ -296,7 +296,7 @@ def test_committed_entries_come_in_portions() -> None:
     assert counts == [0, 2, 2, 1]
 
 
-def test_entry_beyond_the_limit_comes_alone() -> None:
+def test_entry_larger_than_the_ready_limit_is_still_applied() -> None:
     member = Member(ready_committed_bytes_max=1).elect()
     member.propose(b"a", b"b")
     assert member.data == [b"a", b"b"]
@@ -317,7 +317,7 @@ def test_advance_without_ready_is_an_error() -> None:
         Member().node.advance()
 
 
-def test_nothing_is_handed_out_twice() -> None:
+def test_has_ready_is_false_after_the_ready_is_taken() -> None:
     member = Member().elect()
     assert not member.node.has_ready()
     member.node.propose(b"a")
@@ -325,13 +325,15 @@ def test_nothing_is_handed_out_twice() -> None:
     assert not member.node.has_ready()
 
 
-def test_empty_ready_is_empty() -> None:
+def test_ready_of_an_idle_node_has_only_empty_fields() -> None:
     ready = Member().elect().node.ready()
     assert not any(getattr(ready, field.name) for field in fields(ready))
 
 
 @pytest.mark.parametrize("kind", MessageType)
-def test_step_refuses_what_no_peer_may_send(kind: MessageType) -> None:
+def test_step_rejects_local_messages_and_unknown_peer_responses(
+    kind: MessageType,
+) -> None:
     member = Member().elect()
     message = Message(kind, sender=2, term=9)
     if kind in LOCAL_MESSAGE_TYPES:
@@ -349,14 +351,14 @@ def test_step_refuses_what_no_peer_may_send(kind: MessageType) -> None:
 # Reads
 
 
-def test_read_after_first_commit_is_answered_at_once() -> None:
+def test_read_index_returns_immediately_after_the_first_commit() -> None:
     member = Member().elect()
     member.node.read_index(b"ctx")
     assert member.node.has_ready()
     assert member.node.ready().read_states == [ReadState(2, b"ctx")]
 
 
-def test_read_before_first_commit_of_the_term_waits_for_it() -> None:
+def test_read_index_waits_for_the_first_commit_of_the_term() -> None:
     member = Member()
     member.settle()
     member.node.campaign()
@@ -400,7 +402,7 @@ def test_read_without_leader_is_dropped() -> None:
 # Membership
 
 
-def test_changes_that_change_nothing_are_applied() -> None:
+def test_no_op_conf_changes_are_applied() -> None:
     member = Member().elect()
     for kind in (ConfChangeType.ADD_NODE, ConfChangeType.UPDATE_NODE):
         member.node.propose_conf_change(ConfChange(7, kind, 1, b"new context"))
@@ -417,13 +419,13 @@ def test_last_voter_cannot_be_removed() -> None:
     assert member.node.status().conf_state == ConfState((1,))
 
 
-def test_change_turned_down_by_the_application_has_no_effect() -> None:
+def test_conf_change_cancelled_by_the_application_has_no_effect() -> None:
     member = Member().elect()
     turned_down = ConfChange(1, ConfChangeType.REMOVE_NODE, NO_NODE)
     assert member.node.apply_conf_change(turned_down) == ConfState((1,))
 
 
-def test_second_change_before_the_first_is_applied_becomes_empty() -> None:
+def test_conf_change_becomes_an_empty_entry_while_another_is_pending() -> None:
     member = Member().elect()
     change = ConfChange(1, ConfChangeType.UPDATE_NODE, 1)
     member.node.propose_conf_change(change)
@@ -442,7 +444,7 @@ def test_second_change_before_the_first_is_applied_becomes_empty() -> None:
     assert member.applied[-1].type == EntryType.CONF_CHANGE
 
 
-def test_dropped_change_does_not_block_the_next_one() -> None:
+def test_dropped_conf_change_does_not_block_later_conf_changes() -> None:
     member = Member(uncommitted_bytes_max=1).elect()
     change = ConfChange(1, ConfChangeType.UPDATE_NODE, 1)
     member.node.propose(b"full")
@@ -454,7 +456,7 @@ def test_dropped_change_does_not_block_the_next_one() -> None:
     assert member.applied[-1].type == EntryType.CONF_CHANGE
 
 
-def test_malformed_change_is_refused() -> None:
+def test_malformed_conf_change_is_rejected() -> None:
     member = Member().elect()
     entry = Entry(type=EntryType.CONF_CHANGE, data=b"\xff")
     with pytest.raises(ValueError, match="varint"):
@@ -465,7 +467,7 @@ def test_malformed_change_is_refused() -> None:
 # Restart
 
 
-def test_restart_hands_out_all_entries_again() -> None:
+def test_restart_replays_all_committed_entries() -> None:
     member = Member().elect()
     member.propose(b"a", b"b")
     member = _crash(member)
@@ -482,7 +484,7 @@ def test_restart_hands_out_all_entries_again() -> None:
     assert member.data == [b"a", b"b", b"c"]
 
 
-def test_restart_with_applied_index_hands_out_the_rest() -> None:
+def test_restart_replays_only_entries_after_the_applied_index() -> None:
     member = Member().elect()
     member.propose(b"a", b"b", b"c")
     member = Member(member.disk, applied=4)
@@ -496,7 +498,7 @@ def test_restart_remembers_the_vote() -> None:
     assert _crash(member).node.status().hard_state == HardState(2, 1, 2)
 
 
-def test_new_leader_takes_no_change_before_its_tail_is_applied() -> None:
+def test_new_leader_ignores_conf_changes_until_its_log_is_applied() -> None:
     member = Member().elect()
     change = ConfChange(1, ConfChangeType.UPDATE_NODE, 1)
     member.node.propose_conf_change(change)
@@ -523,7 +525,7 @@ def test_uncommitted_tail_is_committed_by_the_next_term() -> None:
     assert [entry.term for entry in member.applied[-2:]] == [2, 3]
 
 
-def test_restart_from_snapshot_and_compacted_log() -> None:
+def test_restart_from_a_snapshot_replays_only_later_entries() -> None:
     member = Member().elect()
     member.propose(*(b"%d" % number for number in range(20)))
     member.compact(15)
@@ -546,7 +548,7 @@ def test_commit_beyond_the_log_is_an_error() -> None:
         RawNode(RaftConfig(1, Random(1)), storage)
 
 
-def test_snapshot_comes_before_everything_else() -> None:
+def test_pending_snapshot_blocks_campaigns_and_committed_entries() -> None:
     member = Member().elect()
     log = member.node._raft.log
     log.restore(Snapshot(9, 2, ConfState((1,))))
@@ -563,7 +565,7 @@ def test_snapshot_comes_before_everything_else() -> None:
 # Seen from outside
 
 
-def test_statistics_tell_where_payload_is() -> None:
+def test_statistics_track_payload_bytes_from_proposal_to_apply() -> None:
     member = Member().elect()
     before = member.node.statistics()
     assert (before.term, before.leader_id, before.committed) == (2, 1, 2)
@@ -591,7 +593,7 @@ def test_statistics_tell_where_payload_is() -> None:
     assert member.node.statistics().uncommitted_payload_bytes == 30
 
 
-def test_log_lines_of_a_first_election_are_those_of_etcd() -> None:
+def test_first_election_logs_the_same_lines_as_etcd() -> None:
     member = Member().elect()
     assert member.logger.lines == [
         "INFO 1 switched to configuration voters=()",
@@ -639,12 +641,12 @@ def test_repr_shows_sizes_on_one_line() -> None:
         {"lease_based_reads": True},
     ],
 )
-def test_wrong_settings_are_refused(wrong: dict[str, int]) -> None:
+def test_invalid_raft_config_is_rejected(wrong: dict[str, int]) -> None:
     with pytest.raises(ValueError, match=r"."):
         RaftConfig(**{"id": 1, "random": Random(1)} | wrong)  # type: ignore[arg-type]
 
 
-def test_encoded_change_is_what_is_proposed() -> None:
+def test_proposed_entry_contains_the_encoded_conf_change() -> None:
     member = Member().elect()
     change = ConfChange(1, ConfChangeType.UPDATE_NODE, 1, b"ctx")
     member.node.propose_conf_change(change)
@@ -655,7 +657,7 @@ def test_encoded_change_is_what_is_proposed() -> None:
 # Other nodes
 
 
-def test_change_older_than_a_waiting_snapshot_leaves_the_membership() -> None:
+def test_conf_change_older_than_a_pending_snapshot_keeps_the_membership() -> None:
     member = Member().elect()
     newer = ConfState((1, 2), voters_outgoing=(1, 2, 3))
     member.node._raft.become_follower(3, 2)

@@ -46,7 +46,7 @@ def seen(raft: Raft) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize(("role", "kind"), list(product(ROLES, MessageType)))
-def test_message_without_a_row_in_the_tables_changes_nothing(
+def test_message_without_a_handler_for_the_role_changes_nothing(
     role: StateType, kind: MessageType
 ) -> None:
     raft = node_in(role)
@@ -59,7 +59,7 @@ def test_message_without_a_row_in_the_tables_changes_nothing(
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_leader_of_the_term_is_followed_in_every_role_but_its_own(
+def test_heartbeat_from_a_valid_leader_makes_any_role_a_follower(
     role: StateType,
 ) -> None:
     raft = node_in(role)
@@ -69,7 +69,7 @@ def test_leader_of_the_term_is_followed_in_every_role_but_its_own(
 
 
 @pytest.mark.parametrize(("role", "following"), list(product(ROLES, ROLES)))
-def test_every_change_of_role_follows_the_table(
+def test_role_transitions_match_the_transition_table(
     role: StateType, following: StateType
 ) -> None:
     raft = node_in(role)

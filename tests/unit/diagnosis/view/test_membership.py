@@ -37,7 +37,7 @@ def test_frozen_member_becomes_stale_while_its_reading_is_under_way():
     assert (watched.shown, watched.page.problem) == ("a", "")
 
 
-def test_blocked_reading_holds_up_neither_the_page_nor_another_member():
+def test_blocked_reading_does_not_block_the_page_or_other_members():
     entered, thawed = threading.Event(), threading.Event()
 
     class Frozen(Watched):
@@ -63,7 +63,7 @@ def test_blocked_reading_holds_up_neither_the_page_nor_another_member():
 @pytest.mark.parametrize(
     ("running", "shown"), [("bc", "a? b c"), ("ac", "a b? c"), ("c", "a? b? c")]
 )
-def test_survivors_are_still_read(running, shown):
+def test_surviving_members_are_still_read_after_a_failure(running, shown):
     watched = followed()
     for _ in range(3):
         watched.read(**cluster("abc", running))
@@ -93,20 +93,20 @@ def test_removed_member_leaves_and_added_one_appears(after, shown):
     assert (watched.shown, watched.page.problem) == (shown, "")
 
 
-def test_without_cluster_only_named_members_are_read():
+def test_only_named_members_are_read_without_the_cluster_option():
     watched = Watched(named="a", **cluster("abc", "a"))
     watched.read(**cluster("abc"))
     assert (watched.shown, watched.asked) == ("a", {"a"})
 
 
-def test_member_that_a_lagging_peer_does_not_list_yet_stays():
+def test_member_stays_listed_when_a_lagging_peer_omits_it():
     watched = followed()
     watched.read(a=member("a", "ab"), b=member("b", "abc"))
     assert watched.shown == "a b c?"
 
 
 @pytest.mark.parametrize("name", "ax", ids=["same member ID", "other member ID"])
-def test_new_cluster_at_the_named_url_replaces_the_silent_old_one(name):
+def test_new_cluster_at_the_named_url_replaces_the_unreachable_one(name):
     watched = followed()
     for _ in range(2):
         (new,) = watched.read(a=member(name, name, cluster_id=8)).members[-1:]
@@ -155,7 +155,7 @@ def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
     assert reading.ages[0].reason == "only its metrics respond"
 
 
-def test_old_finding_is_marked_and_never_the_verdict():
+def test_stale_finding_is_marked_and_left_out_of_the_headline():
     watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
     title = watched.page.findings[0].title
     assert title in watched.page.headline
@@ -167,7 +167,7 @@ def test_old_finding_is_marked_and_never_the_verdict():
 
 
 @pytest.mark.parametrize("frozen", ["", "a"], ids=["dead", "read before the change"])
-def test_former_leader_does_not_split_the_cluster_and_its_limit(frozen):
+def test_stale_leader_is_shown_as_a_non_leader_of_the_same_cluster(frozen):
     watched = Watched(a=member("a", "ab", leads=True), b=member("b", "ab"))
     reading = watched.read(frozen=frozen, b=member("b", "ab", leads=True))
     assert [each.role == "leader" for each in reading.members] == [False, True]

@@ -36,7 +36,7 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
 
 
-def test_member_that_misses_a_key_scan_keeps_its_last_one():
+def test_member_keeps_its_previous_key_scan_when_it_misses_a_scan():
     watched = Watched(600, a=scraped(), b=scraped())
     watched.read(after_s=600, b=scraped())
     assert watched.scans == [1000, 1000, 1600]
@@ -44,7 +44,7 @@ def test_member_that_misses_a_key_scan_keeps_its_last_one():
     assert a.evidence.keys == KEYS
 
 
-def test_lasting_alarm_is_one_event():
+def test_persistent_alarm_is_recorded_as_one_event():
     member = scraped()
     health = Health(
         member_id=1, has_leader=True, alarms=(Alarm(kind="NOSPACE", member_id=1),)
@@ -56,7 +56,7 @@ def test_lasting_alarm_is_one_event():
     assert [(e.kind, e.time_s) for e in events] == [(EventKind.ALARM, 1010)]
 
 
-def test_key_scans_are_rare_and_outdated_ones_are_dropped():
+def test_key_scans_are_throttled_and_outdated_scans_are_dropped():
     watched = Watched(60, a=scraped(db=2))
     assert watched.read(a=scraped(db=2)).members[0].evidence.keys is KEYS
     (member,) = watched.read(a=scraped(db=9)).members
@@ -67,7 +67,7 @@ def test_key_scans_are_rare_and_outdated_ones_are_dropped():
     assert watched.scans == [1000, 1080, 1680]
 
 
-def test_key_scan_of_a_store_that_was_set_up_again_is_repeated():
+def test_key_scan_is_repeated_when_the_store_is_recreated():
     watched = Watched(a=scraped(puts=1000))
     assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is None
     assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is KEYS
@@ -94,7 +94,7 @@ def test_text_and_chart_show_the_same_rss_of_a_local_process():
     assert "between 50.0 MiB and 355.0 MiB" in timeline.summary
 
 
-def test_limit_of_an_idle_member_survives_a_refresh():
+def test_memory_limit_of_an_idle_member_is_unchanged_by_a_refresh():
     wal = WalFacts(
         first_index=1,
         entry_count=1000,

@@ -15,7 +15,7 @@ def behind_port_forward(name):
     return replace(evidence, capture=replace(evidence.capture, health=health))
 
 
-def test_member_is_silent_only_while_its_named_endpoint_is():
+def test_member_is_unresponsive_only_while_its_named_endpoint_is_down():
     members = {name: behind_port_forward(name) for name in "abc"}
     watched = Watched(**members)
     watched.read(**members)
@@ -26,7 +26,7 @@ def test_member_is_silent_only_while_its_named_endpoint_is():
     assert watched.page.headline == "Member c did not respond."
 
 
-def test_learner_has_the_name_that_a_voter_lists():
+def test_learner_name_comes_from_the_member_list_of_a_voter():
     learner = member("b", "")
     learner = replace(learner, identity=Identity(member_id=ord("b"), cluster_id=7))
     watched = Watched(a=member("a", "ab"), b=learner)

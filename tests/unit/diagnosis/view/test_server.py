@@ -53,7 +53,7 @@ def test_only_local_gets_with_the_token_are_served(server, method, path, host, s
 @pytest.mark.parametrize(
     "query", ["member=1", "list_count=x", "release=" + "9" * 2000], ids=len
 )
-def test_bad_query_gets_a_message(server, query):
+def test_invalid_what_if_query_returns_an_error_message(server, query):
     assert get_json(f"{server.url}what-if?{query}")["error"].startswith("No prediction")
 
 
@@ -64,7 +64,7 @@ def test_port_in_use_is_reported(server, source):
     assert "choose another --port" in result.stderr
 
 
-def test_html_option_replaces_only_html(source):
+def test_html_option_overwrites_only_html_files(source):
     def doctor(path):
         return CliRunner().invoke(main, ["doctor", str(source), "--html", str(path)])
 

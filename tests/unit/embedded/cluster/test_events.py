@@ -20,13 +20,13 @@ def told(events: Events, *sights: Sight) -> list[str]:
     return list(events.since_last(sights))
 
 
-def test_first_look_tells_only_the_leader() -> None:
+def test_first_poll_reports_only_the_leader() -> None:
     events = Events()
     assert told(events, sight("one"), sight("two")) == ["one is the leader in term 2"]
     assert told(events, sight("one"), sight("two")) == []
 
 
-def test_stop_election_and_start_are_told_in_turn() -> None:
+def test_stop_election_and_restart_are_reported_in_order() -> None:
     events = Events()
     told(events, sight("one"), sight("two"), sight("three"))
     stopped = sight("one", state="stopped")
@@ -42,14 +42,14 @@ def test_stop_election_and_start_are_told_in_turn() -> None:
     ]
 
 
-def test_leader_of_an_older_term_is_not_believed() -> None:
+def test_leader_of_an_older_term_is_ignored() -> None:
     events = Events()
     assert told(events, sight("one", 1, 2), sight("two", 2, 3)) == [
         "two is the leader in term 3"
     ]
 
 
-def test_absence_is_told_at_every_tenfold_number_of_missed_entries() -> None:
+def test_member_lag_is_reported_at_each_tenfold_increase() -> None:
     events = Events()
     told(events, sight("one"), sight("two"))
     away = sight("two", state="paused")

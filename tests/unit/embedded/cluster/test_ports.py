@@ -5,7 +5,7 @@ import pytest
 from miniet.embedded.cluster.ports import free_ports
 
 
-def test_ports_are_kept_for_who_asked_and_can_be_listened_on() -> None:
+def test_free_ports_are_reserved_but_the_caller_can_listen() -> None:
     ports = free_ports(3)
     assert len(set(ports)) == 3
     for port in ports:
@@ -21,7 +21,7 @@ def test_ports_are_kept_for_who_asked_and_can_be_listened_on() -> None:
             assert address == client.getsockname()
 
 
-def test_few_ports_are_kept_at_a_time() -> None:
+def test_oldest_port_is_released_when_many_more_are_reserved() -> None:
     (first,) = free_ports(1)
     free_ports(64)
     with socket.socket() as other:

@@ -33,7 +33,7 @@ def damages(capture: Capture) -> list[tuple[int, str]]:
     return [(damage.offset, damage.message) for damage in capture.files.damages]
 
 
-def test_cut_off_file_is_read_up_to_its_end(backend_file: Path) -> None:
+def test_truncated_file_is_read_up_to_its_end(backend_file: Path) -> None:
     whole = read(backend_file).counts
     size = backend_file.stat().st_size // PAGE * PAGE
     shares = (0.95, 0.7, 0.4, 0.2)
@@ -52,7 +52,9 @@ def test_cut_off_file_is_read_up_to_its_end(backend_file: Path) -> None:
     assert counts[0] > whole.index_revision_count // 2
 
 
-def test_file_without_its_root_is_read_from_loose_pages(backend_file: Path) -> None:
+def test_file_without_a_root_page_is_read_from_unreferenced_pages(
+    backend_file: Path,
+) -> None:
     whole = read(backend_file).counts
     with closing(open_tree_file(backend_file)) as file:
         root = file.state.root
@@ -67,7 +69,7 @@ def test_file_without_its_root_is_read_from_loose_pages(backend_file: Path) -> N
 
 
 @pytest.mark.extended
-def test_each_lost_page_costs_only_what_is_below_it(backend_file: Path) -> None:
+def test_corrupt_page_loses_only_its_own_subtree(backend_file: Path) -> None:
     whole = read(backend_file).counts
     good = backend_file.read_bytes()
     kept = []
@@ -90,7 +92,7 @@ def test_each_lost_page_costs_only_what_is_below_it(backend_file: Path) -> None:
 
 
 @pytest.mark.extended
-def test_any_damage_gets_an_answer_or_is_refused(backend_file: Path) -> None:
+def test_randomly_corrupted_file_is_read_or_rejected(backend_file: Path) -> None:
     good = backend_file.read_bytes()
     source = random.Random(7)
     answers = 0
@@ -108,7 +110,9 @@ def test_any_damage_gets_an_answer_or_is_refused(backend_file: Path) -> None:
 
 
 @pytest.mark.extended
-def test_damaged_log_is_counted_up_to_there(make_member: Callable[..., Path]) -> None:
+def test_corrupt_wal_is_counted_up_to_the_corruption(
+    make_member: Callable[..., Path],
+) -> None:
     data_dir = make_member()
     whole = read(data_dir).counts
     (segment,) = (data_dir / "member/wal").glob("*.wal")
@@ -126,7 +130,7 @@ def test_damaged_log_is_counted_up_to_there(make_member: Callable[..., Path]) ->
     assert capture.counts.key_count == whole.key_count
 
 
-def test_unreadable_raft_snapshot_is_passed_over(data_dir: Path) -> None:
+def test_unreadable_raft_snapshot_is_skipped(data_dir: Path) -> None:
     newest = max((data_dir / "member/snap").glob("*.snap"))
     newest.write_bytes(newest.read_bytes()[:-1])
     before = sorted((data_dir / "member/snap").iterdir())
@@ -136,7 +140,7 @@ def test_unreadable_raft_snapshot_is_passed_over(data_dir: Path) -> None:
     assert sorted((data_dir / "member/snap").iterdir()) == before
 
 
-def test_writes_that_only_the_log_has_are_told(
+def test_writes_present_only_in_the_wal_are_reported(
     make_member: Callable[..., Path], tmp_path: Path
 ) -> None:
     data_dir = make_member()

@@ -27,7 +27,9 @@ def snapshot(release: str, tmp_path: Path) -> Path:
     return path
 
 
-def test_snapshot_of_etcd_tells_what_etcd_told(snapshot: Path, release: str) -> None:
+def test_snapshot_counts_match_the_values_etcd_reported(
+    snapshot: Path, release: str
+) -> None:
     tally = PrefixTally()
     capture = read(snapshot, tally=tally)
     counts, total = capture.counts, tally.root.total()
@@ -45,7 +47,7 @@ def test_snapshot_of_etcd_tells_what_etcd_told(snapshot: Path, release: str) -> 
     assert (counts.lease_count, counts.keyed_lease_count) == (2, 1)
 
 
-def test_deletions_kept_by_a_compaction_are_in_the_index(
+def test_tombstones_kept_by_a_compaction_are_counted_in_the_index(
     snapshot: Path, release: str
 ) -> None:
     kept = DELETED_BEFORE if release == "3.6" else 0

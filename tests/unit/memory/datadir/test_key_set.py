@@ -6,7 +6,7 @@ import sys
 from miniet.memory.datadir.key_set import KeySet
 
 
-def test_key_is_new_once() -> None:
+def test_add_returns_true_only_for_a_new_key() -> None:
     source = random.Random(5)
     keys, seen = KeySet(), set()
     for _ in range(30_000):

@@ -44,7 +44,7 @@ def test_snapshot_checksum_is_verified(data_dir, tmp_path):
     [b"", b"go_goroutines 9\n" * 9000, gzip.compress(b"heap"), bytes(1 << 16)],
     ids=["empty", "scrape", "gzip", "zeros"],
 )
-def test_other_files_get_no_restore_advice(tmp_path, content):
+def test_non_database_files_get_no_restore_advice(tmp_path, content):
     (tmp_path / "db").write_bytes(content)
     with pytest.raises(NotADatabaseError) as raised:
         read(tmp_path / "db")
@@ -58,7 +58,7 @@ def test_member_with_an_overwritten_database_is_damaged(data_dir):
 
 
 @needs_samples
-def test_public_files_are_judged_as_etcdutl_judges_them():
+def test_damage_reports_for_public_samples_match_etcdutl():
     assert "page 2 is not a valid freelist" in problems(SAMPLES / "db" / "auger.db")
     for name in ("auger-tmp1.db", "octosql-basic.snapshot"):
         assert "checksum does not match" in problems(SAMPLES / "db" / name)
@@ -92,7 +92,7 @@ def test_named_pipe_is_rejected_without_blocking(tmp_path):
         read(tmp_path / "pipe")
 
 
-def test_snapshot_in_the_root_directory(monkeypatch):
+def test_snapshot_path_in_the_filesystem_root_is_resolved(monkeypatch):
     regular = os.stat(__file__)
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", lambda *_, **__: regular)

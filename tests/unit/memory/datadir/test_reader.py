@@ -36,7 +36,7 @@ def snapshot_of(data_dir: Path, path: Path) -> Path:
 
 
 @pytest.mark.parametrize("snapshot_count", [100, 10_000])
-def test_counts_are_those_of_a_start(
+def test_counts_match_a_server_started_on_the_same_files(
     make_member: Callable[..., Path], snapshot_count: int
 ) -> None:
     data_dir = make_member(snapshot_count=snapshot_count)
@@ -48,7 +48,9 @@ def test_counts_are_those_of_a_start(
     assert (capture.counts.raft_snapshot_index > 0) == (snapshot_count == 100)
 
 
-def test_capture_says_what_was_read(data_dir: Path) -> None:
+def test_capture_records_its_source_product_and_unavailable_counts(
+    data_dir: Path,
+) -> None:
     capture = read(data_dir, label="dead")
     assert (capture.source, capture.label) == (Source.DIRECTORY, "dead")
     assert (capture.product, capture.profile) == ("miniet", "3.6")
@@ -67,7 +69,7 @@ def test_capture_says_what_was_read(data_dir: Path) -> None:
     assert Capture.from_json(capture.to_json()) == capture
 
 
-def test_snapshot_file_counts_as_its_directory_without_a_log(
+def test_snapshot_file_has_the_counts_of_its_data_dir_except_the_wal(
     data_dir: Path, tmp_path: Path
 ) -> None:
     of_directory = read(data_dir)
@@ -85,7 +87,7 @@ def test_snapshot_file_counts_as_its_directory_without_a_log(
     assert capture.counts.backend_in_use_bytes == capture.counts.backend_size_bytes
 
 
-def test_tally_has_every_key_once(data_dir: Path) -> None:
+def test_prefix_tally_counts_every_key_once(data_dir: Path) -> None:
     tally = PrefixTally()
     counts = read(data_dir, tally=tally).counts
     total = tally.root.total()
@@ -102,7 +104,7 @@ def test_tally_has_every_key_once(data_dir: Path) -> None:
 
 
 @pytest.mark.extended
-def test_reading_changes_nothing(data_dir: Path) -> None:
+def test_reading_does_not_modify_the_data_directory(data_dir: Path) -> None:
     before = fingerprint(data_dir)
     read(data_dir)
     assert fingerprint(data_dir) == before
@@ -110,13 +112,15 @@ def test_reading_changes_nothing(data_dir: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("part", ["", "member", "member/snap", "member/snap/db"])
-def test_parts_of_a_directory_stand_for_all_of_it(data_dir: Path, part: str) -> None:
+def test_path_inside_a_data_directory_reads_the_whole_directory(
+    data_dir: Path, part: str
+) -> None:
     whole, named = read(data_dir), read(data_dir / part)
     assert named.counts == whole.counts
     assert named.source == Source.DIRECTORY
 
 
-def test_log_elsewhere_is_not_known_until_it_is_named(data_dir: Path) -> None:
+def test_external_wal_is_counted_only_when_wal_dir_is_given(data_dir: Path) -> None:
     whole = read(data_dir)
     elsewhere = data_dir.parent / "log"
     (data_dir / "member/wal").rename(elsewhere)
@@ -127,7 +131,9 @@ def test_log_elsewhere_is_not_known_until_it_is_named(data_dir: Path) -> None:
     assert read(data_dir, wal_dir=elsewhere).counts == whole.counts
 
 
-def test_paths_without_data_are_told_in_a_line(data_dir: Path, tmp_path: Path) -> None:
+def test_path_without_etcd_data_raises_a_descriptive_error(
+    data_dir: Path, tmp_path: Path
+) -> None:
     text = tmp_path / "notes.txt"
     text.write_text("no backend" * 1000)
     empty = tmp_path / "empty"
@@ -143,7 +149,7 @@ def test_paths_without_data_are_told_in_a_line(data_dir: Path, tmp_path: Path) -
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to become somebody else")
-def test_directory_without_rights_is_told_in_a_line(data_dir: Path) -> None:
+def test_unreadable_directory_reports_permission_denied(data_dir: Path) -> None:
     os.seteuid(65534)
     try:
         with pytest.raises(

@@ -32,7 +32,7 @@ def busy_rig():
     return rig
 
 
-def test_victims_come_first_with_their_queue_and_batch():
+def test_victim_watchers_are_listed_first_with_their_pending_events():
     found, _ = scan(busy_rig())
     assert [
         (w.stream, w.key, w.range_end, w.is_prefix, w.state, w.next_revision)
@@ -59,7 +59,7 @@ def test_limit_leaves_out_synced_watchers():
     assert found.omitted_count == 2
 
 
-def test_key_selects_the_watchers_whose_range_has_it():
+def test_key_filter_selects_watchers_whose_range_contains_the_key():
     found, events = scan(busy_rig(), b"c")
     assert {each.key for each in found.watchers} == {"", "b"}
     assert (found.omitted_count, events.count) == (0, 0)

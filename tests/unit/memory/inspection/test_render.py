@@ -39,18 +39,18 @@ def test_text_is_printable_within_80_columns(etcd, key):
         assert sum(1 + (unicodedata.east_asian_width(c) == "W") for c in line) <= 80
 
 
-def test_long_key_keeps_both_ends(etcd):
+def test_long_key_is_shortened_in_the_middle(etcd):
     lines = str(etcd.inspect(KEYS[3])).splitlines()
     assert any("/registry/x" in line and "x/end" in line for line in lines)
 
 
-def test_default_text_fits_a_screen_and_counts_what_is_left_out(etcd):
+def test_default_text_fits_a_screen_and_counts_omitted_records(etcd):
     text = str(etcd.inspect())
     assert len(text.splitlines()) <= 50
     assert "... 65 older records" in text
 
 
-def test_html_has_keys_only_as_text(etcd):
+def test_html_output_escapes_keys(etcd):
     tags, texts = set(), []
     parser = HTMLParser()
     parser.handle_starttag = lambda tag, _: tags.add(tag)

@@ -46,13 +46,13 @@ def heap(**sizes: int) -> GoMemory:
     )
 
 
-def test_capture_that_knows_all_is_predicted_from_its_counts() -> None:
+def test_complete_capture_is_predicted_from_its_counts() -> None:
     prediction = predict_capture(CAPTURE)
     assert prediction == GoModel(profile_of("3.5.14")).step(CAPTURE.counts)
     assert prediction.unknown == ()
 
 
-def test_log_that_nobody_counted_is_taken_from_the_heap_profile() -> None:
+def test_uncounted_raft_log_size_comes_from_the_heap_profile() -> None:
     """Measured: 291 MiB of log after a restart, where 23 to 34 MiB RSS were said."""
     prediction = predict_capture(replace(RESTARTED, go=heap(raft=291 * MIB)))
     assert prediction.components[GoComponent.RAFT].likely == 291 * MIB
@@ -60,7 +60,7 @@ def test_log_that_nobody_counted_is_taken_from_the_heap_profile() -> None:
     assert prediction.unknown == ()
 
 
-def test_log_that_nothing_shows_is_said_to_be_unknown() -> None:
+def test_raft_log_is_reported_as_unknown_without_counts_or_profile() -> None:
     prediction = predict_capture(RESTARTED)
     assert prediction.unknown == (GoComponent.RAFT,)
     assert prediction.notes[0].startswith(
@@ -68,13 +68,13 @@ def test_log_that_nothing_shows_is_said_to_be_unknown() -> None:
     )
 
 
-def test_component_that_the_profile_does_not_show_is_small_not_unknown() -> None:
+def test_component_absent_from_the_profile_is_zero_not_unknown() -> None:
     prediction = predict_capture(replace(RESTARTED, go=heap(mvcc=MIB)))
     assert prediction.components[GoComponent.RAFT].likely == 0
     assert prediction.unknown == ()
 
 
-def test_other_release_has_its_own_defaults() -> None:
+def test_prediction_for_another_release_uses_its_default_flags() -> None:
     thrifty = replace(CAPTURE, flags={"GOGC": "25"})
     other = profile_of("3.6")
     expected = GoModel(other).step(CAPTURE.counts)
@@ -83,7 +83,7 @@ def test_other_release_has_its_own_defaults() -> None:
 
 
 @pytest.mark.parametrize("source", [Source.DIRECTORY, Source.SNAPSHOT])
-def test_files_are_predicted_as_a_start_on_them(source: Source) -> None:
+def test_capture_of_files_is_predicted_as_a_restarted_server(source: Source) -> None:
     counts = replace(CAPTURE.counts, backend_size_bytes=MIB, backend_opened_bytes=MIB)
     model = GoModel(profile_of("3.5.14"))
     model.restart()
@@ -91,14 +91,14 @@ def test_files_are_predicted_as_a_start_on_them(source: Source) -> None:
     assert found == model.step(counts)
 
 
-def test_other_members_cost_heap() -> None:
+def test_cluster_peers_increase_the_predicted_heap() -> None:
     members = [Member(member_id=n, name=f"m{n}") for n in range(3)]
     health = Health(alarms=(), member_id=0, has_leader=True, members=members)
     three = predict_capture(replace(CAPTURE, health=health))
     assert three.live_heap.likely - predict_capture(CAPTURE).live_heap.likely > 7 * MIB
 
 
-def test_resident_pages_of_the_file_are_those_of_the_process() -> None:
+def test_mapped_bytes_are_taken_from_the_process_only_for_etcd() -> None:
     process = ProcessMemory(resident_bytes=500 * MIB, mapped_bytes=300 * MIB)
     etcd = replace(CAPTURE, go=heap(), process=process)
     assert predict_capture(etcd).mapped.likely == 300 * MIB
@@ -106,7 +106,7 @@ def test_resident_pages_of_the_file_are_those_of_the_process() -> None:
     assert predict_capture(miniet).mapped.likely == 0
 
 
-def test_restarted_process_has_its_file_mapped_in() -> None:
+def test_restarted_process_is_predicted_to_map_the_whole_database() -> None:
     counts = replace(RESTARTED.counts, backend_size_bytes=300 * MIB)
     unseen = ("backend_opened_bytes",)
     capture = replace(RESTARTED, counts=counts, unseen=unseen)

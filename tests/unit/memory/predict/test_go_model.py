@@ -33,7 +33,7 @@ COMPACTED = replace(
 DEFRAGMENTED = replace(COMPACTED, backend_size_bytes=MIB, backend_opened_bytes=MIB)
 
 
-def test_case_study_is_followed_stage_by_stage() -> None:
+def test_predicted_rss_matches_each_stage_of_the_case_study() -> None:
     model = GoModel(profile_of("3.4"))
     for counts, idle_s, measured in (
         (Counts(), 0, 24),
@@ -48,7 +48,7 @@ def test_case_study_is_followed_stage_by_stage() -> None:
         assert resident.low <= measured * MIB <= resident.high
 
 
-def test_release_with_madv_free_keeps_what_others_give_back() -> None:
+def test_release_with_madv_free_keeps_freed_pages_resident() -> None:
     rested = []
     for profile in ("3.4.9", "3.4"):
         model = GoModel(profile_of(profile))
@@ -58,13 +58,13 @@ def test_release_with_madv_free_keeps_what_others_give_back() -> None:
     assert rested[1] < 1_300
 
 
-def test_madvdontneed_overrides_the_release() -> None:
+def test_madvdontneed_overrides_the_release_default() -> None:
     model = GoModel(profile_of("3.4.9"), madvdontneed=1)
     model.step(LOADED)
     assert model.step(DEFRAGMENTED, idle_s=480).resident.likely < 1_300 * MIB
 
 
-def test_one_step_is_useful_and_says_what_is_live() -> None:
+def test_single_step_predicts_the_measured_live_heap() -> None:
     """Measured after a forced collection: 1,012."""
     prediction = GoModel(profile_of("3.4")).step(DEFRAGMENTED)
     live, resident = prediction.live_heap, prediction.resident
@@ -72,7 +72,7 @@ def test_one_step_is_useful_and_says_what_is_live() -> None:
     assert resident.low < resident.likely < resident.high
 
 
-def test_band_of_rss_is_never_too_wide_to_use() -> None:
+def test_rss_range_never_exceeds_the_maximum_width() -> None:
     model = GoModel(profile_of("3.4"))
     for counts in (Counts(), LOADED, COMPACTED, Counts()):
         resident = model.step(counts).resident
@@ -80,7 +80,7 @@ def test_band_of_rss_is_never_too_wide_to_use() -> None:
         assert resident.high <= (WIDTH_MAX + 0.01) * resident.low
 
 
-def test_restart_does_not_free_what_the_log_keeps() -> None:
+def test_restart_does_not_free_raft_log_memory() -> None:
     """Measured: 1,012 live before and after."""
     model = GoModel(profile_of("3.4"))
     model.step(DEFRAGMENTED)
@@ -89,7 +89,7 @@ def test_restart_does_not_free_what_the_log_keeps() -> None:
     assert abs(live.likely - 1_012 * MIB) < 20 * MIB
 
 
-def test_peers_cost_heap_of_their_own() -> None:
+def test_peers_increase_the_live_heap() -> None:
     alone, three = (
         GoModel(profile_of("3.4"), peer_count=n).step(LOADED).live_heap.likely
         for n in (0, 2)
@@ -97,7 +97,7 @@ def test_peers_cost_heap_of_their_own() -> None:
     assert 10 * MIB < three - alone < 30 * MIB
 
 
-def test_flags_and_variables_of_a_process_are_followed() -> None:
+def test_model_honors_godebug_and_gogc() -> None:
     rested = []
     for flags in ({}, {"GODEBUG": "gctrace=1,madvdontneed=0"}, {"GOGC": "25"}):
         model = GoModel.of_flags(profile_of("3.4"), flags)
@@ -108,7 +108,7 @@ def test_flags_and_variables_of_a_process_are_followed() -> None:
     assert thrifty[0] < 0.9 * default[0]
 
 
-def test_flags_that_are_no_numbers_leave_the_defaults() -> None:
+def test_non_numeric_flag_values_fall_back_to_defaults() -> None:
     odd = {"GOGC": "off", "GODEBUG": "madvdontneed", "snapshot-count": ""}
     model = GoModel.of_flags(profile_of("3.5"), odd)
     assert model.step(LOADED) == GoModel(profile_of("3.5")).step(LOADED)

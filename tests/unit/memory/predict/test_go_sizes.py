@@ -32,7 +32,9 @@ from miniet.memory.predict.go_sizes import (
         (1_048_610, GO_1_19, 1_056_768),
     ],
 )
-def test_an_allocation_takes_its_size_class(size: int, go: Go, taken: int) -> None:
+def test_allocation_is_rounded_up_to_its_size_class(
+    size: int, go: Go, taken: int
+) -> None:
     assert size_class(size, go) == taken
 
 
@@ -60,18 +62,18 @@ def test_array_of_revisions_grows_as_measured(count: int, go: Go, slots: int) ->
     assert grown_capacity(0, count, 16, go) == slots
 
 
-def test_append_of_more_than_double_gets_just_what_it_needs() -> None:
+def test_append_beyond_double_capacity_allocates_only_the_needed_size() -> None:
     assert (
         next_capacity(10, 5_001, 72, GO_1_19) == size_class(5_001 * 72, GO_1_19) // 72
     )
 
 
-def test_mean_capacity_lies_between_whole_lengths() -> None:
+def test_mean_capacity_interpolates_between_integer_lengths() -> None:
     assert mean_capacity(0, 4.25, 16, GO_1_19) == 5  # three in four 4, one 8
 
 
 @pytest.mark.parametrize(("count", "taken"), [(0, 48), (1, 192), (9, 336)])
-def test_map_of_strings_takes_its_buckets(count: int, taken: int) -> None:
+def test_string_map_size_matches_the_measured_size(count: int, taken: int) -> None:
     assert map_bytes(count, 16, 0, GO_1_19) == taken
 
 
@@ -84,7 +86,7 @@ def test_map_of_go_1_24_doubles_its_groups_at_seven_eighths() -> None:
     ("slots", "item_bytes", "taken"),
     [(0, 48, 96), (16, 8, 224), (128, 48, 6_240), (1_024, 48, 49_248)],
 )
-def test_channel_takes_its_slots_at_once(
+def test_channel_allocates_its_whole_buffer_up_front(
     slots: int, item_bytes: int, taken: int
 ) -> None:
     assert channel_bytes(slots, item_bytes, GO_1_19) == taken

@@ -35,17 +35,17 @@ def step(
 
 
 @pytest.mark.parametrize(("gogc", "measured"), [(100, 1_921), (50, 1_621)])
-def test_load_fills_the_heap_up_to_its_goal(gogc: int, measured: int) -> None:
+def test_load_grows_the_heap_to_the_gc_goal(gogc: int, measured: int) -> None:
     loaded = step(heap(gogc=gogc), LIVE, churn=7_000)
     assert loaded.low < measured * MIB < loaded.high
     assert loaded.likely == pytest.approx(measured * MIB, rel=0.1)
 
 
-def test_little_garbage_needs_little_room() -> None:
+def test_low_churn_adds_only_its_own_size_to_the_heap() -> None:
     assert step(heap(), LIVE, churn=10).likely == (LIVE + 10) * MIB
 
 
-def test_rest_gives_pages_back() -> None:
+def test_idle_heap_returns_pages_to_the_os() -> None:
     """Measured after 5 minutes: 1,166 to 1,182."""
     pages = heap()
     step(pages, LIVE, churn=7_000)
@@ -61,13 +61,13 @@ def test_pages_freed_with_madv_free_stay_resident() -> None:
     assert step(pages, LIVE, idle_s=480) == loaded
 
 
-def test_burst_stays_resident_after_it() -> None:
+def test_pages_stay_resident_after_an_allocation_burst() -> None:
     """Measured: 955 after four ranges of 100 at once, each twice its size."""
     after = step(heap(), 117, churn=800, burst=800)
     assert after.low < 955 * MIB < after.high
 
 
-def test_forced_collection_lets_pages_go_and_keeps_some() -> None:
+def test_forced_gc_releases_only_part_of_the_free_pages() -> None:
     pages = heap()
     step(pages, LIVE, churn=7_000)
     pages.collect()
@@ -76,14 +76,14 @@ def test_forced_collection_lets_pages_go_and_keeps_some() -> None:
     assert after.likely == pytest.approx(0.5 * 2 * LIVE * MIB, rel=0.01)
 
 
-def test_new_process_has_forgotten() -> None:
+def test_restart_resets_resident_pages() -> None:
     pages = heap()
     step(pages, LIVE, churn=7_000)
     pages.restart()
     assert step(pages, 10).likely == 10 * MIB
 
 
-def test_pages_may_have_gone_without_a_collection_that_was_seen() -> None:
+def test_lower_bound_allows_for_an_unobserved_gc() -> None:
     """Measured: 1,262 to 1,394 right after a defragmentation."""
     pages = heap()
     step(pages, LIVE, churn=7_000)
@@ -92,7 +92,7 @@ def test_pages_may_have_gone_without_a_collection_that_was_seen() -> None:
     assert after.likely > 1_900 * MIB
 
 
-def test_pages_of_stacks_stay_when_clients_have_left() -> None:
+def test_stack_pages_stay_resident_after_clients_disconnect() -> None:
     """Measured: 50 MiB more than before, moments after 1,000 streams were closed."""
     pages = heap()
     pages.step(
@@ -101,13 +101,13 @@ def test_pages_of_stacks_stay_when_clients_have_left() -> None:
     assert step(pages, 5).likely == 70 * MIB
 
 
-def test_memory_limit_of_go_stops_garbage() -> None:
+def test_go_memory_limit_caps_garbage_but_not_the_live_heap() -> None:
     pages = HeapPages(100, keeps_freed=False, kept_share=0.5, limit_bytes=1_200 * MIB)
     assert step(pages, LIVE, churn=7_000).likely == 1_200 * MIB
     assert step(pages, 1_300, churn=7_000).likely == 1_300 * MIB
 
 
-def test_freed_pages_go_while_garbage_is_collected_often() -> None:
+def test_frequent_gc_releases_freed_pages() -> None:
     """Measured: 84 MiB resident 94,000 small puts after 1,000 MiB had left the log."""
     pages = heap()
     step(pages, LIVE, churn=7_000)

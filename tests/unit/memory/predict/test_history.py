@@ -33,29 +33,29 @@ def slots(*steps: Counts) -> float:
     return history.array_slots
 
 
-def test_compaction_leaves_the_array_of_a_living_key() -> None:
+def test_compaction_keeps_the_revision_array_capacity_of_a_live_key() -> None:
     compacted = counts(1, cut=63, left=1, compacted=True)
     assert slots(counts(64), compacted) == 64
 
 
-def test_growth_after_compaction_copies_only_what_lives() -> None:
+def test_growth_after_compaction_copies_only_the_remaining_revisions() -> None:
     one_more = counts(2, cut=63, left=1, compacted=True)
     assert slots(counts(64), one_more) == 2
 
 
-def test_array_with_room_is_kept_until_it_is_full() -> None:
+def test_array_with_spare_capacity_is_kept_until_full() -> None:
     """100 revisions have room for 128: 28 more puts fit, the 29th does not."""
     still = counts(1 + 28, cut=99, left=1, compacted=True)
     grown = counts(1 + 29, cut=99, left=1, compacted=True)
     assert [slots(counts(100), now) for now in (still, grown)] == [128, 64]
 
 
-def test_one_reading_finds_the_same_array_as_many() -> None:
+def test_array_capacity_is_the_same_from_one_reading_or_many() -> None:
     late = counts(1 + 28, cut=99, left=1, compacted=True)
     assert slots(late) == slots(counts(40), counts(100), late)
 
 
-def test_restart_reads_arrays_back_as_long_as_they_are_needed() -> None:
+def test_restart_shrinks_revision_arrays_to_their_length() -> None:
     history = History(profile_of("3.4"))
     history.see(counts(64), is_restarted=False, rested_s=0.0)
     history.restart()
@@ -72,26 +72,26 @@ def log(first: int, last: int, snapshot: int) -> Counts:
     )
 
 
-def test_log_is_cut_to_just_what_it_holds() -> None:
+def test_log_compaction_shrinks_capacity_to_the_remaining_entries() -> None:
     history = History(profile_of("3.4"))
     history.see(log(5_003, 10_002, 10_002), is_restarted=False, rested_s=0.0)
     assert history.log_slots == 5_001  # and the dummy
 
 
-def test_log_grows_by_a_quarter_from_its_cut() -> None:
+def test_log_capacity_grows_by_a_quarter_after_compaction() -> None:
     history = History(profile_of("3.4"))
     history.see(log(5_003, 10_003, 10_002), is_restarted=False, rested_s=0.0)
     assert 6_250 <= history.log_slots <= 6_600
 
 
-def test_start_reads_the_log_back_in_one_piece() -> None:
+def test_restart_loads_the_log_in_a_single_allocation() -> None:
     history = History(profile_of("3.4"))
     history.restart()
     history.see(log(1, 1_004, 0), is_restarted=True, rested_s=0.0)
     assert history.log_slots == 1_005
 
 
-def test_stale_pairs_go_with_a_commit_that_writes_none() -> None:
+def test_commit_without_puts_frees_stale_key_values() -> None:
     history = History(profile_of("3.4"))
     put = Counts(
         put_total=10, backend_last_commit_count=10, backend_last_commit_bytes=10_000
@@ -108,7 +108,7 @@ def test_stale_pairs_go_with_a_commit_that_writes_none() -> None:
     assert history.stale_count == 0
 
 
-def test_stale_pairs_that_are_gone_stay_gone_until_something_is_written() -> None:
+def test_freed_stale_key_values_stay_freed_until_the_next_write() -> None:
     """Counts go on to tell of the last commit, as a defragmentation makes none."""
     history = History(profile_of("3.4"))
     put = Counts(
@@ -132,7 +132,7 @@ def batch(total: int, count: int, size: int) -> Counts:
 @pytest.mark.parametrize(
     ("count", "size", "stale_bytes"), [(20, 200, 200), (5, 50, 5_050), (10, 100, 100)]
 )
-def test_batch_overwrites_the_slots_that_it_reaches(
+def test_new_batch_frees_only_the_stale_slots_it_overwrites(
     count: int, size: int, stale_bytes: int
 ) -> None:
     history = History(profile_of("3.4"))

@@ -45,7 +45,7 @@ def limit_after(load: Workload, release: str = "3.6", clients: int = 2) -> Memor
         ),
     ],
 )
-def test_peak_of_a_situation_is_as_measured(
+def test_predicted_peak_of_each_situation_matches_the_measurement(
     load: Workload, situation: Situation, measured_mib: int
 ) -> None:
     """Anonymous memory of 3.6.14 whose GOMEMLIMIT left no room for garbage."""
@@ -53,14 +53,14 @@ def test_peak_of_a_situation_is_as_measured(
     assert needs[situation] == pytest.approx(measured_mib * MIB, rel=0.2)
 
 
-def test_limit_leaves_room_beside_go() -> None:
+def test_container_limit_leaves_headroom_above_gomemlimit() -> None:
     limit = limit_after(Workload(puts=300, value_size=MIB))
     assert limit.go_limit_bytes is not None
     assert limit.largest.live_bytes < limit.go_limit_bytes < limit.limit_bytes
     assert limit.without_go_limit_bytes > 1.5 * limit.limit_bytes
 
 
-def test_release_whose_go_has_no_limit_needs_room_for_its_garbage() -> None:
+def test_release_without_gomemlimit_needs_a_higher_limit() -> None:
     load = Workload(puts=300, value_size=MIB)
     old, new = (limit_after(load, release) for release in ("3.4.9", "3.4.25"))
     assert old.go_limit_bytes is None
@@ -76,7 +76,7 @@ CYCLED = Counts(
 )
 
 
-def test_log_that_has_been_cut_is_taken_at_its_longest() -> None:
+def test_limit_assumes_the_maximum_length_of_a_compacted_log() -> None:
     """3.5 goes up to 105,000 entries before the next cut, 3.6 to 5,100."""
     old, new = (memory_limit(CYCLED, profile_of(name)) for name in ("3.5", "3.6"))
     assert old.needs[0].live_bytes > 1_000 * MIB
@@ -84,12 +84,12 @@ def test_log_that_has_been_cut_is_taken_at_its_longest() -> None:
     assert old.longest_log is new.longest_log is None
 
 
-def test_start_of_3_6_reads_more_entries_than_a_running_member_has() -> None:
+def test_restart_of_3_6_needs_more_memory_than_a_running_member() -> None:
     load, restart, *_ = memory_limit(CYCLED, profile_of("3.6")).needs
     assert restart.live_bytes > 1.5 * load.live_bytes
 
 
-def test_log_that_was_never_cut_is_told_with_where_it_goes() -> None:
+def test_never_compacted_log_reports_its_projected_maximum() -> None:
     young = replace(CYCLED, raft_first_index=1, raft_last_index=5_050)
     limit = memory_limit(young, profile_of("3.5"))
     assert limit.needs[0].live_bytes < 100 * MIB
@@ -97,7 +97,7 @@ def test_log_that_was_never_cut_is_told_with_where_it_goes() -> None:
     assert limit.longest_log.live_bytes > 1_000 * MIB
 
 
-def test_savings_are_those_of_a_limit_with_these_flags() -> None:
+def test_advised_flags_lower_the_limit_by_the_reported_saving() -> None:
     limit = memory_limit(CYCLED, profile_of("3.5"))
     (saving,) = limit.savings
     names = {name.removeprefix("experimental-"): n for name, n in saving.flags.items()}
@@ -108,7 +108,7 @@ def test_savings_are_those_of_a_limit_with_these_flags() -> None:
     assert changed.savings == ()
 
 
-def test_flags_are_still_named_if_a_peak_keeps_the_limit_high() -> None:
+def test_flags_are_still_advised_when_an_observed_peak_sets_the_limit() -> None:
     observed = Observed(other_bytes=10 * MIB, entry_bytes=20_000, data_bytes=MIB)
     plain = memory_limit(CYCLED, profile_of("3.6"), observed=observed)
     observed = replace(observed, peak_resident_bytes=plain.limit_bytes + 64 * MIB)
@@ -116,7 +116,7 @@ def test_flags_are_still_named_if_a_peak_keeps_the_limit_high() -> None:
     assert raised.savings == (replace(plain.savings[0], saved_bytes=0),)
 
 
-def test_history_makes_a_defragmentation_dear() -> None:
+def test_uncompacted_history_raises_the_defragmentation_peak() -> None:
     """1,000 puts of 1 MiB to one key, compacted or not."""
     load = Workload(puts=1_000, value_size=MIB)
     dear, cheap = (limit_after(replace(load, compact=done)) for done in (False, True))

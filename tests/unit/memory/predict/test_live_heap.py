@@ -30,7 +30,7 @@ def index(keys: int, length: int, revisions: int) -> Counts:
     )
 
 
-def test_entry_of_a_mebibyte_takes_whole_pages() -> None:
+def test_one_mib_entry_is_rounded_up_to_whole_pages() -> None:
     counts = Counts(
         raft_entry_count=1_000,
         raft_payload_bytes=1_000 * (MIB + 34),
@@ -42,7 +42,7 @@ def test_entry_of_a_mebibyte_takes_whole_pages() -> None:
 
 
 @pytest.mark.parametrize(("profile", "slot"), [("3.4", 72), ("3.5", 48)])
-def test_slot_of_the_log_is_smaller_from_3_5_on(profile: str, slot: int) -> None:
+def test_raft_log_slot_is_smaller_since_3_5(profile: str, slot: int) -> None:
     """Cut to 5,000 entries, the array is exactly as long."""
     counts = Counts(
         raft_entry_count=5_000,
@@ -70,7 +70,7 @@ def test_slot_of_the_log_is_smaller_from_3_5_on(profile: str, slot: int) -> None
         ("3.7.1", 1_000, 32, 1_000, 20_612 + 32),
     ],
 )
-def test_index_costs_per_key_what_was_measured(
+def test_index_bytes_per_key_match_the_measurement(
     profile: str, keys: int, length: int, revisions: int, measured: int
 ) -> None:
     go = {"3.4.23": "1.19.8", "3.5.1": "1.16.3"}.get(profile, "1.26.8")
@@ -78,20 +78,20 @@ def test_index_costs_per_key_what_was_measured(
     assert mvcc.likely / keys == pytest.approx(measured, rel=0.05)
 
 
-def test_index_of_keys_in_order_lies_in_the_band() -> None:
+def test_measured_index_size_of_ascending_keys_is_in_the_predicted_range() -> None:
     """Measured: 179.5 bytes, 50,000 keys of 16 bytes put in ascending order."""
     mvcc = component(GoComponent.MVCC, index(50_000, 16, 1))
     assert mvcc.low < 50_000 * 179.5 <= mvcc.high
 
 
-def test_deleted_key_pays_for_a_generation_and_a_tombstone() -> None:
+def test_deleted_key_costs_a_generation_and_a_tombstone() -> None:
     """Measured: 212 to 229 bytes beside the key."""
     counts = replace(index(10_000, 16, 2), key_count=0, index_generation_count=20_000)
     mvcc = component(GoComponent.MVCC, counts)
     assert 212 <= mvcc.likely / 10_000 - 16 <= 240
 
 
-def test_leases_cost_what_was_measured() -> None:
+def test_bytes_per_lease_match_the_measurement() -> None:
     counts = Counts(
         lease_count=100_000, lease_count_max=100_000, lease_heap_element_count=100_000
     )
@@ -104,7 +104,7 @@ def test_leases_cost_what_was_measured() -> None:
     ("leases", "keys", "measured"),
     [(100_000, 100_000, 183 + 24), (100_000, 1_000_000, 87 + 24)],
 )
-def test_attached_key_costs_what_was_measured(
+def test_bytes_per_attached_key_match_the_measurement(
     leases: int, keys: int, measured: int
 ) -> None:
     counts = Counts(
@@ -123,7 +123,7 @@ def test_attached_key_costs_what_was_measured(
     assert added / keys == pytest.approx(measured, rel=0.05)
 
 
-def test_maps_of_revoked_leases_stay() -> None:
+def test_revoked_leases_still_use_map_memory() -> None:
     """Measured: 98 bytes per lease that was revoked and not yet due."""
     counts = Counts(lease_count_max=10_000, lease_heap_element_count=10_000)
     assert component(GoComponent.LEASE, counts).likely / 10_000 == pytest.approx(
@@ -140,7 +140,7 @@ def test_stream_of_3_4_9_has_a_channel_of_1024_responses() -> None:
     assert (early - late) / 1_000 == 43_008
 
 
-def test_watchers_of_one_key_share_what_the_key_costs() -> None:
+def test_watchers_of_the_same_key_share_the_per_key_overhead() -> None:
     """Measured: 467 bytes with a key of its own, 294 with one for all."""
     own = Counts(watcher_count=10_000, watched_key_count=10_000)
     same = Counts(watcher_count=10_000, watched_key_count=1)
@@ -148,13 +148,13 @@ def test_watchers_of_one_key_share_what_the_key_costs() -> None:
     assert each == pytest.approx([467, 294], rel=0.02)
 
 
-def test_answer_nobody_takes_is_held_once() -> None:
+def test_unread_response_is_counted_once_in_the_likely_estimate() -> None:
     counts = Counts(response_in_flight_bytes=100 * MIB)
     requests = component(GoComponent.REQUESTS, counts)
     assert (requests.likely, requests.high) == (100 * MIB, 200 * MIB)
 
 
-def test_deleting_in_one_request_fills_the_buffers() -> None:
+def test_bulk_delete_grows_the_backend_buffers() -> None:
     """Measured: slots 23 and tombstones 23 MiB, 500,000 keys of 16 bytes."""
     counts = Counts(
         backend_last_commit_count=500_000, backend_last_commit_bytes=8_000_000
@@ -163,7 +163,7 @@ def test_deleting_in_one_request_fills_the_buffers() -> None:
     assert backend == pytest.approx(46 + 7, rel=0.2)  # slots grow by half
 
 
-def test_free_pages_of_the_file_cost_heap() -> None:
+def test_free_database_pages_add_freelist_heap() -> None:
     """Measured: 3 to 4 MiB of free list for 600 MiB of free pages."""
     full = Counts(backend_size_bytes=600 * MIB, backend_in_use_bytes=600 * MIB)
     free = replace(full, backend_in_use_bytes=0)
@@ -174,7 +174,7 @@ def test_free_pages_of_the_file_cost_heap() -> None:
     assert 3 * MIB < added < 4.5 * MIB
 
 
-def test_empty_server_is_what_was_measured() -> None:
+def test_empty_server_heap_matches_the_measurement() -> None:
     live = GoModel(profile_of("3.4")).step(Counts()).live_heap
     assert live.likely == pytest.approx(4.17 * MIB, rel=0.03)
 
@@ -185,7 +185,7 @@ def test_components_add_up_to_the_live_heap() -> None:
     assert list(prediction.components) == list(GoComponent)
 
 
-def test_closed_streams_leave_something_behind() -> None:
+def test_closed_streams_leave_residual_heap() -> None:
     """Measured: 14 MiB more than an empty server after 10,000 streams."""
     model = GoModel(profile_of("3.4"))
     empty = model.step(Counts()).live_heap.likely
@@ -195,7 +195,7 @@ def test_closed_streams_leave_something_behind() -> None:
 
 
 @pytest.mark.parametrize(("release", "keeps"), [("3.6.8", True), ("3.6.9", False)])
-def test_history_is_kept_for_slow_watchers_where_it_is_shared(
+def test_slow_watchers_retain_history_only_in_releases_that_share_events(
     release: str, keeps: bool
 ) -> None:
     behind = Counts(

@@ -17,13 +17,13 @@ LOADED = Counts(
 )
 
 
-def test_loading_hardly_maps_pages_in() -> None:
+def test_writes_make_few_mapped_pages_resident() -> None:
     """Measured: 14 of 1,175."""
     loaded = MappedPages().step(LOADED, is_opened=True)
     assert loaded.low < 14 * MIB < loaded.high < 80 * MIB
 
 
-def test_reading_everything_maps_everything_in() -> None:
+def test_full_read_makes_the_whole_file_resident() -> None:
     pages = MappedPages()
     pages.step(LOADED, is_opened=True)
     read = replace(LOADED, backend_read_bytes=1_000 * MIB)
@@ -31,7 +31,7 @@ def test_reading_everything_maps_everything_in() -> None:
     assert (now.likely > 1_000 * MIB, now.high) == (True, 1_175 * MIB)
 
 
-def test_start_maps_the_whole_file_in() -> None:
+def test_startup_makes_the_whole_file_resident() -> None:
     started = replace(
         LOADED, put_total=0, put_bytes_total=0, backend_opened_bytes=1_175 * MIB
     )
@@ -43,7 +43,7 @@ def test_start_maps_the_whole_file_in() -> None:
     ("size", "is_defragmented", "likely"),
     [(20_480, False, 20_480), (MIB, False, 16 * MIB), (MIB, True, 2 * MIB)],
 )
-def test_file_is_mapped_in_with_what_it_has_beyond_its_last_page(
+def test_resident_size_includes_the_preallocated_end_of_the_file(
     size: int, is_defragmented: bool, likely: int
 ) -> None:
     """Measured with bbolt 1.4.3: 0 in a new member, 16 and 2 MiB for 1 MiB of pages."""
@@ -53,7 +53,7 @@ def test_file_is_mapped_in_with_what_it_has_beyond_its_last_page(
     assert now.likely == likely
 
 
-def test_pages_fill_up_the_file_that_is_mapped_in() -> None:
+def test_pages_written_after_opening_do_not_raise_the_resident_size() -> None:
     pages = MappedPages(16 * MIB)
     opened = Counts(backend_size_bytes=MIB, backend_opened_bytes=MIB)
     pages.step(opened, is_opened=True)
@@ -61,7 +61,7 @@ def test_pages_fill_up_the_file_that_is_mapped_in() -> None:
     assert grown.high == MIB
 
 
-def test_compaction_goes_over_what_it_drops() -> None:
+def test_compaction_makes_the_pages_it_deletes_resident() -> None:
     """Measured: 850 of 1,183 after the case study's compaction, 485 before."""
     pages = MappedPages()
     pages.step(LOADED, is_opened=True)
@@ -71,7 +71,7 @@ def test_compaction_goes_over_what_it_drops() -> None:
     assert now.high == 1_175 * MIB
 
 
-def test_kernel_may_take_the_pages_back() -> None:
+def test_page_out_drops_resident_mapped_pages_to_zero() -> None:
     pages = MappedPages()
     pages.step(replace(LOADED, backend_opened_bytes=1_175 * MIB), is_opened=True)
     pages.page_out()
@@ -79,7 +79,7 @@ def test_kernel_may_take_the_pages_back() -> None:
     assert (now.low, now.high) == (0, 0)
 
 
-def test_defragmentation_in_one_commit_maps_a_whole_step_more() -> None:
+def test_single_commit_defragmentation_maps_one_extra_growth_step() -> None:
     """Measured on 3.6.14: 32.1 MiB for 16 values of 1 MiB."""
     size = 16 * MIB
     counts = Counts(backend_size_bytes=size, backend_opened_bytes=size)

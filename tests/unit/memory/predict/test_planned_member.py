@@ -27,7 +27,7 @@ def put(plan: PlannedMember, count: int, value_bytes: int = 100, keys: int = 1) 
         (18_000, 8_000),
     ],
 )
-def test_log_is_a_sawtooth(puts: int, kept: int) -> None:
+def test_log_length_follows_the_measured_compaction_cycle(puts: int, kept: int) -> None:
     """Measured with --snapshot-count=5000, in both releases."""
     plan = member(snapshot_count=5_000)
     put(plan, puts)
@@ -35,7 +35,7 @@ def test_log_is_a_sawtooth(puts: int, kept: int) -> None:
 
 
 @pytest.mark.parametrize("profile", ["3.4", "3.6"])
-def test_a_billion_puts_end_where_a_few_do(profile: str) -> None:
+def test_whole_compaction_cycles_do_not_change_the_log_size(profile: str) -> None:
     """Whole cycles of the log are skipped: the rest is what remains of the last."""
     few, many = member(profile), member(profile)
     cycle = profile_of(profile).release.snapshot_count + 1 + 8
@@ -45,13 +45,13 @@ def test_a_billion_puts_end_where_a_few_do(profile: str) -> None:
     assert few.counts().raft_payload_bytes == many.counts().raft_payload_bytes
 
 
-def test_3_6_keeps_the_catch_up_entries_and_a_hundred() -> None:
+def test_log_of_3_6_keeps_the_catchup_entries_plus_at_most_100() -> None:
     plan = member("3.6")
     put(plan, 50_000)
     assert 5_000 <= plan.counts().raft_entry_count <= 5_100
 
 
-def test_big_entries_leave_the_log_when_it_is_cut() -> None:
+def test_large_entries_are_freed_when_the_log_is_compacted() -> None:
     plan = member()
     put(plan, 1_000, MIB)
     put(plan, 98_000, 128)
@@ -60,7 +60,7 @@ def test_big_entries_leave_the_log_when_it_is_cut() -> None:
     assert plan.counts().raft_payload_bytes < 2 * MIB
 
 
-def test_cut_within_a_batch_of_the_end_is_open() -> None:
+def test_log_compaction_is_uncertain_within_a_batch_of_the_last_entry() -> None:
     plan = member(snapshot_count=5_000)
     put(plan, 8_000)
     assert not plan.is_cut_open
@@ -68,7 +68,7 @@ def test_cut_within_a_batch_of_the_end_is_open() -> None:
     assert plan.is_cut_open
 
 
-def test_restart_keeps_what_came_after_the_snapshot() -> None:
+def test_restart_keeps_only_entries_after_the_snapshot() -> None:
     plan = member(snapshot_count=5_000)
     put(plan, 8_000)
     plan.restart()
@@ -103,7 +103,7 @@ def test_deleted_keys_stay_until_compaction() -> None:
 @pytest.mark.parametrize(
     ("value_bytes", "share"), [(1_024, 1.35), (10_240, 1.20), (MIB, 1.0)]
 )
-def test_file_is_as_much_larger_than_its_values_as_measured(
+def test_file_overhead_per_value_matches_the_measurement(
     value_bytes: int, share: float
 ) -> None:
     assert pair_bytes(32 + value_bytes) / value_bytes == pytest.approx(share, rel=0.02)
@@ -120,7 +120,7 @@ def test_file_shrinks_only_when_defragmented() -> None:
     assert counts.backend_size_bytes == counts.backend_opened_bytes < 2 * MIB
 
 
-def test_leases_and_their_keys_go_together() -> None:
+def test_revoking_leases_deletes_their_keys() -> None:
     plan = member()
     plan.grant(10)
     plan.put(30, keys=30, key_bytes=8, value_bytes=8, is_leased=True)
@@ -134,7 +134,7 @@ def test_leases_and_their_keys_go_together() -> None:
 
 
 @pytest.mark.parametrize(("profile", "kept"), [("3.4.33", 0), ("3.6", 1_000)])
-def test_compaction_keeps_what_its_own_revision_deleted(
+def test_compaction_keeps_tombstones_at_the_compact_revision(
     profile: str, kept: int
 ) -> None:
     """Measured on 3.6.14: 38 MiB instead of 12 for 100,000 keys."""
@@ -156,7 +156,7 @@ def test_compaction_keeps_only_the_last_transaction_of_deletes() -> None:
     assert plan.counts().index_key_count == 100
 
 
-def test_entries_since_the_snapshot_come_back_with_a_restart() -> None:
+def test_restart_reloads_all_entries_since_the_disk_snapshot() -> None:
     """Measured on 3.6.14: 98 MiB live running, 164 restarted, 88 with 300 more."""
     plan = member("3.6")
     put(plan, 9_000, 16_384)

@@ -15,20 +15,20 @@ def moment(counts: Counts, before: Counts, *, is_restarted: bool = False) -> Ban
     return burst(counts, before, PROFILE, is_restarted=is_restarted)
 
 
-def test_range_is_there_twice_while_it_is_built() -> None:
+def test_range_response_needs_twice_its_size_while_being_built() -> None:
     answered = Counts(response_in_flight_bytes_max=100 * MIB)
     assert moment(answered, Counts()).likely == 200 * MIB
     assert moment(answered, answered) == NOTHING
 
 
-def test_range_that_nobody_takes_was_there_once_more() -> None:
+def test_unread_range_response_adds_one_transient_copy() -> None:
     held = Counts(
         response_in_flight_bytes=100 * MIB, response_in_flight_bytes_max=100 * MIB
     )
     assert moment(held, Counts()).likely == 100 * MIB
 
 
-def test_large_transaction_has_a_list_of_its_changes() -> None:
+def test_large_transaction_adds_transient_memory_for_its_change_list() -> None:
     """Measured: 500,000 deletions at once took RSS from 300 to 621 MiB."""
     deleted = Counts(backend_last_commit_count=500_000)
     assert 60 * MIB < moment(deleted, Counts()).likely < 120 * MIB
@@ -36,7 +36,7 @@ def test_large_transaction_has_a_list_of_its_changes() -> None:
     assert moment(batch, Counts()) == NOTHING
 
 
-def test_defragmentation_holds_a_batch_of_pairs() -> None:
+def test_defragmentation_holds_a_batch_of_key_values_in_memory() -> None:
     """Measured: 238 MiB more, 50,000 pairs of 587 MiB in all."""
     before = Counts(backend_opened_bytes=20_480, index_revision_count=50_000)
     after = replace(before, backend_opened_bytes=587 * MIB)
@@ -44,13 +44,13 @@ def test_defragmentation_holds_a_batch_of_pairs() -> None:
     assert held.low < 238 * MIB < held.high
 
 
-def test_start_reads_segments_back_that_lie_before_the_snapshot() -> None:
+def test_restart_temporarily_loads_wal_data_from_before_the_snapshot() -> None:
     cut = Counts(raft_snapshot_index=10_000)
     assert moment(cut, Counts(), is_restarted=True).high == 64 * MIB
     assert moment(Counts(), Counts(), is_restarted=True) == NOTHING
 
 
-def test_watcher_that_catches_up_decodes_what_is_left() -> None:
+def test_unsynced_watcher_temporarily_decodes_the_remaining_history() -> None:
     """Measured: RSS of 405 MiB beside 38 MiB live, history of 132 MiB."""
     behind = Counts(
         pending_event_count=94_000,
@@ -62,7 +62,7 @@ def test_watcher_that_catches_up_decodes_what_is_left() -> None:
     assert moment(in_sync, Counts()) == NOTHING
 
 
-def test_log_was_longer_before_it_was_cut() -> None:
+def test_dropped_log_bytes_use_the_peak_length_before_compaction() -> None:
     before = Counts(
         raft_entry_count=100_000,
         raft_payload_bytes=100 * MIB,
@@ -83,7 +83,7 @@ def test_log_was_longer_before_it_was_cut() -> None:
     assert dropped(after, after, PROFILE.release.truncation()) == NOTHING
 
 
-def test_start_allocates_what_the_log_holds() -> None:
+def test_restart_allocates_twice_the_log_payload() -> None:
     counts = Counts(raft_payload_bytes=1_000 * MIB)
     assert churn(counts, Counts(), is_restarted=True).likely == 2_000 * MIB
     assert churn(counts, Counts(), is_restarted=False) == NOTHING

@@ -21,18 +21,18 @@ def test_every_release_has_a_profile(version: str, name: str, go: str) -> None:
     assert (profile.name, profile.go.version) == (name, go)
 
 
-def test_go_of_the_binary_stands_over_that_of_the_official_one() -> None:
+def test_explicit_go_version_overrides_the_release_default() -> None:
     assert profile_of("3.4.23", go="go1.19.8").go.version == "1.19"
     with pytest.raises(ValueError, match="is not a Go version"):
         profile_of("3.4.23", go="2.0")
 
 
-def test_unknown_version_is_refused_with_those_that_are_known() -> None:
+def test_unknown_release_is_rejected() -> None:
     with pytest.raises(ValueError, match="unknown etcd release"):
         profile_of("3.2")
 
 
-def test_newer_release_than_any_known_is_taken_for_the_newest() -> None:
+def test_newer_unknown_release_uses_the_newest_profile_with_a_note() -> None:
     profile = profile_of("3.8.2")
     assert profile.name == "3.7.1"
     assert profile.note.startswith("etcd 3.8.2 is newer than this version")
@@ -40,7 +40,7 @@ def test_newer_release_than_any_known_is_taken_for_the_newest() -> None:
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.1", "3.5.36", "3.6.14", "3.7.4"])
-def test_release_like_a_measured_one_needs_no_note(version: str) -> None:
+def test_release_equivalent_to_a_measured_release_has_no_note(version: str) -> None:
     assert profile_of(version).note == ""
 
 
@@ -53,17 +53,19 @@ def test_release_like_a_measured_one_needs_no_note(version: str) -> None:
         ("3.6.5", "3.6.14"),
     ],
 )
-def test_release_unlike_any_measured_one_says_so(version: str, near: str) -> None:
+def test_unmeasured_release_has_a_note_naming_the_release_used(
+    version: str, near: str
+) -> None:
     note = profile_of(version).note
     assert note.startswith(f"etcd {version} itself was not measured")
     assert note.endswith(f"measurements of {near}.")
 
 
-def test_every_component_has_its_counterpart() -> None:
+def test_every_miniet_component_maps_to_go_components() -> None:
     assert set(COUNTERPARTS) == set(Component)
     beside = {go for found in COUNTERPARTS.values() for go in found}
     assert set(GoComponent) - beside == {GoComponent.FIXED}
 
 
-def test_labels_fit_a_table() -> None:
+def test_component_labels_are_at_most_20_characters() -> None:
     assert all(len(key.label) <= 20 for key in GoComponent)

@@ -36,7 +36,7 @@ def cluster(per_s, database_mib=10):
         (cluster(None), None),
     ],
 )
-def test_catch_up_entries_follow_the_rate_and_the_database(replication, count):
+def test_advised_catchup_entries_depend_on_write_rate_and_db_size(replication, count):
     assert advise_flags(DEFAULT, replication, MIB, FLAG).get(FLAG) == count
 
 
@@ -59,11 +59,11 @@ def test_advised_log_covers_a_follower_restart(name, per_s, database_mib, each):
     assert not advise_flags(advised, replication, each, present.release.catch_up_flag)
 
 
-def test_snapshot_send_withholds_30_seconds_of_writes():
+def test_snapshot_send_retains_30_seconds_of_writes():
     assert 600 * MIB <= cluster(20).withheld_bytes(DEFAULT) <= 700 * MIB
 
 
-def test_snapshot_send_between_two_rare_truncations_costs_nothing():
+def test_snapshot_send_retains_nothing_extra_when_truncation_is_rare():
     assert not cluster(20).withheld_bytes(LogLength.of(release_of("3.5"), {}))
 
 
@@ -77,7 +77,7 @@ def held_after(length, entries):
 @pytest.mark.parametrize("version", ["3.3", "3.4", "3.5.13", "3.5", "3.6", "3.7"])
 @pytest.mark.parametrize("count", [10, 100, 500, 100_000])
 @pytest.mark.parametrize("entries", [250, 5_000, 5_001, 8_090, 250_000])
-def test_explanation_agrees_with_the_rule(version, count, entries):
+def test_log_length_explanation_matches_the_truncation_rule(version, count, entries):
     length = LogLength(release_of(version), count, 5_000)
     held = held_after(length, entries)
     text = length.explain(held)

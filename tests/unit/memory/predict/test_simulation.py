@@ -32,7 +32,7 @@ def rss(simulation):
     return sum(simulation.sample().parts.values())
 
 
-def test_collection_doubles_the_goal_and_keeps_the_pages():
+def test_gc_sets_the_goal_to_twice_the_live_heap_and_keeps_rss():
     heap = Collector()
     heap.collect(50 * MIB)
     heap.allocate(40 * MIB)
@@ -62,14 +62,14 @@ def test_compaction_never_lowers_rss(puts):
     assert simulation.file.resident == simulation.file.size
 
 
-def test_small_writes_lower_rss_after_large_ones():
+def test_small_writes_after_large_writes_lower_rss():
     simulation = loaded()
     before = rss(simulation)
     write(simulation, 200, 16 * KIB)
     assert rss(simulation) < before - 20 * MIB
 
 
-def test_range_takes_twice_its_size_and_only_a_rest_returns_that():
+def test_range_adds_twice_its_size_to_rss_until_a_long_idle_period():
     simulation = loaded(1, KIB)
     before = rss(simulation)
     simulation.read(100 * MIB, 100 * MIB)
@@ -81,7 +81,7 @@ def test_range_takes_twice_its_size_and_only_a_rest_returns_that():
     assert rss(simulation) < before + 5 * MIB
 
 
-def test_short_rests_add_up():
+def test_short_idle_periods_equal_one_long_idle_period():
     at_once, in_steps = loaded(), loaded()
     at_once.idle(300)
     for seconds in (200, 50, 50):
@@ -133,7 +133,7 @@ def test_only_etcd_35_extends_its_file_at_the_first_growth_after_a_restart(
 
 
 @pytest.mark.parametrize(("version", "most"), [("3.5", 22), ("3.6", 16)])
-def test_range_covers_each_commit_that_may_have_extended_the_file(version, most):
+def test_resident_range_covers_each_commit_that_may_extend_the_file(version, most):
     """The small value may or may not fit into free pages."""
     file = BoltFile(release_of(version))
     file.open()
@@ -146,7 +146,7 @@ def test_range_covers_each_commit_that_may_have_extended_the_file(version, most)
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_no_part_is_negative_and_samples_are_in_order(seed):
+def test_sample_parts_are_nonnegative_and_allocation_is_monotonic(seed):
     random, simulation = Random(seed), loaded(0)
     for _ in range(20):
         size = random.choice((1, KIB, 100 * KIB, MIB, 20 * MIB))
@@ -224,7 +224,7 @@ def test_snapshot_on_disk_does_not_change_the_prediction_for_etcd_3_6(seed):
     assert max(sizes) <= 1.05 * min(sizes) + 200 * load.value_size
 
 
-def test_demo_and_first_lesson_agree():
+def test_simulation_matches_the_prediction_for_the_demo_workload():
     load = Workload(puts=1_000, value_size=MIB, compact=True, defragment=True)
     profile = profile_of("3.6")
     demo = predicted(load, profile)[-1].resident.likely

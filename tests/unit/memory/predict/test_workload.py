@@ -10,7 +10,7 @@ def names(workload: Workload) -> list[str]:
     return [stage.name for stage in workload.stages(profile_of("3.4"))]
 
 
-def test_only_what_is_asked_for_is_a_stage() -> None:
+def test_stages_include_only_the_requested_operations() -> None:
     assert names(Workload(puts=10)) == ["empty", "loaded"]
     assert names(Workload(puts=10, compact=True, defragment=True, rest=True)) == [
         "empty",
@@ -22,7 +22,7 @@ def test_only_what_is_asked_for_is_a_stage() -> None:
     ]
 
 
-def test_every_act_has_its_stage() -> None:
+def test_every_workload_operation_has_a_stage() -> None:
     everything = Workload(
         puts=10,
         keys=5,
@@ -49,7 +49,7 @@ def test_every_act_has_its_stage() -> None:
     ]
 
 
-def test_file_describes_a_load(tmp_path: Path) -> None:
+def test_workload_loads_from_a_toml_file(tmp_path: Path) -> None:
     file = tmp_path / "load.toml"
     file.write_text("puts = 1000\nvalue_size = 1048576\ncompact = true\n")
     assert Workload.load(file) == Workload(puts=1000, value_size=2**20, compact=True)
@@ -68,12 +68,12 @@ def test_file_describes_a_load(tmp_path: Path) -> None:
         ("2 GB", 2**31),
     ],
 )
-def test_size_is_read_with_its_unit(text: str, size: int) -> None:
+def test_parse_size_accepts_unit_suffixes(text: str, size: int) -> None:
     assert parse_size(text) == size
 
 
 @pytest.mark.parametrize("text", ["", "MiB", "1.5", "1.5B", "-1", "1TiB", "1kk"])
-def test_what_is_no_size_is_refused(text: str) -> None:
+def test_parse_size_rejects_invalid_sizes(text: str) -> None:
     with pytest.raises(ValueError, match=r"not a size; use 1024, 16KiB or 1\.5MiB"):
         parse_size(text)
 
@@ -91,14 +91,16 @@ def test_what_is_no_size_is_refused(text: str) -> None:
         ("# \udcff", "not a text file"),
     ],
 )
-def test_file_that_is_wrong_says_where(tmp_path: Path, text: str, said: str) -> None:
+def test_invalid_workload_file_error_names_the_file_and_problem(
+    tmp_path: Path, text: str, said: str
+) -> None:
     file = tmp_path / "load.toml"
     file.write_text(text, errors="surrogateescape")
     with pytest.raises(ValueError, match=rf"load\.toml: .*{said}"):
         Workload.load(file)
 
 
-def test_watchers_have_streams_without_being_told() -> None:
+def test_watchers_get_one_stream_per_connection_by_default() -> None:
     load = Workload(connections=3, watchers=1000)
     (*_, last) = load.stages(profile_of("3.4"))
     assert (last.counts.stream_count, last.counts.watcher_count) == (3, 1000)
@@ -120,7 +122,9 @@ def test_watchers_have_streams_without_being_told() -> None:
         (Workload(puts=500, keys=500, puts_per_txn=128), {}),
     ],
 )
-def test_load_says_which_flags_it_needs(load: Workload, flags: dict[str, int]) -> None:
+def test_loaded_stage_reports_the_flags_it_needs(
+    load: Workload, flags: dict[str, int]
+) -> None:
     stages = {stage.name: stage for stage in load.stages(profile_of("3.4"))}
     assert stages["empty"].needed_flags == {}
     assert stages["loaded"].needed_flags == flags

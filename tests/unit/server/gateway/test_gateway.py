@@ -68,11 +68,11 @@ def test_every_method_has_its_own_paths() -> None:
     assert len(set(paths)) == len(paths)
 
 
-def test_every_code_has_a_status() -> None:
+def test_every_grpc_code_maps_to_an_http_status() -> None:
     assert set(HTTP_STATUSES) == set(Code)
 
 
-def test_headers_for_the_call_become_metadata() -> None:
+def test_auth_and_grpc_metadata_headers_become_call_metadata() -> None:
     seen: list[tuple[str, object]] = []
 
     async def look(call: Call) -> None:
@@ -101,7 +101,7 @@ def test_call_is_counted_like_a_call_over_grpc() -> None:
         (ZeroDivisionError("by 0"), 500, "Unexpected ZeroDivisionError: by 0"),
     ],
 )
-def test_error_of_a_handler_is_answered(
+def test_handler_error_becomes_an_http_error_response(
     error: Exception, status: int, text: str
 ) -> None:
     async def fail(call: Call) -> None:
@@ -115,7 +115,7 @@ def test_error_of_a_handler_is_answered(
     assert served.metrics.calls_in_flight == 0
 
 
-def test_error_after_the_first_message_is_the_last_line() -> None:
+def test_error_after_the_first_stream_message_is_sent_as_the_last_line() -> None:
     async def fail(call: Call) -> None:
         raise CallError(Code.OUT_OF_RANGE, "gone")
 
@@ -155,7 +155,7 @@ def test_stream_ends_at_its_deadline_or_when_it_is_closed(timeout: str | None) -
 
 
 @pytest.mark.parametrize("path", ["/v3/maintenance/status", "/v3/watch"])
-def test_others_are_served_while_a_large_body_is_read(path: str) -> None:
+def test_parsing_a_large_body_yields_to_the_event_loop(path: str) -> None:
     async def rounds(body: bytes) -> int:
         """Count the rounds of the event loop until the call is answered."""
         calling = asyncio.create_task(Served(nothing).post(path, body))

@@ -66,7 +66,7 @@ def messages(draw: st.DrawFn) -> Message:
 
 @pytest.mark.extended
 @given(messages())
-def test_message_is_written_as_by_protobuf_and_read_back(message: Message) -> None:
+def test_json_matches_protobuf_json_format_and_round_trips(message: Message) -> None:
     text = to_json(message)
     expected = MessageToDict(message, preserving_proto_field_name=True)
     assert json.loads(text) == expected
@@ -74,7 +74,7 @@ def test_message_is_written_as_by_protobuf_and_read_back(message: Message) -> No
 
 
 @pytest.mark.parametrize("message_type", TYPES)
-def test_every_field_of_every_message_can_be_written(
+def test_empty_message_of_every_type_encodes_as_an_empty_object(
     message_type: type[Message],
 ) -> None:
     assert to_json(message_type()) == "{}"

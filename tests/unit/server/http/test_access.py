@@ -25,7 +25,7 @@ def request(method: str = "GET", **headers: str) -> Request:
         ("", ""),
     ],
 )
-def test_host_must_be_in_the_list_without_tls(host: str, named: str) -> None:
+def test_host_whitelist_is_enforced_only_without_tls(host: str, named: str) -> None:
     response = RULES.early_response(request(host=host), is_secure=False)
     is_refused = bool(named) or not host
     assert (response is not None) is is_refused
@@ -40,13 +40,15 @@ def test_host_must_be_in_the_list_without_tls(host: str, named: str) -> None:
     ("origin", "is_allowed"),
     [("http://b.example:8080", True), ("http://b.example", False), ("", False)],
 )
-def test_origin_must_be_in_the_list(origin: str, is_allowed: bool) -> None:
+def test_cors_header_is_set_only_for_allowed_origins(
+    origin: str, is_allowed: bool
+) -> None:
     headers = dict(RULES.headers(request(origin=origin)))
     expected = origin if is_allowed else None
     assert headers.get("Access-Control-Allow-Origin") == expected
 
 
-def test_star_allows_everybody_and_options_is_answered_at_once() -> None:
+def test_wildcard_allows_all_clients_and_options_returns_200() -> None:
     rules = Access(("*",), ("*",))
     assert rules.early_response(request(), is_secure=False) is None
     response = rules.early_response(request("OPTIONS"), is_secure=False)

@@ -34,7 +34,7 @@ def samples(gauges: MemoryGauges | None) -> dict[tuple[str, ...], float]:
     }
 
 
-def test_every_payload_and_kind_is_shown_with_its_count() -> None:
+def test_payload_and_item_gauges_match_the_counts() -> None:
     shown = samples(GAUGES)
     for component in Component:
         name = ("miniet_memory_payload_bytes", component)
@@ -43,11 +43,11 @@ def test_every_payload_and_kind_is_shown_with_its_count() -> None:
         assert shown["miniet_memory_items", component, kind] == getattr(COUNTS, field)
 
 
-def test_bytes_and_counts_are_not_mixed() -> None:
+def test_item_gauges_contain_no_byte_fields() -> None:
     assert not any("bytes" in field for _, _, field in ITEMS)
 
 
-def test_every_family_has_a_help_text_and_a_unit_or_items() -> None:
+def test_every_metric_family_has_help_text_and_the_name_prefix() -> None:
     collector = MemoryCollector()
     collector.gauges = GAUGES
     families = list(collector.collect())
@@ -58,14 +58,14 @@ def test_every_family_has_a_help_text_and_a_unit_or_items() -> None:
         assert family.name.startswith("miniet_memory_")
 
 
-def test_what_is_booked_is_shown_with_the_time_of_the_reading() -> None:
+def test_attributed_bytes_are_exported_with_their_timestamp() -> None:
     shown = samples(GAUGES)
     assert shown["miniet_memory_booked_bytes", "raft"] == 7
     assert shown["miniet_memory_booked_bytes", "other"] == 9
     assert shown["miniet_memory_booked_timestamp_seconds",] == 1234.5
 
 
-def test_what_is_not_known_is_left_out() -> None:
+def test_unknown_values_are_omitted() -> None:
     unknown = replace(GAUGES, mapped_bytes=None, traced=None)
     left_out = {name for name, *_ in samples(GAUGES)}
     left_out -= {name for name, *_ in samples(unknown)}
