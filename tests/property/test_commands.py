@@ -51,7 +51,7 @@ def test_shell_preserves_arguments(shell, endpoint, path, words, tmp_path_factor
 
 
 @given(WORD)
-def test_escaped_text_is_printable_and_stable(text):
+def test_escape_is_idempotent_and_returns_printable_text(text):
     assert escape(text).isprintable()
     assert escape(escape(text)) == escape(text)
 
@@ -82,6 +82,6 @@ def test_conflicting_environment_variable_is_unset(name):
     assert words[:5] == ("env", "-u", variable, "etcdctl", "--endpoints=db:1")
 
 
-def test_password_stays_in_its_variable():
+def test_password_from_the_environment_is_not_printed():
     ctl = Etcdctl("db:1", ("--user=root",), {"ETCDCTL_USER": "root:secret"})
     assert str(ctl("defrag")) == "etcdctl --endpoints=db:1 --discovery-srv= defrag"

@@ -121,7 +121,7 @@ def _member() -> EngineRig:
 @pytest.mark.extended
 @effort(150)
 @given(st.lists(_write(), min_size=1, max_size=4))
-def test_no_write_stops_the_member(
+def test_no_write_crashes_the_member(
     writes: list[tuple[RequestKind, Message, Callable[[Any], object]]],
 ) -> None:
     rig = _member()

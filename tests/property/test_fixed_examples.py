@@ -41,7 +41,9 @@ def test_draw(number):
 
 
 @pytest.mark.extended
-def test_seed_chooses_the_examples_and_the_profile_their_number(tmp_path, pytestconfig):
+def test_seed_selects_the_examples_and_profile_sets_the_example_count(
+    tmp_path, pytestconfig
+):
     def examples(*options):
         command = [sys.executable, "-m", "pytest", "-qs", "-Werror", *options, path]
         output = subprocess.check_output(command, text=True, cwd=tmp_path, env=env)

@@ -196,7 +196,7 @@ TestMember.settings = effort(12, 10)
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
-def test_member_starts_after_a_power_loss_at_any_call_of_its_first_start(seed):
+def test_member_recovers_from_power_loss_at_any_point_of_first_startup(seed):
     for calls_left in count():
         machine = MemberMachine()
         try:

@@ -67,7 +67,7 @@ def history_of_a_real_server() -> Model:
         (15, None),
     ],
 )
-def test_reader_sees_the_newest_change_up_to_its_revision(
+def test_read_returns_the_latest_change_at_or_before_its_revision(
     at: int, found: tuple[int, ...] | None
 ) -> None:
     pair = lives_of_k().pair(b"k", at)
@@ -124,7 +124,7 @@ def test_counts_match_the_retained_generations() -> None:
     assert counts.key_bytes == 2
 
 
-def test_revision_moves_only_when_something_changes() -> None:
+def test_revision_increases_only_when_a_key_changes() -> None:
     model = fill(Model(), b"a")
     assert model.txn(Txn()).revision == 2
     assert model.delete_range(DeleteRange(b"b")).revision == 2
@@ -135,7 +135,7 @@ def test_revision_moves_only_when_something_changes() -> None:
     assert answer.revision == model.revision == 3
 
 
-def test_nested_comparison_does_not_see_the_writes_before_it() -> None:
+def test_nested_comparison_does_not_see_earlier_writes_of_the_txn() -> None:
     model = Model()
     exists = Compare(b"a", target=CompareTarget.VERSION, result=CompareResult.GREATER)
     nested = Txn((exists,), (Put(b"b"),), (Put(b"c"),))
@@ -168,7 +168,7 @@ def test_comparison_covers_all_keys_and_treats_missing_numbers_as_zero(
         (Range(b"a", revision=-1), Reason.COMPACTED),
     ],
 )
-def test_refused_txn_writes_nothing(step: Put | Range, refusal: Reason) -> None:
+def test_rejected_txn_writes_nothing(step: Put | Range, refusal: Reason) -> None:
     model = fill(Model(), b"a", b"b")
     model.compact(2)
     before = model.copy()
@@ -178,7 +178,7 @@ def test_refused_txn_writes_nothing(step: Put | Range, refusal: Reason) -> None:
     assert model == before
 
 
-def test_compact_revision_can_be_read_and_not_compacted_again() -> None:
+def test_compact_revision_is_readable_but_cannot_be_compacted_again() -> None:
     model = fill(Model(), b"a", b"a", b"a")
     model.compact(3)
     assert model.range(Range(b"a", revision=3)).pairs[0].version == 2
@@ -204,7 +204,7 @@ def test_count_ignores_the_limit_and_filters() -> None:
     assert (counted.pairs, counted.count, counted.more) == ([], 3, False)
 
 
-def test_target_without_order_sorts_only_the_first_keys() -> None:
+def test_sort_target_without_sort_order_sorts_only_the_first_keys() -> None:
     model = fill(Model(), b"d", b"c", b"b", b"a")
     query = Range(b"\x00", b"\x00", limit=2, sort_target=SortTarget.MOD)
     assert [p.key for p in model.range(query).pairs] == [b"c", b"b"]
@@ -212,7 +212,7 @@ def test_target_without_order_sorts_only_the_first_keys() -> None:
     assert [p.key for p in model.range(query).pairs] == [b"d", b"c"]
 
 
-def test_put_without_a_lease_detaches_the_key_and_revoke_deletes_the_rest() -> None:
+def test_put_without_lease_detaches_key_and_revoke_deletes_attached_keys() -> None:
     model = Model()
     assert model.grant(7, 0) == 2
     for key in (b"b", b"a", b"c"):

@@ -57,7 +57,7 @@ def test_failure_shows_the_drawn_arguments_and_notes(pytester, error):
 
 
 @pytest.mark.extended
-def test_failure_of_a_state_machine_ends_with_the_wrong_read(pytester):
+def test_state_machine_failure_report_ends_with_the_mismatched_read(pytester):
     text = report(pytester, WITH_A_WRONG_READ)
     assert "test_etcdctl get lost --limit=7\n\nExpected: " in text
     assert "get right" not in text

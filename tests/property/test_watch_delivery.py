@@ -235,7 +235,7 @@ def test_stream_that_keeps_up_gets_one_revision_per_response_in_order(
     history=st.lists(WRITES, min_size=1, max_size=10),
     written=st.sampled_from([b"a", b"0"]),
 )
-def test_reading_watchers_become_synced_while_writes_continue(
+def test_watchers_of_a_reading_client_sync_while_writes_continue(
     watched, history, written
 ):
     rig = Rig()

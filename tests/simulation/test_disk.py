@@ -41,7 +41,9 @@ def test_synced_bytes_survive_a_loss_of_power(tmp_path: Path, seed: int) -> None
     assert path.read_bytes().startswith(FIRST)
 
 
-def test_each_sector_that_was_not_synced_is_whole_or_lost(tmp_path: Path) -> None:
+def test_unsynced_sectors_are_intact_or_zeroed_after_a_power_loss(
+    tmp_path: Path,
+) -> None:
     found: set[bytes] = set()
     for seed in range(30):
         disk, path, fd = written(tmp_path / str(seed), seed)
@@ -56,7 +58,7 @@ def test_each_sector_that_was_not_synced_is_whole_or_lost(tmp_path: Path) -> Non
     assert {bytes(len(SECOND)), SECOND} < found
 
 
-def test_end_of_the_process_alone_loses_nothing_that_was_written(
+def test_process_crash_without_power_loss_keeps_unsynced_writes(
     tmp_path: Path,
 ) -> None:
     disk, path, fd = written(tmp_path, 1)
@@ -66,7 +68,7 @@ def test_end_of_the_process_alone_loses_nothing_that_was_written(
     assert path.read_bytes() == FIRST + SECOND
 
 
-def test_lie_about_a_sync_shows_when_the_power_goes(tmp_path: Path) -> None:
+def test_ignored_fsync_can_lose_data_on_power_loss(tmp_path: Path) -> None:
     lost = 0
     for seed in range(20):
         disk, path, fd = written(tmp_path / str(seed), seed)
@@ -80,7 +82,7 @@ def test_lie_about_a_sync_shows_when_the_power_goes(tmp_path: Path) -> None:
     assert lost > 5
 
 
-def test_full_disk_takes_whole_pages_and_then_says_so(tmp_path: Path) -> None:
+def test_full_disk_accepts_whole_pages_then_raises_enospc(tmp_path: Path) -> None:
     disk, _, fd = written(tmp_path, 1)
     disk.is_full = True
     taken: list[int] = []
@@ -96,7 +98,7 @@ def test_full_disk_takes_whole_pages_and_then_says_so(tmp_path: Path) -> None:
     assert [size % PAGE_BYTES for size in taken] == [0] * len(taken)
 
 
-def test_machine_stops_in_the_middle_of_the_call_that_was_chosen(
+def test_power_fails_during_the_chosen_system_call(
     tmp_path: Path,
 ) -> None:
     disk, _, fd = written(tmp_path, 1)

@@ -72,7 +72,7 @@ NOT_LINEARIZABLE = {
 
 
 @pytest.mark.parametrize("name", LINEARIZABLE)
-def test_order_is_found_for(name: str) -> None:
+def test_checker_finds_a_valid_order_for_a_linearizable_history(name: str) -> None:
     operations = LINEARIZABLE[name]
     verdict = verdict_on(*operations)
     assert verdict.is_linearizable
@@ -88,14 +88,14 @@ def test_order_is_found_for(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NOT_LINEARIZABLE)
-def test_no_order_is_found_for(name: str) -> None:
+def test_checker_rejects_a_non_linearizable_history(name: str) -> None:
     verdict = verdict_on(*NOT_LINEARIZABLE[name])
     assert verdict.is_decided
     assert not verdict.is_linearizable
     assert verdict.stuck
 
 
-def test_search_that_takes_too_long_is_not_decided() -> None:
+def test_verdict_is_undecided_when_the_step_limit_is_reached() -> None:
     writes = [write(number, 0, 100) for number in range(30)]
     operations = [*writes, read(99, 101, 102)]
     specification = Specification(0, step, lambda state: state)

@@ -51,7 +51,7 @@ def put_and_lose_power(disk: SimulatedDisk, wal: Wal, index: int) -> None:
 
 @pytest.mark.parametrize("calls", range(1, CALLS_OF_A_CUT + 1))
 @pytest.mark.parametrize("seed", range(16))
-def test_a_segment_that_was_begun_by_a_process_that_was_killed(
+def test_writes_are_durable_after_a_kill_during_segment_rotation(
     tmp_path: Path, seed: int, calls: int
 ) -> None:
     disk = machine(tmp_path, seed)
@@ -73,7 +73,7 @@ def test_a_segment_that_was_begun_by_a_process_that_was_killed(
 
 @pytest.mark.parametrize("calls", range(1, CALLS_OF_A_START + 1))
 @pytest.mark.parametrize("seed", range(16))
-def test_a_log_that_was_begun_by_a_process_that_was_killed(
+def test_writes_are_durable_after_a_kill_during_wal_creation(
     tmp_path: Path, seed: int, calls: int
 ) -> None:
     disk = machine(tmp_path, seed)
@@ -93,7 +93,7 @@ def test_a_log_that_was_begun_by_a_process_that_was_killed(
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_records_that_a_process_wrote_and_was_killed_before_their_sync(
+def test_opening_the_wal_syncs_records_left_by_a_killed_process(
     tmp_path: Path, seed: int
 ) -> None:
     """A member acknowledges what it has read at its start, without another write."""
@@ -113,7 +113,7 @@ def test_records_that_a_process_wrote_and_was_killed_before_their_sync(
 
 
 @needs_proc
-def test_a_start_makes_sure_of_the_names_that_an_earlier_one_left(
+def test_startup_fsyncs_existing_data_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     synced: set[Path] = set()

@@ -24,7 +24,7 @@ SEEDS_MAX = 40
 
 
 @pytest.mark.parametrize("mistake", PLANTED)
-def test_simulation_finds_that(mistake: str) -> None:
+def test_simulation_detects_the_injected_bug(mistake: str) -> None:
     with PLANTED[mistake]():
         seeds = (FOUND_BY[mistake], *range(SEEDS_MAX))
         assert any(run_seed(seed).bugs for seed in seeds)

@@ -22,11 +22,11 @@ def outcomes() -> list[Outcome]:
 
 
 @pytest.mark.extended
-def test_no_fault_shows_in_what_clients_see(outcomes: list[Outcome]) -> None:
+def test_client_histories_are_correct_under_faults(outcomes: list[Outcome]) -> None:
     assert [str(outcome) for outcome in outcomes if outcome.bugs] == []
 
 
-def test_seeds_reach_every_kind_of_fault_and_end(outcomes: list[Outcome]) -> None:
+def test_seeds_cover_every_kind_of_fault_and_shutdown(outcomes: list[Outcome]) -> None:
     faults, endings = Counter[str](), Counter[str]()
     for outcome in outcomes:
         faults += outcome.faults
@@ -39,7 +39,7 @@ def test_seeds_reach_every_kind_of_fault_and_end(outcomes: list[Outcome]) -> Non
 
 
 @pytest.mark.extended
-def test_seed_does_the_same_each_time_and_in_every_process(
+def test_run_is_deterministic_for_a_seed_across_processes(
     outcomes: list[Outcome],
 ) -> None:
     busiest = max(outcomes, key=lambda outcome: outcome.starts)
@@ -57,5 +57,5 @@ def test_seed_does_the_same_each_time_and_in_every_process(
     assert verdict == f"seed {busiest.seed}: nothing found"
 
 
-def test_seeds_differ(outcomes: list[Outcome]) -> None:
+def test_different_seeds_produce_different_runs(outcomes: list[Outcome]) -> None:
     assert len({outcome.digest for outcome in outcomes}) == len(SEEDS)

@@ -28,13 +28,13 @@ def serializable(pairs: list[Any], begun_s: float, revision: int) -> Operation:
 FIRST, SECOND = (b"k", b"1", 2, 2, 1, 0), (b"k", b"2", 2, 3, 2, 0)
 
 
-def test_revisions_say_the_order_of_writes() -> None:
+def test_revisions_determine_the_order_of_writes() -> None:
     assert etcd_verdict({}, put(b"1", 0, 9, 3), put(b"2", 0, 9, 2))
     assert not etcd_verdict({}, put(b"1", 0, 1, 3), put(b"2", 2, 3, 2))
     assert not etcd_verdict({}, put(b"1", 0, 9, 2), put(b"2", 0, 9, 4))
 
 
-def test_serializable_read_shows_a_state_of_before_as_it_was() -> None:
+def test_serializable_read_may_be_stale_but_must_match_its_revision() -> None:
     puts = put(b"1", 0, 1, 2), put(b"2", 2, 3, 3)
     assert etcd_verdict({}, *puts, serializable([FIRST], 5, 2))
     assert etcd_verdict({}, *puts, serializable([SECOND], 5, 3))
@@ -42,7 +42,7 @@ def test_serializable_read_shows_a_state_of_before_as_it_was() -> None:
     assert not etcd_verdict({}, *puts, serializable([FIRST], 5, 4))
 
 
-def test_what_watchers_heard_decides_what_a_lost_call_did() -> None:
+def test_watch_events_determine_the_outcome_of_a_call_with_no_response() -> None:
     lost = put(b"1", 0, inf, 0)
     after = put(b"2", 2, 3, 3)
     mine = {2: [Change(2, 0, b"k", b"1", create_revision=2, version=1)]}
@@ -51,7 +51,7 @@ def test_what_watchers_heard_decides_what_a_lost_call_did() -> None:
     assert not etcd_verdict(another, lost, after)
 
 
-def test_lease_ends_by_itself_only_when_its_time_is_over() -> None:
+def test_lease_cannot_expire_before_its_ttl() -> None:
     grant = Operation("c", Grant(7, 5), 0, 1, (1, 7, 5))
     leased = Operation("c", Put(b"k", b"1", 7), 1, 2, (2, None))
 

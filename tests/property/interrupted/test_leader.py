@@ -240,7 +240,7 @@ def _finish(cluster, undone):
     "work",
     [lease_expiry, *COMPACTORS, member_update, linearizable_read, leadership_check],
 )
-def test_interrupted_work_of_a_leader_finishes_and_can_be_repeated(work):
+def test_leader_finishes_interrupted_operation_and_can_repeat_it(work):
     for fault in FAULTS:
         for rounds in count():
             cluster = Cluster(COMPACTORS.get(work))

@@ -203,7 +203,7 @@ def check_snapshot(backend, expected):
 @effort(3)
 @given(HISTORIES)
 @example(History(step_items=8, large_bytes=70_000))  # sizes beyond 16 bits
-def test_copies_of_the_file_have_the_same_records(history):
+def test_snapshot_and_defragmentation_preserve_all_records(history):
     """Shortcuts:
 
     backend/defragment (step size): the copy takes several transactions.

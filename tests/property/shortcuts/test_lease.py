@@ -98,7 +98,7 @@ def take_all(take, batch_size):
 @given(HISTORIES, COUNTS)
 @example(History(), REVOKE_RATE - 1)
 @example(History(step_items=64), REVOKE_RATE)
-def test_role_changes_match_the_model(history, count):
+def test_lessor_promotion_and_demotion_match_the_model(history, count):
     """Shortcuts:
 
     lease/promotion (REVOKE_RATE): expiries are postponed.
@@ -130,7 +130,7 @@ def test_role_changes_match_the_model(history, count):
 @effort(2)
 @given(HISTORIES, COUNTS)
 @example(History(), CHECKPOINT_BATCH + 10)
-def test_batches_have_every_due_lease_once(history, count):
+def test_expiry_and_checkpoint_batches_contain_each_due_lease_once(history, count):
     """Shortcuts:
 
     lease/lessor (CHECKPOINT_BATCH): checkpoints in several batches.

@@ -276,7 +276,7 @@ def test_hashes_match_the_model(history):
 
 @effort(3)
 @given(st.sampled_from(around(_IN_PLACE_RECORDS_MAX)))
-def test_batch_of_records_continues_the_hash(count):
+def test_batched_record_hash_equals_crc_of_the_concatenation(count):
     records = [(memoryview(b"%d" % n), memoryview(bytes(n % 3))) for n in range(count)]
     joined = b"".join(map(b"".join, records))
     assert add_records(crc32c(b"before"), records) == crc32c(b"before" + joined)

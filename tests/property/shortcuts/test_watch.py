@@ -206,7 +206,7 @@ def test_watchers_that_catch_up_together_match_the_model(history, limits):
 @example(History(), 3, 1000, 1 << 20)
 @example(History(), 1000, 3, 1 << 20)
 @example(History(), 1000, 1000, 300)
-def test_pass_ends_with_the_revision_that_reaches_a_limit(
+def test_catch_up_pass_stops_after_the_revision_that_reaches_a_limit(
     history, revisions_max, events_max, bytes_max
 ):
     """Shortcuts:
@@ -253,7 +253,7 @@ The txn's events are read again for them.
 @given(event_count=st.integers(4, 40), late_count=st.integers(1, 12))
 @example(event_count=250, late_count=LATE_COUNT_MAX)
 @example(event_count=250, late_count=LATE_COUNT_MAX + 1)
-def test_watchers_created_during_a_transaction_get_all_of_it(event_count, late_count):
+def test_watchers_created_during_a_txn_get_all_its_events(event_count, late_count):
     """Shortcuts:
 
     watch/matching (_LATE_WORK_MAX): the txn's events are read again for the new

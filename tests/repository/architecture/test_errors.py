@@ -61,7 +61,7 @@ def _place(kind: type[RequestError]) -> str:
     return f"{file}:{inspect.getsourcelines(kind)[1]}"
 
 
-def test_every_refusal_has_a_status() -> None:
+def test_every_request_error_has_a_grpc_status() -> None:
     without = [
         f"{_place(kind)}: {kind.__name__} has no row in STATUSES of "
         "miniet/server/rpc/rpc_errors.py (errors: every refusal is mapped)"
@@ -73,7 +73,7 @@ def test_every_refusal_has_a_status() -> None:
         pytest.fail("\n".join(sorted(without)), pytrace=False)
 
 
-def test_table_names_only_refusals_of_ours() -> None:
+def test_status_table_lists_only_miniet_request_errors() -> None:
     assert set(STATUSES) <= refusals()
 
 

@@ -47,7 +47,7 @@ def loaded_packages(directory, arguments):
     return packages
 
 
-def test_three_uses_import_no_diagnosis(tmp_path):
+def test_readme_examples_import_no_diagnosis_package(tmp_path):
     uses = [b.text for b in blocks(ROOT / "README.md") if b.language == "python"]
     uses = [text for text in uses if "compare_memory" not in text]
     assert len(uses) == 3

@@ -75,7 +75,7 @@ def test_every_slow_test_has_a_target():
 
 
 @pytest.mark.extended
-def test_each_longer_check_only_prints_its_options_for_help():
+def test_long_running_checks_print_usage_for_help():
     listing = (ROOT / "Makefile").read_text("utf-8").partition("# Longer checks")[2]
     targets = re.findall(r"(?m)^#   make ([a-z-]+)", listing)
     script = subprocess.check_output(
@@ -105,7 +105,9 @@ def test_each_longer_check_only_prints_its_options_for_help():
     ],
 )
 @pytest.mark.parametrize("marked", ["test_it.py", "conftest.py", "helper.py"])
-def test_only_a_complete_run_counts(tmp_path, marked, arguments, is_run):
+def test_make_target_covers_a_slow_file_only_if_it_runs_the_whole_file(
+    tmp_path, marked, arguments, is_run
+):
     (tmp_path / "Makefile").write_text(f"check:\n\t@python -m pytest {arguments}\n")
     directory = tmp_path / "tests/a"
     directory.mkdir(parents=True)

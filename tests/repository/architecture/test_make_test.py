@@ -34,13 +34,13 @@ def start_make(directory, **scripts):
 
 
 @pytest.mark.parametrize("failing", ["nothing", "ruff", "mypy", "python"])
-def test_each_failure_is_reported(tmp_path, failing):
+def test_make_test_reports_a_failure_of_any_tool(tmp_path, failing):
     with start_make(tmp_path, **{failing: "echo problem; exit 1"}) as make:
         output, _ = make.communicate()
     assert ("problem" in output) == bool(make.returncode) == (failing != "nothing")
 
 
-def test_ctrl_c_ends_the_linters(tmp_path):
+def test_ctrl_c_terminates_the_linters(tmp_path):
     os.mkfifo(fifo := tmp_path / "fifo")
     mypy = f"exec sleep 600 >'{fifo}'"
     with start_make(tmp_path, mypy=mypy) as make, fifo.open() as held_by_mypy:

@@ -24,7 +24,7 @@ RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_source_keeps_the_rule(
+def test_source_code_satisfies_the_rule(
     rule: Callable[[rules.Modules], Iterator[str]],
 ) -> None:
     breaches = list(rule(read_tree()))
@@ -32,7 +32,7 @@ def test_source_keeps_the_rule(
         pytest.fail("\n".join(breaches), pytrace=False)
 
 
-def test_every_package_has_its_row_in_the_table() -> None:
+def test_every_package_is_in_the_allowed_imports_table() -> None:
     packages = {rules.row_of(name) for name in read_tree()}
     assert packages - rules.COMMANDS - set(rules.MAY_IMPORT) == set()
 
@@ -42,14 +42,14 @@ def test_every_package_has_a_documented_layer() -> None:
     assert set(rules.documented_order()) == packages | rules.SHARED
 
 
-def test_tree_in_the_manual_has_every_folder() -> None:
+def test_architecture_page_lists_every_package_directory() -> None:
     tree = (ROOT / "docs/architecture.md").read_text("utf-8").split("```")[1]
     folders = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
     folders |= {row.partition(".")[2] for row in rules.MAY_IMPORT if "." in row}
     assert set(re.findall(r"(?m)^ +(\w+)/", tree)) == folders
 
 
-def test_what_is_to_be_compiled_is_there() -> None:
+def test_packages_and_modules_listed_for_compilation_exist() -> None:
     """A package that is named wrongly would be left interpreted without a word."""
     for package in rules.COMPILED_PACKAGES:
         assert (ROOT / "miniet" / package / "__init__.py").is_file(), package

@@ -79,7 +79,7 @@ def test_missing_module_of_an_old_package_is_not_found():
         ("miniet.node.ELECTION_TIMEOUT_S", "miniet.node.toy_node:ELECTION_TIMEOUT_S"),
     ],
 )
-def test_patch_of_an_old_path_reaches_the_module_and_is_undone(old, new):
+def test_mock_patch_via_old_path_patches_and_restores_the_new_module(old, new):
     original = pkgutil.resolve_name(new)
     with mock.patch(old, "patched"):
         assert pkgutil.resolve_name(new) == "patched"

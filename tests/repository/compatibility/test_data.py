@@ -90,7 +90,7 @@ def test_snapshot_file_has_the_captured_counts(states):
 
 
 @pytest.mark.extended
-def test_capture_and_lab_run_keep_every_value(states):
+def test_loading_a_capture_or_lab_run_preserves_every_value(states):
     loaded = {
         "capture.json": miniet.Capture.load("capture.json").to_json(),
         "run.json": data.to_json(data.load("run.json")),
@@ -108,7 +108,7 @@ def test_lab_run_renders(states):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("states", WITH_EVIDENCE, indirect=True)
-def test_evidence_keeps_every_value(states):
+def test_loading_an_evidence_file_preserves_every_value(states):
     saved = json.loads(Path("evidence.json").read_text())
     assert scalars(saved) <= scalars(evidence.Evidence.from_json(saved).to_json())
     assert evidence.collect("evidence.json").capture.counts.key_count == 12
@@ -116,7 +116,7 @@ def test_evidence_keeps_every_value(states):
 
 
 @pytest.mark.parametrize("states", WITH_EVIDENCE, indirect=True)
-def test_recording_keeps_every_sample(states):
+def test_loading_a_recording_preserves_every_sample(states):
     lines = [*map(json.loads, Path("recording.rec").read_text().splitlines())]
     rss = 1 + lines[1]["names"].index("process_resident_memory_bytes")
     saved = [(line[0], line[rss]) for line in lines if isinstance(line, list)]

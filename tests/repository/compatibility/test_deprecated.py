@@ -25,7 +25,7 @@ def test_every_moved_module_imports_with_a_warning():
         assert caught[-1].filename == __file__
 
 
-def test_every_moved_name_is_its_replacement():
+def test_every_moved_name_resolves_to_its_replacement():
     for old, new in MOVED_NAMES.items():
         with pytest.warns(DeprecationWarning, match="is deprecated"):
             assert resolve_name(old) is resolve_name(new)
@@ -56,7 +56,7 @@ def test_unknown_names_still_fail():
     assert not hasattr(import_module("miniet.engine"), "unknown")
 
 
-def test_renamed_argument_and_attribute():
+def test_renamed_argument_and_attribute_work_with_a_warning():
     with pytest.deprecated_call():
         setup = Setup("a", profile="3.5")
     with pytest.deprecated_call():
@@ -71,7 +71,7 @@ def test_field_after_a_restored_default_is_still_required():
 
 
 @pytest.mark.parametrize("prefix", [b"", b"a", b"a\xff", b"\xff"])
-def test_key_range_of_a_prefix(prefix):
+def test_deprecated_key_range_prefix_matches_keys_with_the_prefix(prefix):
     with pytest.deprecated_call():
         from miniet.mvcc import KeyRange
     for key in (b"\0", b"a", b"ab", b"a\xff\xff", b"b", b"\xff\0"):

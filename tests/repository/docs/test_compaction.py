@@ -26,7 +26,7 @@ def run(source, etcd, **options):
 
 
 @pytest.mark.extended
-def test_opening_property_passes_and_its_variant_fails_as_shown(tmp_path):
+def test_first_example_passes_and_its_buggy_variant_fails_as_documented(tmp_path):
     file = tmp_path / "test_records.py"
     command = ["python", "-m", "pytest", file.name]
     file.write_text(PROPERTY)
@@ -39,12 +39,12 @@ def test_opening_property_passes_and_its_variant_fails_as_shown(tmp_path):
 
 
 @pytest.mark.extended
-def test_cache_that_lists_again_passes(etcd):
+def test_recipe_passes_for_a_cache_that_relists(etcd):
     run(RECIPE, etcd, max_examples=5)
 
 
 @pytest.mark.extended
-def test_readme_law_holds():
+def test_readme_property_test_passes():
     [law] = (b.text for b in blocks(ROOT / "README.md") if "check_history" in b.text)
     names = {"__name__": "readme"}
     exec(law.replace("deadline=None", "deadline=None, max_examples=10"), names)
@@ -53,14 +53,14 @@ def test_readme_law_holds():
 
 
 @pytest.mark.slow
-def test_recipe_shows_the_exception_of_a_cache_that_dies(etcd):
+def test_recipe_propagates_the_exception_of_a_crashed_cache(etcd):
     with pytest.raises(ZeroDivisionError) as error:
         run(RECIPE.replace(RELIST, "1 / 0"), etcd)
     assert error.value.__notes__[0].startswith("The last steps:")
 
 
 @pytest.mark.slow
-def test_cache_that_skips_the_compacted_revisions_fails(etcd):
+def test_recipe_fails_for_a_cache_that_skips_compacted_revisions(etcd):
     with pytest.raises(AssertionError, match=r"(?s)in the cache, but .*Compact\("):
         run(SKIPPING, etcd)
 
@@ -68,7 +68,7 @@ def test_cache_that_skips_the_compacted_revisions_fails(etcd):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("attempt", range(10))
-def test_recipe_tells_the_two_caches_apart_on_new_histories(etcd, attempt):
+def test_recipe_fails_only_the_buggy_cache_on_random_histories(etcd, attempt):
     options = {"derandomize": False, "database": None}
     run(RECIPE, etcd, **options)
     with pytest.raises(AssertionError):

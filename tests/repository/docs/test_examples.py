@@ -91,7 +91,7 @@ def assert_same_sizes(printed, shown):
         for name in SCRIPTS
     ],
 )
-def test_script_output(name, tmp_path):
+def test_script_prints_the_documented_output(name, tmp_path):
     script = SCRIPTS[name]
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
     if "[...]" in script.output:
@@ -133,7 +133,7 @@ def test_demo_scales_down_on_a_small_machine(monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.timeout(300)
-def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
+def test_case_study_matches_the_demo_diagnosis_and_writes_a_report(tmp_path):
     line = "miniet lab run case-study --out report --scale=0.05"
     printed = run(line.split(), tmp_path)
     assert_shows(printed, re.search(r"(?s)The raft log is.*?\n\n", DEMO.output)[0])
@@ -143,7 +143,7 @@ def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
 
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcd", "3.6") is None, reason="no etcd 3.6")
-def test_doctor(tmp_path):
+def test_doctor_example_prints_the_documented_output(tmp_path):
     binary = find_binary("etcd", "3.6")
     with RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd:
         endpoint = etcd.client_url.removeprefix("http://")
@@ -155,7 +155,7 @@ def test_doctor(tmp_path):
 
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcdctl", "3.6") is None, reason="no etcdctl 3.6")
-def test_case_study_under_miniet_trace(tmp_path):
+def test_tracing_the_case_study_shows_raft_log_and_backend_growth(tmp_path):
     script = traced_experiment()
     script = script.replace("1000", "40").replace("1001", "41")
     # A network namespace has the default port free.
@@ -177,7 +177,7 @@ def test_case_study_under_miniet_trace(tmp_path):
 
 
 @pytest.mark.extended
-def test_tracing_a_running_server(tmp_path):
+def test_tracing_a_running_server_prints_the_documented_output(tmp_path):
     with miniet.Cluster(1) as served:  # runs `miniet serve`
         for command in session("docs/tracing.md"):
             printed = run(at(served.endpoints[0], command), tmp_path)
@@ -185,6 +185,6 @@ def test_tracing_a_running_server(tmp_path):
 
 
 @pytest.mark.extended
-def test_prediction(tmp_path):
+def test_sizing_example_prints_the_documented_output(tmp_path):
     (command,) = session("docs/sizing.md")
     assert_shows(run(shlex.split(command.line), tmp_path), command.output)

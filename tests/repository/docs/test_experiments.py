@@ -17,7 +17,7 @@ from tests.support.binaries import find_binary
 
 
 @pytest.mark.traced
-def test_session(tmp_path):
+def test_example_session_prints_the_documented_output(tmp_path):
     script = "print('---')\n".join(block.text for block in SESSION)
     outputs = run(["python", "-W", "error", "-c", script], tmp_path).split("---\n")
     for block, printed in zip(SESSION, outputs, strict=True):
@@ -33,7 +33,7 @@ def test_session(tmp_path):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", ["manual", "state machine"])
-def test_property_passes_in_another_project(name, tmp_path):
+def test_example_property_test_passes_in_another_project(name, tmp_path):
     machine = ROOT / "tests/property/compaction/test_state_machine.py"
     text = PROPERTY.text if name == "manual" else machine.read_text("utf-8")
     (tmp_path / "test_compaction.py").write_text(text)
@@ -42,7 +42,7 @@ def test_property_passes_in_another_project(name, tmp_path):
 
 @pytest.mark.etcd
 @pytest.mark.traced
-def test_comparison_prints_its_table(tmp_path):
+def test_comparison_example_prints_the_documented_table(tmp_path):
     binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
     script = COMPARISON.text.replace('"etcd"', repr(str(binary)))
     printed = run(["python", "-W", "error", "-c", script], tmp_path)

@@ -29,7 +29,7 @@ def steady(text):
 
 
 @pytest.mark.extended
-def test_session(capsys):
+def test_example_session_prints_the_documented_output(capsys):
     def wait_for_commit():
         inspect = session["etcd"].inspect
         wait_until(lambda: not inspect().backend.uncommitted_count, "the commit")
@@ -43,7 +43,7 @@ def test_session(capsys):
         session["etcd"].stop()
 
 
-def test_readme_states_the_length_of_the_five_files():
+def test_readme_line_count_matches_the_five_linked_source_files():
     readme = (ROOT / "README.md").read_text("utf-8")
     files = re.findall(r"\[\w+\.py\]\((miniet/\S+\.py)\)", readme)
     stated = re.search(r"five files, about ([\d,]+) lines", readme)[1]
@@ -54,7 +54,7 @@ def test_readme_states_the_length_of_the_five_files():
 
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcdctl", "3.6") is None, reason="no etcdctl 3.6")
-def test_case_study():
+def test_case_study_commands_print_the_documented_output():
     (console,) = (each for each in BLOCKS if each.language == "console")
     *writes, inspect = commands(console)
     programs = [Path(find_binary("etcdctl", "3.6")).parent, Path(sys.executable).parent]

@@ -93,7 +93,7 @@ def test_readme_repeats_the_headline_results_of_the_manual():
     assert max(measured, key=error) in sizes(readme)
 
 
-def test_headline_speed_spans_its_table():
+def test_headline_speed_range_matches_the_table_min_and_max():
     manual = read("docs/performance.md").partition("## How fast")[2].partition("##")[0]
     rows = re.findall(r"(?m)\| ([\d.]+) \| ([\d.]+) \|$", manual)
     interpreted, compiled = zip(*rows, strict=True)
@@ -106,7 +106,7 @@ def test_experiments_in_the_manual_exist():
     assert set() < set(named) <= set(SCENARIOS)
 
 
-def test_api_page_names_everything_public():
+def test_api_page_mentions_every_public_name():
     classes = (miniet.Server, miniet.Cluster, miniet.Capture)
     members = {name for cls in classes for name in dir(cls) if name[0] != "_"}
     named = set(re.findall(r"`(\w+)", read("docs/api.md")))

@@ -29,7 +29,7 @@ def first_calls(calls, route):
     return list(dict.fromkeys(calls[calls.index(route[0]) :]))
 
 
-def test_route_in_the_toy_node():
+def test_toy_node_put_calls_the_documented_functions_in_order():
     route, calls = [name for name, _, _ in ROWS if name], []
 
     def profile(frame, event, _):
@@ -47,7 +47,7 @@ def test_route_in_the_toy_node():
     assert first_calls(calls, route) == route
 
 
-def test_route_in_the_full_server(tmp_path):
+def test_full_server_put_calls_the_documented_functions_in_order(tmp_path):
     route, calls = [(name, str(ROOT / file)) for _, name, file in ROWS], []
 
     def profile(frame, event, _):

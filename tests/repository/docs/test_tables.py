@@ -132,7 +132,7 @@ def section(link):
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("text", CHECKS, ids=lambda text: CHECKS[text].__name__)
-def test_claim_is_shown(text, tmp_path):
+def test_referenced_command_or_section_supports_the_claim(text, tmp_path):
     where = WHERE[text]
     if "case-study" in where:
         try:

@@ -31,7 +31,7 @@ def test_recipes_pass(pytester, process):
     result.assert_outcomes(passed=count)
 
 
-def test_link_takes_the_place_of_etcd(tmp_path):
+def test_symlink_recipe_makes_the_etcd_command_run_miniet(tmp_path):
     [recipe] = (each.text for each in blocks(PAGE) if "ln -s" in each.text)
     path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
     output = subprocess.check_output(
@@ -55,7 +55,7 @@ def repeat():
 
 
 @pytest.mark.extended
-def test_lock_recipe_catches_a_watch_from_the_present(pytester):
+def test_lock_recipe_fails_if_the_watch_ignores_start_revision(pytester):
     pytester.makeconftest("""
         import aetcd
 
@@ -74,7 +74,7 @@ def test_lock_recipe_catches_a_watch_from_the_present(pytester):
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_lock_recipes_pass_200_times_beside_a_cpu_load(pytester):
+def test_lock_recipes_pass_200_times_under_cpu_load(pytester):
     pytester.makeconftest(REPEAT)
     pytester.makepyfile(**{f"test_{n}": text for n, text in enumerate(LOCK_RECIPES)})
     with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as load:

@@ -58,14 +58,14 @@ def test_names_are_unique_and_begin_with_their_package() -> None:
     assert all(m.name.startswith(m.package + "/") for m in MUTATIONS)
 
 
-def test_every_package_of_the_core_is_broken_somehow() -> None:
+def test_every_core_package_has_a_mutation() -> None:
     packages = {mutation.package for mutation in MUTATIONS}
     core = {"raft", "mvcc", "lease", "watch", "auth", "wal", "backend", "engine"}
     assert packages >= core
 
 
 @pytest.mark.extended
-def test_equal_seeds_draw_equal_mutations() -> None:
+def test_same_seed_generates_the_same_mutations() -> None:
     drawn = draw(20, seed=1)
     assert drawn == draw(20, seed=1)
     for mutation in drawn:
@@ -82,7 +82,7 @@ def test_compaction_mutants_still_apply_to_the_source() -> None:
     assert len(mutations) > 100
 
 
-def test_generic_mutations_are_of_all_kinds() -> None:
+def test_generic_mutations_cover_every_kind() -> None:
     kinds = {"flip", "negate", "off by one", "drop", "swap"}
     assert {place.kind for place in find_all()} == kinds
 
@@ -118,7 +118,7 @@ def _run(
 
 
 @pytest.mark.extended
-def test_runner_tells_what_became_of_each_mutation(tmp_path: Path) -> None:
+def test_runner_reports_a_verdict_for_each_mutation(tmp_path: Path) -> None:
     tree = tmp_path / "tree"
     (tree / "miniet").mkdir(parents=True)
     (tree / "tests").mkdir()

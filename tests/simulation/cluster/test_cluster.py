@@ -18,18 +18,18 @@ def outcomes() -> list[Outcome]:
 
 
 @pytest.mark.extended
-def test_no_fault_of_a_cluster_shows_in_what_clients_see(
+def test_client_histories_are_correct_under_cluster_faults(
     outcomes: list[Outcome],
 ) -> None:
     assert [str(outcome) for outcome in outcomes if outcome.bugs] == []
 
 
-def test_seeds_reach_most_faults_of_a_cluster(outcomes: list[Outcome]) -> None:
+def test_seeds_cover_every_cluster_fault_kind(outcomes: list[Outcome]) -> None:
     faults = sum((outcome.faults for outcome in outcomes), Counter[str]())
     assert set(CLUSTER_KINDS) <= set(faults)
     assert sum(outcome.operations for outcome in outcomes) > 300
 
 
-def test_seed_of_a_cluster_does_the_same_each_time(outcomes: list[Outcome]) -> None:
+def test_cluster_run_is_deterministic_for_a_seed(outcomes: list[Outcome]) -> None:
     busiest = max(outcomes, key=lambda outcome: outcome.starts)
     assert run_seed(busiest.seed, ClusterRun).trace == busiest.trace

@@ -26,7 +26,7 @@ SEEDS_MAX = 200
 
 
 @pytest.mark.parametrize("mistake", PLANTED)
-def test_simulation_of_clusters_finds_that(mistake: str) -> None:
+def test_cluster_simulation_detects_the_injected_bug(mistake: str) -> None:
     with PLANTED[mistake]():
         seeds = (FOUND_BY[mistake], *range(SEEDS_MAX))
         assert any(run_seed(seed, ClusterRun).bugs for seed in seeds)

@@ -22,7 +22,7 @@ FOUND_BY = {
 
 @pytest.mark.extended
 @pytest.mark.parametrize("mistake", PLANTED)
-def test_liveness_mode_finds_that(mistake):
+def test_liveness_mode_detects_the_injected_bug(mistake):
     seed, bug = FOUND_BY[mistake]
     with PLANTED[mistake]():
         bugs = run_seed(seed, LivenessRun).bugs

@@ -24,7 +24,7 @@ def rig_with(*permissions: Permission) -> AuthRig:
     return rig
 
 
-def test_while_authentication_is_off_everybody_may_do_everything() -> None:
+def test_all_checks_pass_when_auth_is_disabled() -> None:
     access = AuthRig().access
     access.check_read(None, b"a")
     access.check_write(None, b"a", b"\0")
@@ -38,7 +38,7 @@ def test_while_authentication_is_off_everybody_may_do_everything() -> None:
     ("kind", "may_read", "may_write"),
     [(READ, True, False), (WRITE, False, True), (BOTH, True, True), (7, False, False)],
 )
-def test_a_permission_allows_what_its_type_says(
+def test_permission_type_determines_read_and_write_access(
     kind: int, may_read: bool, may_write: bool
 ) -> None:
     rig = rig_with(Permission(kind, b"a"))
@@ -53,7 +53,7 @@ def test_a_permission_allows_what_its_type_says(
                 check(rig.now("ann"), b"a")
 
 
-def test_permissions_of_several_roles_add_up() -> None:
+def test_permissions_of_several_roles_are_combined() -> None:
     rig = rig_with(Permission(READ, b"a", b"b"), Permission(BOTH, b"b", b"c"))
     rig.access.check_read(rig.now("ann"), b"a", b"c")
     with pytest.raises(PermissionDeniedError):
@@ -68,7 +68,7 @@ def test_root_may_do_everything() -> None:
     rig.access.check_root(root)
 
 
-def test_others_are_refused_what_only_root_may() -> None:
+def test_root_check_rejects_non_root_and_unknown_users() -> None:
     rig = rig_with(Permission(BOTH, b"\0", b"\0"))
     rig.access.check_user(rig.now("ann"))
     with pytest.raises(PermissionDeniedError):
@@ -79,7 +79,7 @@ def test_others_are_refused_what_only_root_may() -> None:
         rig.access.check_read(rig.now("nobody"), b"a")
 
 
-def test_a_call_without_a_user_is_refused() -> None:
+def test_call_without_a_user_is_rejected() -> None:
     access = AuthRig().enabled().access
     for check in (access.check_user, access.check_root):
         with pytest.raises(NoUserError):
@@ -89,7 +89,7 @@ def test_a_call_without_a_user_is_refused() -> None:
             check_key(None, b"a")
 
 
-def test_an_identity_from_before_a_change_is_refused_keys() -> None:
+def test_key_access_with_an_old_auth_revision_is_rejected() -> None:
     rig = rig_with(Permission(READ, b"a"))
     before = rig.now("ann")
     rig.store.add_role("other")
@@ -98,7 +98,7 @@ def test_an_identity_from_before_a_change_is_refused_keys() -> None:
     rig.access.check_read(rig.now("ann"), b"a")
 
 
-def test_a_change_of_a_role_counts_at_once() -> None:
+def test_revoking_a_permission_takes_effect_immediately() -> None:
     rig = rig_with(Permission(READ, b"a"))
     rig.access.check_read(rig.now("ann"), b"a")
     rig.store.revoke_permission("r0", b"a", b"")
@@ -106,7 +106,7 @@ def test_a_change_of_a_role_counts_at_once() -> None:
         rig.access.check_read(rig.now("ann"), b"a")
 
 
-def test_a_token_stands_for_its_user_at_the_present_revision() -> None:
+def test_token_identifies_its_user_at_the_current_auth_revision() -> None:
     rig = rig_with()
     token = rig.store.log_in("ann", "a", 1)
     rig.store.add_role("other")

@@ -20,7 +20,7 @@ READ = PermissionType.READ
         (b"", b"\0", False),
     ],
 )
-def test_a_range_has_a_key_and_an_end_above_it(
+def test_valid_permission_needs_a_key_and_a_range_end_above_the_key(
     key: bytes, range_end: bytes, is_valid: bool
 ) -> None:
     assert Permission(READ, key, range_end).is_valid is is_valid
@@ -43,7 +43,7 @@ def test_a_range_has_a_key_and_an_end_above_it(
         (b"y", b"a", True),  # it ends before it begins, so the first key decides
     ],
 )
-def test_a_range_needs_permissions_for_all_of_it(
+def test_range_is_covered_only_if_permissions_span_the_whole_range(
     key: bytes, range_end: bytes, is_covered: bool
 ) -> None:
     ranges = KeyRanges(
@@ -83,7 +83,7 @@ def has(permission: Permission, key: bytes) -> bool:
 
 @given(st.lists(st.sampled_from(ASKED), max_size=5))
 @example([Permission(READ, b"b", b"a")])
-def test_ranges_cover_what_every_single_key_has(granted: list[Permission]) -> None:
+def test_range_coverage_matches_a_key_by_key_check(granted: list[Permission]) -> None:
     ranges = KeyRanges(granted)
     ranges._check()
     allowed = {key for key in PROBES if any(has(each, key) for each in granted)}

@@ -112,7 +112,7 @@ REFUSED: dict[str, tuple[type[RequestError], Change]] = {
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_a_change_counts_one_auth_revision(name: str) -> None:
+def test_each_change_increments_the_auth_revision_by_one(name: str) -> None:
     rig = filled()
     before = rig.store.revision
     CHANGES[name](rig.store)
@@ -120,7 +120,7 @@ def test_a_change_counts_one_auth_revision(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", WITHOUT_EFFECT)
-def test_what_is_so_already_counts_no_revision(name: str) -> None:
+def test_no_op_change_does_not_increment_the_auth_revision(name: str) -> None:
     rig = filled()
     before = rig.contents()
     WITHOUT_EFFECT[name](rig.store)
@@ -128,7 +128,7 @@ def test_what_is_so_already_counts_no_revision(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_a_refused_change_changes_nothing(name: str) -> None:
+def test_rejected_change_leaves_the_store_unchanged(name: str) -> None:
     rig = filled()
     before = rig.contents()
     error, change = REFUSED[name]
@@ -137,7 +137,7 @@ def test_a_refused_change_changes_nothing(name: str) -> None:
     assert rig.contents() == before
 
 
-def test_authentication_needs_root_with_its_role() -> None:
+def test_enabling_auth_requires_a_root_user_with_the_root_role() -> None:
     store = AuthRig().store
     with pytest.raises(RootUserMissingError):
         store.enable()
@@ -150,7 +150,7 @@ def test_authentication_needs_root_with_its_role() -> None:
     assert store.is_enabled
 
 
-def test_all_comes_back_from_the_backend() -> None:
+def test_auth_state_is_restored_from_the_backend() -> None:
     rig = filled()
     again = AuthRig(rig.backend).store
     assert again.is_enabled
@@ -161,7 +161,7 @@ def test_all_comes_back_from_the_backend() -> None:
     assert again.password_hash("ann") == b"ann's"
 
 
-def test_a_deleted_role_is_taken_from_its_users() -> None:
+def test_deleted_role_is_revoked_from_its_users() -> None:
     store = filled().store
     store.grant_role("ann", "root")
     store.delete_role("r")
@@ -169,7 +169,7 @@ def test_a_deleted_role_is_taken_from_its_users() -> None:
     assert store.role_names() == []
 
 
-def test_permissions_are_sorted_and_replaced_by_range() -> None:
+def test_permissions_are_sorted_and_a_grant_replaces_the_same_range() -> None:
     store = filled().store
     for permission in (
         Permission(READ, b"b"),
@@ -184,7 +184,7 @@ def test_permissions_are_sorted_and_replaced_by_range() -> None:
     ]
 
 
-def test_role_root_shows_all_keys() -> None:
+def test_root_role_reports_read_write_permission_on_all_keys() -> None:
     store = AuthRig().store
     store.add_role("root")
     assert store.permissions_of("root") == [Permission(BOTH, b"", b"\0")]
@@ -205,7 +205,7 @@ def test_login_needs_a_user_with_a_password() -> None:
         store.log_in("nobody", "a", 1)
 
 
-def test_a_user_without_a_password_never_gets_one() -> None:
+def test_no_password_user_stays_passwordless_after_change_password() -> None:
     store = AuthRig().enabled().store
     store.add_user("cert", b"", True)
     store.change_password("cert", b"hash")
@@ -223,7 +223,7 @@ def test_a_user_without_a_password_never_gets_one() -> None:
         ("delete role", True),
     ],
 )
-def test_a_token_ends_with_its_password_user_or_authentication(
+def test_password_change_user_deletion_or_auth_disable_revokes_tokens(
     change: str, survives: bool
 ) -> None:
     rig = filled()
@@ -236,7 +236,7 @@ texts = st.text(min_size=1, max_size=5)
 
 
 @given(texts, st.binary(max_size=5), st.lists(texts, max_size=3), st.booleans())
-def test_users_have_etcds_bytes(
+def test_user_encoding_matches_etcd_protobuf(
     name: str, password: bytes, roles: list[str], no_password: bool
 ) -> None:
     user = User(name, password, roles, no_password)
@@ -259,7 +259,9 @@ def test_users_have_etcds_bytes(
         max_size=3,
     ),
 )
-def test_roles_have_etcds_bytes(name: str, permissions: list[Permission]) -> None:
+def test_role_encoding_matches_etcd_protobuf(
+    name: str, permissions: list[Permission]
+) -> None:
     role = Role(name, permissions)
     message = auth_pb2.Role(name=name.encode())
     for each in permissions:
@@ -284,7 +286,7 @@ def test_roles_have_etcds_bytes(name: str, permissions: list[Permission]) -> Non
         pytest.param(AuthStore.disable, False, id="auth_disabled"),
     ],
 )
-def test_token_outlives_a_snapshot_unless_a_skipped_entry_ended_it(change, is_valid):
+def test_token_survives_a_snapshot_unless_a_skipped_entry_revoked_it(change, is_valid):
     rig = AuthRig().enabled()
     rig.store.add_user("ann", b"old", False)
     token = rig.store.log_in("ann", "prefix", 7)

@@ -5,14 +5,14 @@ from miniet.auth.errors import AuthenticationFailedError
 from miniet.clock import ManualClock
 
 
-def test_a_token_has_the_prefix_and_index_of_its_entry() -> None:
+def test_token_consists_of_the_prefix_and_the_entry_index() -> None:
     tokens = SimpleTokens(ManualClock())
     assert tokens.assign("ann", 3, "abc", 17) == "abc.17"
     assert tokens.identity("abc.17", 5) == Identity("ann", 5)
     assert tokens.identity("abc.18", 5) is None
 
 
-def test_each_use_of_a_token_starts_its_time_again() -> None:
+def test_using_a_token_resets_its_ttl() -> None:
     clock = ManualClock()
     tokens = SimpleTokens(clock, ttl_s=300)
     used, unused = (tokens.assign("ann", 1, prefix, 1) for prefix in ("a", "b"))
@@ -26,7 +26,7 @@ def test_each_use_of_a_token_starts_its_time_again() -> None:
     assert tokens.identity(used, 1) is None
 
 
-def test_expired_tokens_are_freed_and_no_others() -> None:
+def test_expire_removes_only_expired_tokens() -> None:
     clock = ManualClock()
     tokens = SimpleTokens(clock, ttl_s=300)
     for index in range(3):
@@ -39,7 +39,7 @@ def test_expired_tokens_are_freed_and_no_others() -> None:
     assert tokens.identity("a.0", 1)
 
 
-def test_the_tokens_of_one_user_can_be_ended() -> None:
+def test_forget_user_revokes_only_that_users_tokens() -> None:
     tokens = SimpleTokens(ManualClock())
     anns, bobs = tokens.assign("ann", 1, "a", 1), tokens.assign("bob", 1, "b", 2)
     tokens.forget_user("ann")
@@ -47,7 +47,7 @@ def test_the_tokens_of_one_user_can_be_ended() -> None:
     assert tokens.identity(bobs, 1)
 
 
-def test_without_a_kind_of_tokens_nobody_logs_in() -> None:
+def test_login_fails_without_a_token_provider() -> None:
     tokens = NoTokens()
     assert tokens.identity("a.1", 1) is None
     with pytest.raises(AuthenticationFailedError):

@@ -75,7 +75,7 @@ def test_reads_see_uncommitted_writes(backend: Backend) -> None:
     assert backend.batch_tx.get(KEY_BUCKET, b"a") is None
 
 
-def test_buckets_are_apart(backend: Backend) -> None:
+def test_buckets_are_isolated(backend: Backend) -> None:
     backend.batch_tx.put(ALARM_BUCKET, b"a", b"")
     assert backend.batch_tx.get(META_BUCKET, b"a") is None
     assert backend.batch_tx.get(ALARM_BUCKET, b"a") == b""
@@ -111,7 +111,7 @@ def test_range_is_half_open_in_key_order(
     assert found == [(bytes((k,)), bytes((k, k))) for k in expected]
 
 
-def test_append_out_of_order_is_refused_and_writes_nothing(backend: Backend) -> None:
+def test_append_out_of_order_is_rejected_and_writes_nothing(backend: Backend) -> None:
     backend.batch_tx.append(KEY_BUCKET, b"b", b"1")
     for key in (b"a", b"b"):
         with pytest.raises(InvariantError, match="out of order"):
@@ -120,7 +120,7 @@ def test_append_out_of_order_is_refused_and_writes_nothing(backend: Backend) -> 
     assert backend.statistics().uncommitted_operation_count == 1
 
 
-def test_appends_go_on_after_puts_and_deletes(backend: Backend) -> None:
+def test_append_works_after_puts_and_deletes(backend: Backend) -> None:
     backend.batch_tx.append(KEY_BUCKET, b"b", b"")
     backend.batch_tx.put(KEY_BUCKET, b"d", b"")
     backend.batch_tx.append(KEY_BUCKET, b"e", b"")
@@ -169,7 +169,7 @@ def test_read_tx_can_be_used_and_closed_by_another_thread(backend: Backend) -> N
     assert backend.statistics().open_read_tx_count == 0
 
 
-def test_closing_a_read_tx_twice_counts_once(backend: Backend) -> None:
+def test_closing_a_read_tx_is_idempotent(backend: Backend) -> None:
     first, second = backend.read_tx(), backend.read_tx()
     first.close()
     first.close()
@@ -179,7 +179,7 @@ def test_closing_a_read_tx_twice_counts_once(backend: Backend) -> None:
     second.close()
 
 
-def test_too_many_read_txs_are_refused(backend: Backend) -> None:
+def test_too_many_read_txs_are_rejected(backend: Backend) -> None:
     opened: list[ReadTx] = []
     with pytest.raises(BackendBusyError) as caught:
         opened.extend(backend.read_tx() for _ in range(1000))
@@ -189,7 +189,7 @@ def test_too_many_read_txs_are_refused(backend: Backend) -> None:
     backend.read_tx().close()
 
 
-def test_close_commits_and_reopening_finds_it(open_backend: Opener) -> None:
+def test_close_commits_pending_writes(open_backend: Opener) -> None:
     first = open_backend()
     first.batch_tx.put(META_BUCKET, b"k", b"v")
     first.close()
@@ -197,7 +197,7 @@ def test_close_commits_and_reopening_finds_it(open_backend: Opener) -> None:
     assert contents(open_backend().batch_tx, META_BUCKET) == {b"k": b"v"}
 
 
-def test_close_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
+def test_close_fails_while_a_read_tx_is_open(backend: Backend) -> None:
     tx = backend.read_tx()
     with pytest.raises(BackendBusyError):
         backend.close()
@@ -205,7 +205,7 @@ def test_close_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
     backend.close()
 
 
-def test_nothing_works_before_open_or_after_close(path: Path) -> None:
+def test_operations_raise_before_open_and_after_close(path: Path) -> None:
     backend = Backend(path, quota_bytes=0, durable=False)
     for _ in range(2):
         for call in (
@@ -226,7 +226,7 @@ def test_nothing_works_before_open_or_after_close(path: Path) -> None:
         backend.close()
 
 
-def test_opening_twice_is_a_bug(backend: Backend) -> None:
+def test_opening_twice_raises_invariant_error(backend: Backend) -> None:
     with pytest.raises(InvariantError, match="already open"):
         backend.open()
 
@@ -243,7 +243,9 @@ def test_commit_with_nothing_written_does_nothing(open_backend: Opener) -> None:
     assert backend.statistics().commit_count == 0
 
 
-def test_before_commit_writes_into_the_same_commit(open_backend: Opener) -> None:
+def test_writes_of_the_before_commit_hook_join_the_same_commit(
+    open_backend: Opener,
+) -> None:
     took_s: list[float] = []
     backend = open_backend(on_commit=took_s.append)
     index = iter(range(1, 100))
@@ -313,7 +315,7 @@ def test_calls_wait_for_a_commit_in_the_background(
 
 
 @pytest.mark.parametrize(("kept_bytes", "waits"), [(1 << 20, False), (16 << 20, True)])
-def test_appended_pairs_wait_for_a_commit_in_place_of_their_caller(
+def test_appends_during_a_background_commit_are_buffered_up_to_a_limit(
     open_backend: Opener, kept_bytes: int, waits: bool
 ) -> None:
     backend = open_backend(in_background=True)
@@ -328,7 +330,7 @@ def test_appended_pairs_wait_for_a_commit_in_place_of_their_caller(
     assert [*contents(backend.batch_tx)] == [b"a", b"b", b"c"]
 
 
-def test_many_bytes_are_committed_early_in_the_background(
+def test_large_batch_triggers_an_early_background_commit(
     open_backend: Opener,
 ) -> None:
     backend = open_backend(in_background=True)
@@ -340,7 +342,7 @@ def test_many_bytes_are_committed_early_in_the_background(
 
 
 @pytest.mark.parametrize("in_background", [False, True])
-def test_one_large_value_is_committed_at_once_in_the_background(
+def test_large_value_is_committed_immediately_only_in_background_mode(
     open_backend: Opener, in_background: bool
 ) -> None:
     backend = open_backend(in_background=in_background)
@@ -359,7 +361,7 @@ def test_closing_waits_for_a_commit_in_the_background(open_backend: Opener) -> N
     assert [*contents(open_backend().batch_tx)] == [b"a", b"b"]
 
 
-def test_statistics_count_what_is_uncommitted(backend: Backend) -> None:
+def test_statistics_count_uncommitted_operations_and_bytes(backend: Backend) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"key", b"value")
     backend.batch_tx.append(KEY_BUCKET, b"key2", b"")
     backend.batch_tx.delete(KEY_BUCKET, b"key")
@@ -377,7 +379,7 @@ def test_statistics_count_what_is_uncommitted(backend: Backend) -> None:
 
 
 @pytest.mark.parametrize("key", [b"", b"k" * 512])
-def test_impossible_key_is_refused_and_the_store_goes_on(
+def test_invalid_key_size_is_rejected_and_the_backend_stays_usable(
     backend: Backend, key: bytes
 ) -> None:
     for write in (backend.batch_tx.put, backend.batch_tx.append):
@@ -396,7 +398,7 @@ def test_impossible_key_is_refused_and_the_store_goes_on(
 # Exclusive use
 
 
-def test_second_backend_on_the_file_is_refused(
+def test_second_backend_on_the_same_file_is_rejected(
     backend: Backend, open_backend: Opener
 ) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"k", b"v")
@@ -408,7 +410,7 @@ def test_second_backend_on_the_file_is_refused(
 
 
 @pytest.mark.extended
-def test_second_process_is_refused_also_after_defragment(
+def test_file_lock_excludes_other_processes_before_and_after_defragment(
     backend: Backend, path: Path
 ) -> None:
     program = (
@@ -425,7 +427,7 @@ def test_second_process_is_refused_also_after_defragment(
         backend.defragment()
 
 
-def test_data_is_not_replaced_by_a_file_that_is_missing(
+def test_replace_with_a_missing_file_fails_and_keeps_the_data(
     backend: Backend, path: Path
 ) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"k", b"v")
@@ -434,7 +436,7 @@ def test_data_is_not_replaced_by_a_file_that_is_missing(
     assert contents(backend.batch_tx) == {b"k": b"v"}
 
 
-def test_file_replaced_while_it_is_being_locked_is_refused(
+def test_open_fails_if_the_file_is_replaced_during_locking(
     backend: Backend, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The holder defragments between the other's opening of the file and its lock on
@@ -454,7 +456,7 @@ def test_file_replaced_while_it_is_being_locked_is_refused(
 # Damage
 
 
-def test_store_without_a_bucket_is_refused(path: Path) -> None:
+def test_file_with_missing_buckets_is_rejected(path: Path) -> None:
     lmdb.open(str(path), subdir=False, max_dbs=2, lib_version=0).close()
     env = lmdb.open(str(path), subdir=False, max_dbs=2, lib_version=0)
     env.open_db(KEY_BUCKET)
@@ -463,7 +465,7 @@ def test_store_without_a_bucket_is_refused(path: Path) -> None:
         Backend(path, quota_bytes=0).open()
 
 
-def test_refused_file_is_left_as_it_was_and_unlocked(
+def test_rejected_file_is_left_unchanged_and_unlocked(
     open_backend: Opener, path: Path
 ) -> None:
     path.write_bytes(b"no database " * 1000)
@@ -478,7 +480,7 @@ def test_refused_file_is_left_as_it_was_and_unlocked(
 # Failures while running
 
 
-def test_full_map_refuses_everything_until_reopened(open_backend: Opener) -> None:
+def test_full_lmdb_map_fails_all_operations_until_reopen(open_backend: Opener) -> None:
     backend = open_backend(quota_bytes=1 << 16, map_spare_bytes=1 << 20)
     backend.batch_tx.put(KEY_BUCKET, b"kept", b"v")
     backend.commit()
@@ -502,7 +504,7 @@ def test_full_map_refuses_everything_until_reopened(open_backend: Opener) -> Non
 
 
 @pytest.mark.parametrize("in_background", [False, True])
-def test_failed_commit_refuses_everything_until_reopened(
+def test_failed_commit_makes_the_backend_unusable_until_reopen(
     open_backend: Opener, in_background: bool
 ) -> None:
     backend = open_backend(in_background=in_background)
@@ -529,7 +531,7 @@ def _commit_in_a_step(backend: Backend) -> None:
     backend.batch_tx.get(KEY_BUCKET, b"lost")  # waits for the commit
 
 
-def test_map_leaves_room_beyond_a_file_larger_than_the_quota(
+def test_lmdb_map_has_spare_space_when_the_file_exceeds_the_quota(
     open_backend: Opener, path: Path
 ) -> None:
     backend = open_backend(quota_bytes=1 << 26, map_spare_bytes=0)
@@ -544,7 +546,9 @@ def test_map_leaves_room_beyond_a_file_larger_than_the_quota(
 # Sizes
 
 
-def test_deleting_frees_pages_but_not_the_file(backend: Backend, path: Path) -> None:
+def test_deleting_frees_pages_but_does_not_shrink_the_file(
+    backend: Backend, path: Path
+) -> None:
     for i in range(5000):
         backend.batch_tx.append(KEY_BUCKET, b"%06d" % i, bytes(200))
     backend.commit()
@@ -562,7 +566,7 @@ def test_deleting_frees_pages_but_not_the_file(backend: Backend, path: Path) -> 
     check_invariants(backend)
 
 
-def test_freed_pages_are_used_again(backend: Backend) -> None:
+def test_freed_pages_are_reused(backend: Backend) -> None:
     sizes = []
     for _ in range(12):
         for i in range(1000):
@@ -572,7 +576,7 @@ def test_freed_pages_are_used_again(backend: Backend) -> None:
     assert len(set(sizes[4:])) == 1
 
 
-def test_large_values_count_in_whole_pages(backend: Backend) -> None:
+def test_size_in_use_includes_the_pages_of_large_values(backend: Backend) -> None:
     before = backend.statistics().size_in_use_bytes
     backend.batch_tx.put(KEY_BUCKET, b"k", bytes(1_000_000))
     backend.commit()
@@ -583,7 +587,7 @@ def test_large_values_count_in_whole_pages(backend: Backend) -> None:
 # Reset
 
 
-def test_reset_makes_the_store_as_new(backend: Backend, path: Path) -> None:
+def test_reset_restores_an_empty_backend(backend: Backend, path: Path) -> None:
     fresh = backend.statistics()
     for i in range(1000):
         backend.batch_tx.append(KEY_BUCKET, b"%06d" % i, bytes(200))
@@ -600,7 +604,7 @@ def test_reset_makes_the_store_as_new(backend: Backend, path: Path) -> None:
 
 
 @needs_proc
-def test_a_replaced_file_is_readable_and_mapped_until_its_last_reader_ends(backend):
+def test_replaced_file_stays_mapped_until_its_last_reader_closes(backend):
     def is_old_file_mapped():
         return f"{backend.path} (deleted)" in Path("/proc/self/maps").read_text()
 
@@ -622,7 +626,7 @@ def test_a_replaced_file_is_readable_and_mapped_until_its_last_reader_ends(backe
     assert not is_old_file_mapped()
 
 
-def test_reset_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
+def test_reset_fails_while_a_read_tx_is_open(backend: Backend) -> None:
     with backend.read_tx(), pytest.raises(BackendBusyError):
         backend.reset()
 
@@ -633,7 +637,7 @@ def test_repr_shows_sizes(backend: Backend) -> None:
     assert "secret" not in repr(backend)
 
 
-def test_statistics_tell_of_the_last_commit_alone(backend: Backend) -> None:
+def test_last_commit_statistics_exclude_earlier_commits(backend: Backend) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"first", b"123")
     backend.batch_tx.put(KEY_BUCKET, b"second", b"")
     backend.commit()
@@ -644,7 +648,7 @@ def test_statistics_tell_of_the_last_commit_alone(backend: Backend) -> None:
     assert statistics.last_commit_bytes == len(b"third12")
 
 
-def test_values_read_are_counted_by_get_and_walk_but_not_keys(backend: Backend) -> None:
+def test_read_bytes_counts_get_and_range_but_not_key_scans(backend: Backend) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"a", b"123")
     backend.batch_tx.put(KEY_BUCKET, b"b", b"4567")
     backend.forget_reads()

@@ -63,14 +63,16 @@ def numbered(count: int, value_bytes: int, key: str = "%017d") -> dict[bytes, by
         ),
     ],
 )
-def test_snapshot_holds_every_pair(backend: Backend, contents: Contents) -> None:
+def test_snapshot_contains_every_key_value_pair(
+    backend: Backend, contents: Contents
+) -> None:
     write(backend, contents)
     check(*snapshot(backend), contents)
 
 
 @pytest.mark.parametrize("bytes_around", range(-3, 4))
 @pytest.mark.parametrize("pages", [1, 2, 3])
-def test_values_around_page_borders(
+def test_snapshot_preserves_values_sized_near_page_boundaries(
     backend: Backend, bytes_around: int, pages: int
 ) -> None:
     # Page header, one element, a key of one byte: 33 bytes beside the value.
@@ -80,7 +82,9 @@ def test_values_around_page_borders(
     check(*snapshot(backend), contents)
 
 
-def test_any_number_of_leaves_makes_branches_of_two_or_more(backend: Backend) -> None:
+def test_branch_pages_have_at_least_two_children_for_any_leaf_count(
+    backend: Backend,
+) -> None:
     # One leaf per pair; long keys, so that branch pages fill quickly.
     pairs: dict[bytes, bytes] = {}
     for i in range(40):
@@ -127,7 +131,7 @@ def test_snapshot_holds_one_blob_in_memory(
     key_bytes_max=st.sampled_from([1, 17, 511]),
     value_bytes_max=st.sampled_from([0, 100, 5000, 20_000]),
 )
-def test_snapshot_of_any_pairs(
+def test_snapshot_round_trips_random_key_value_pairs(
     tmp_path_factory: pytest.TempPathFactory,
     seed: int,
     count: int,

@@ -70,7 +70,9 @@ def read(path: Path) -> Contents:
 @pytest.mark.parametrize(
     "contents", [{}, SMALL, LARGE], ids=["empty", "small", "large"]
 )
-def test_every_pair_is_in_the_new_file(path: Path, contents: Contents) -> None:
+def test_import_copies_every_record_and_keeps_the_original_file(
+    path: Path, contents: Contents
+) -> None:
     file = write_bolt(path, contents)
     assert is_bolt_file(path)
     kept = import_bolt_file(path, {}, sync=False)
@@ -80,7 +82,7 @@ def test_every_pair_is_in_the_new_file(path: Path, contents: Contents) -> None:
     assert kept.read_bytes() == file
 
 
-def test_pairs_of_the_caller_replace_those_of_a_bucket(path: Path) -> None:
+def test_override_records_replace_the_contents_of_a_bucket(path: Path) -> None:
     write_bolt(path, {MEMBERS_BUCKET: {b"old": b"1"}, KEY_BUCKET: {b"a": b"1"}})
     import_bolt_file(path, {MEMBERS_BUCKET: {b"b": b"2", b"a": b"1"}}, sync=False)
     assert read(path) == {
@@ -89,7 +91,7 @@ def test_pairs_of_the_caller_replace_those_of_a_bucket(path: Path) -> None:
     }
 
 
-def test_files_kept_earlier_are_not_overwritten(path: Path) -> None:
+def test_import_does_not_overwrite_earlier_backups(path: Path) -> None:
     files = [write_bolt(path, {})]
     first = import_bolt_file(path, {}, sync=False)
     files.append(write_bolt(path, SMALL))
@@ -98,7 +100,9 @@ def test_files_kept_earlier_are_not_overwritten(path: Path) -> None:
     assert second == path.with_name("db.bbolt.2")
 
 
-def test_file_stays_if_power_fails_at_any_moment(tmp_path: Path) -> None:
+def test_original_file_survives_a_power_loss_at_any_point_of_import(
+    tmp_path: Path,
+) -> None:
     for calls in count():
         root = tmp_path / f"{calls}"
         root.mkdir()
@@ -128,7 +132,7 @@ def test_file_stays_if_power_fails_at_any_moment(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", ["torn page", "circle", "keys out of order"])
-def test_damaged_file_is_refused_and_stays(path: Path, damage: str) -> None:
+def test_corrupt_file_is_rejected_and_left_unchanged(path: Path, damage: str) -> None:
     file = bytearray(write_bolt(path, SMALL))
     if damage == "torn page":
         at = 4 * PAGE_SIZE_BYTES

@@ -22,7 +22,7 @@ class SlowDisk:
         return "next"
 
 
-def test_commit_is_waited_for_again_after_an_interrupt() -> None:
+def test_finish_can_be_retried_after_a_keyboard_interrupt() -> None:
     def interrupt(*args: object) -> None:
         raise KeyboardInterrupt
 

@@ -65,7 +65,7 @@ def run_and_kill(path: Path, action: str, lines: int) -> int:
 @pytest.mark.extended
 @pytest.mark.parametrize("action", ["commit", "defragment"])
 @pytest.mark.parametrize("lines", [0, 1, 2, 7, 30, 61])
-def test_killed_writer_leaves_a_whole_commit(
+def test_file_holds_a_complete_commit_after_the_writer_is_killed(
     open_backend: Opener, path: Path, action: str, lines: int
 ) -> None:
     printed = run_and_kill(path, action, lines)

@@ -31,7 +31,7 @@ def fill(backend: Backend, pairs: int, value_bytes: int = 200) -> None:
     backend.commit()
 
 
-def test_defragment_keeps_every_pair_and_gives_pages_back(
+def test_defragment_keeps_every_record_and_shrinks_the_file(
     backend: Backend, path: Path
 ) -> None:
     fill(backend, 25_000)
@@ -70,14 +70,14 @@ def test_defragment_commits_first(backend: Backend, open_backend: Opener) -> Non
 
 
 @pytest.mark.parametrize("pairs", [0, 1, 9_999, 10_000, 10_001])
-def test_defragment_copies_any_number_of_pairs(backend: Backend, pairs: int) -> None:
+def test_defragment_copies_any_number_of_records(backend: Backend, pairs: int) -> None:
     for i in range(pairs):
         backend.batch_tx.append(KEY_BUCKET, b"%06d" % i, b"")
     backend.defragment()
     assert len(everything(backend)[KEY_BUCKET]) == pairs
 
 
-def test_defragment_works_again_and_when_durable(open_backend: Opener) -> None:
+def test_defragment_is_repeatable_in_durable_mode(open_backend: Opener) -> None:
     backend = open_backend(durable=True)
     fill(backend, 100)
     before = everything(backend)
@@ -87,7 +87,7 @@ def test_defragment_works_again_and_when_durable(open_backend: Opener) -> None:
     check_invariants(backend)
 
 
-def test_defragment_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
+def test_defragment_fails_while_a_read_tx_is_open(backend: Backend) -> None:
     fill(backend, 10)
     with backend.read_tx() as tx:
         with pytest.raises(BackendBusyError) as caught:

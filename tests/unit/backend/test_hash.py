@@ -36,7 +36,7 @@ def test_hash_covers_names_keys_and_values_in_order(backend: Backend) -> None:
     assert backend.statistics().uncommitted_operation_count == 0
 
 
-def test_hash_leaves_only_the_consistent_index_out(backend: Backend) -> None:
+def test_hash_excludes_only_the_consistent_index(backend: Backend) -> None:
     before = hash_of(backend)
     backend.batch_tx.put(META_BUCKET, CONSISTENT_INDEX_KEY, bytes(8))
     assert hash_of(backend) == before

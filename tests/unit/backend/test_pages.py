@@ -66,7 +66,7 @@ def test_healthy_file_passes(file: Path) -> None:
 
 
 @pytest.mark.extended
-def test_truncation_at_any_page_is_refused_or_harmless(file: Path) -> None:
+def test_truncation_at_any_page_is_rejected_or_harmless(file: Path) -> None:
     good = file.read_bytes()
     refused = 0
     for page in range(1, len(good) // PAGE):
@@ -75,7 +75,7 @@ def test_truncation_at_any_page_is_refused_or_harmless(file: Path) -> None:
     assert refused > len(good) // PAGE // 2
 
 
-def test_file_shorter_than_its_meta_page_says_can_be_whole(path: Path) -> None:
+def test_valid_file_may_be_shorter_than_its_meta_page_records(path: Path) -> None:
     # Found by trying: a large value written and deleted in one transaction leaves
     # pages at the end that were allocated, freed and never written.
     for seed in range(50):
@@ -123,7 +123,7 @@ def no_nodes(page: bytes) -> bytes:
 
 
 @pytest.mark.extended
-def test_spoilt_page_in_use_is_refused(file: Path) -> None:
+def test_corrupt_page_in_use_is_rejected(file: Path) -> None:
     good = file.read_bytes()
     needed = reachable_pages(file)
     assert len(needed) > 50
@@ -140,7 +140,7 @@ def test_spoilt_page_in_use_is_refused(file: Path) -> None:
 
 
 @pytest.mark.extended
-def test_random_damage_never_ends_in_anything_but_a_refusal(file: Path) -> None:
+def test_random_corruption_never_raises_an_unexpected_error(file: Path) -> None:
     good = file.read_bytes()
     source = random.Random(1)
     for _ in range(300):
@@ -195,7 +195,7 @@ def free_list(path: Path) -> tuple[bytearray, int]:
     ],
     ids=["count", "meta page", "beyond the end", "page in use", "twice"],
 )
-def test_spoilt_free_list_is_refused(
+def test_corrupt_free_list_is_rejected(
     file: Path, position: int, value: int | str | None, text: str
 ) -> None:
     content, at = free_list(file)
@@ -212,7 +212,7 @@ def test_spoilt_free_list_is_refused(
     assert text in str(error)
 
 
-def test_large_value_longer_than_its_pages_is_refused(file: Path) -> None:
+def test_large_value_longer_than_its_pages_is_rejected(file: Path) -> None:
     content = bytearray(file.read_bytes())
     for node in leaf_nodes(content, 1):
         struct.pack_into("<H", content, node + 2, 9)  # high half of the value's length
@@ -222,7 +222,7 @@ def test_large_value_longer_than_its_pages_is_refused(file: Path) -> None:
     assert "too small for its value" in str(error)
 
 
-def test_large_values_sharing_pages_are_refused(file: Path) -> None:
+def test_large_values_sharing_pages_are_rejected(file: Path) -> None:
     content = bytearray(file.read_bytes())
     nodes = leaf_nodes(content, 1)
     (key_bytes,) = struct.unpack_from("<H", content, nodes[0] + 6)
@@ -236,7 +236,7 @@ def test_large_values_sharing_pages_are_refused(file: Path) -> None:
     assert "used twice" in str(error)
 
 
-def test_tree_with_another_number_of_pages_than_recorded_is_refused(
+def test_tree_with_a_wrong_page_count_in_its_header_is_rejected(
     file: Path,
 ) -> None:
     good = file.read_bytes()
@@ -266,7 +266,7 @@ def test_tree_with_another_number_of_pages_than_recorded_is_refused(
         ),
     ],
 )
-def test_foreign_file_is_refused(
+def test_non_lmdb_file_is_rejected(
     path: Path, name: str, content: bytes, message: str
 ) -> None:
     path.write_bytes(content)
@@ -274,7 +274,7 @@ def test_foreign_file_is_refused(
         Backend(path, quota_bytes=0).open()
 
 
-def test_other_file_format_is_refused_by_its_number(path: Path) -> None:
+def test_unsupported_format_version_is_rejected(path: Path) -> None:
     lmdb.open(str(path), subdir=False, lib_version=0).close()
     content = bytearray(path.read_bytes())
     struct.pack_into("<I", content, 20, 3)
@@ -284,7 +284,7 @@ def test_other_file_format_is_refused_by_its_number(path: Path) -> None:
 
 
 @pytest.mark.parametrize("page_size_bytes", [0, 3, 128, 5000])
-def test_impossible_page_size_is_refused(file: Path, page_size_bytes: int) -> None:
+def test_invalid_page_size_is_rejected(file: Path, page_size_bytes: int) -> None:
     content = bytearray(file.read_bytes())
     struct.pack_into("<I", content, 40, page_size_bytes)
     file.write_bytes(content)
@@ -294,7 +294,7 @@ def test_impossible_page_size_is_refused(file: Path, page_size_bytes: int) -> No
 
 
 @pytest.mark.parametrize("depth", [0, 1, 3, 60_000])
-def test_wrong_depth_is_refused(file: Path, depth: int) -> None:
+def test_wrong_tree_depth_is_rejected(file: Path, depth: int) -> None:
     content = bytearray(file.read_bytes())
     for node in leaf_nodes(content, 2):
         (key_bytes,) = struct.unpack_from("<H", content, node + 6)
@@ -305,14 +305,14 @@ def test_wrong_depth_is_refused(file: Path, depth: int) -> None:
     assert damage_of(file) is not None
 
 
-def test_one_spoilt_meta_page_is_refused(file: Path) -> None:
+def test_file_with_one_corrupt_meta_page_is_rejected(file: Path) -> None:
     good = file.read_bytes()
     for page in (0, 1):
         file.write_bytes(good[: page * PAGE] + bytes(PAGE) + good[page * PAGE + PAGE :])
         assert damage_of(file) is not None
 
 
-def test_truncated_file_is_refused_and_the_process_lives(file: Path) -> None:
+def test_truncated_file_is_rejected_without_crashing_the_process(file: Path) -> None:
     os.truncate(file, file.stat().st_size // 2)
     program = (
         "import sys\n"
@@ -328,7 +328,7 @@ def test_truncated_file_is_refused_and_the_process_lives(file: Path) -> None:
     assert "restore the data directory from a snapshot" in run.stdout
 
 
-def test_page_count_is_what_lmdb_counts(file: Path) -> None:
+def test_page_count_matches_lmdb_statistics(file: Path) -> None:
     env = lmdb.open(str(file), subdir=False, max_dbs=10, lib_version=0)
     with env.begin() as txn:
         used = 2

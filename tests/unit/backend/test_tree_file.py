@@ -52,7 +52,7 @@ def write(request: pytest.FixtureRequest, path: Path) -> Callable[..., Path]:
 
 
 @pytest.mark.parametrize("contents", CONTENTS.values(), ids=CONTENTS)
-def test_every_pair_comes_once_from_the_last_on(
+def test_iteration_yields_each_record_once_in_reverse_key_order(
     write: Callable[..., Path], contents: dict[bytes, Pairs]
 ) -> None:
     with closing(open_tree_file(write(contents))) as file:
@@ -69,7 +69,7 @@ def test_every_pair_comes_once_from_the_last_on(
         assert file.page_count == pages
 
 
-def test_other_files_are_refused(path: Path) -> None:
+def test_non_database_files_are_rejected(path: Path) -> None:
     for content in (b"", b"text", bytes(10_000), b"\xff" * 10_000):
         path.write_bytes(content)
         with pytest.raises(BackendDamagedError, match="both meta pages"):
@@ -87,7 +87,7 @@ def busy(path: Path) -> Iterator[Backend]:
     backend.close()
 
 
-def test_pairs_that_stay_are_met_while_others_come_and_go(
+def test_scan_yields_all_unchanged_records_during_concurrent_writes(
     busy: Backend, path: Path
 ) -> None:
     source = random.Random(3)
@@ -111,7 +111,7 @@ def test_pairs_that_stay_are_met_while_others_come_and_go(
     assert {*range(1, 20_000, 2)} <= {*met} <= {*range(20_000)}
 
 
-def test_old_state_is_left_before_its_pages_are_used_anew(
+def test_reader_switches_to_the_newest_commit_before_pages_are_reused(
     busy: Backend, path: Path
 ) -> None:
     """The root of the bucket may be a leaf by now, and would pass for all of it."""
@@ -123,7 +123,7 @@ def test_old_state_is_left_before_its_pages_are_used_anew(
 
 
 @pytest.mark.parametrize("write", ["bbolt"], indirect=True)  # LMDB has no checksum
-def test_half_written_meta_page_leaves_the_state_before(
+def test_torn_meta_page_falls_back_to_the_previous_commit(
     write: Callable[..., Path], path: Path
 ) -> None:
     contents = {KEY_BUCKET: {b"%017d" % i: b"v" for i in range(1000)}}

@@ -62,7 +62,7 @@ def test_version_is_one_line() -> None:
 @pytest.mark.parametrize(
     "words", [["--version"], ["-version"], ["-name=x", "--version"]]
 )
-def test_version_of_the_server_is_four_lines(
+def test_serve_version_prints_four_lines(
     words: list[str], served: list[Config]
 ) -> None:
     result = invoke("serve", *words)
@@ -120,20 +120,22 @@ def test_short_help_matches_the_command_list(name: str) -> None:
 
 
 @pytest.mark.parametrize("option", ["--members=8", "--gogc=0", "--listing-clients=-1"])
-def test_bounds_are_checked_but_not_shown(option: str) -> None:
+def test_option_bounds_are_enforced_but_not_shown_in_help(option: str) -> None:
     assert "<=x" not in invoke("predict", "--help").output
     result = invoke("predict", "--puts=1", option)
     assert result.exit_code == 2
     assert f"Invalid value for '{option.partition('=')[0]}'" in result.stderr
 
 
-def test_serve_runs_with_what_was_asked(served: list[Config]) -> None:
+def test_serve_builds_its_config_from_flags_and_environment(
+    served: list[Config],
+) -> None:
     result = invoke("serve", "-name", "m1", "--unsafe-no-fsync", ETCD_DATA_DIR="/d")
     assert (result.exit_code, result.output) == (0, "")
     assert served == [Config(name="m1", unsafe_no_fsync=True, data_dir="/d")]
 
 
-def test_unknown_variable_is_warned_of(served: list[Config]) -> None:
+def test_unknown_environment_variable_prints_a_warning(served: list[Config]) -> None:
     result = invoke("serve", ETCD_NOPE="x")
     assert result.exit_code == 0
     assert result.stderr == "miniet: unrecognized environment variable ETCD_NOPE=x\n"
@@ -162,7 +164,7 @@ def test_unknown_variable_is_warned_of(served: list[Config]) -> None:
         (["--election-timeout=1"], {}, 1, "--election-timeout[1ms] should be at least"),
     ],
 )
-def test_refusal_exits_as_etcd_does(
+def test_invalid_configuration_exits_with_the_same_code_as_etcd(
     words: list[str],
     environment: dict[str, str],
     exit_code: int,
@@ -210,7 +212,7 @@ def test_refusal_exits_as_etcd_does(
         ["--initial-advertise-peer-urls", "http://127.0.0.1:12380"],
     ],
 )
-def test_refusal_is_that_of_the_etcd_here(
+def test_configuration_error_matches_the_installed_etcd(
     words: list[str], served: list[Config], tmp_path: Path
 ) -> None:
     etcd = shutil.which("etcd")
@@ -242,7 +244,7 @@ def test_refusal_is_that_of_the_etcd_here(
     assert text in (theirs.stdout + theirs.stderr).replace('\\"', '"')
 
 
-def test_damaged_file_is_told_without_a_traceback(
+def test_corrupt_file_is_reported_without_a_traceback(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def run(config: Config) -> None:

@@ -30,7 +30,9 @@ def lab(out: Path, *words: str) -> Result:
         (["--out=/dev/null/none"], "/dev/null/none"),
     ],
 )
-def test_mistake_is_told_in_a_line(words: list[str], said: str, tmp_path: Path) -> None:
+def test_usage_error_is_reported_in_one_line(
+    words: list[str], said: str, tmp_path: Path
+) -> None:
     result = lab(tmp_path / "out", *words)
     assert result.exit_code == 2
     assert said in result.stderr
@@ -39,7 +41,7 @@ def test_mistake_is_told_in_a_line(words: list[str], said: str, tmp_path: Path) 
     assert line.startswith("miniet: ")
 
 
-def test_directory_that_takes_no_report_is_refused_at_once(
+def test_unwritable_output_directory_is_rejected_before_the_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Root may write anywhere, so permissions alone would not show it.

@@ -29,7 +29,7 @@ def nobody() -> str:
     [["doctor"], ["memory"], ["memory", "--watch"], ["memory", "--trace=on"]],
     ids=" ".join,
 )
-def test_server_that_does_not_answer_is_told_in_a_line(
+def test_unreachable_server_is_reported_in_one_line(
     words: list[str], nobody: str
 ) -> None:
     command, *options = words
@@ -41,7 +41,7 @@ def test_server_that_does_not_answer_is_told_in_a_line(
     assert result.stderr == f"miniet: cannot reach {nobody}: {reason}\n"
 
 
-def test_server_of_another_kind_is_told_from_none() -> None:
+def test_non_grpc_server_is_reported_as_not_an_etcd_client_port() -> None:
     def greet(listener: socket.socket) -> None:
         with suppress(OSError):  # closed: the test is over
             while True:
@@ -63,14 +63,16 @@ def test_server_of_another_kind_is_told_from_none() -> None:
     )
 
 
-def test_capture_of_nobody_leaves_no_file(nobody: str, tmp_path: Path) -> None:
+def test_capture_of_an_unreachable_server_writes_no_file(
+    nobody: str, tmp_path: Path
+) -> None:
     path = tmp_path / "a.json"
     assert invoke("memory", "capture", nobody, str(path)).exit_code == 2
     assert not path.exists()
 
 
 @pytest.mark.parametrize("endpoint", ["https://{}", "localhost:port", ""])
-def test_endpoint_that_is_none_is_refused(nobody: str, endpoint: str) -> None:
+def test_invalid_endpoint_is_rejected(nobody: str, endpoint: str) -> None:
     result = invoke("doctor", endpoint.format(nobody))
     assert result.exit_code == 2
     assert len(result.stderr.splitlines()) == 1
@@ -89,7 +91,7 @@ def test_diff_shows_what_grew_between_two_files(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [None, "{", "{}", '{"format": "miniet capture"}'])
-def test_diff_of_what_is_no_capture_is_refused_in_a_line(
+def test_diff_rejects_a_missing_or_invalid_capture_in_one_line(
     content: str | None, tmp_path: Path
 ) -> None:
     path = tmp_path / "a.json"
@@ -102,20 +104,22 @@ def test_diff_of_what_is_no_capture_is_refused_in_a_line(
 
 
 @pytest.mark.parametrize("seconds", ["often", "0", "nan", "1e9", "localhost:2379"])
-def test_watch_refuses_what_is_no_pace(nobody: str, seconds: str) -> None:
+def test_watch_option_rejects_an_invalid_interval(nobody: str, seconds: str) -> None:
     result = invoke("memory", nobody, "--watch", seconds)
     assert result.exit_code == 2
     assert "Invalid value for '--watch'" in result.stderr
 
 
 @pytest.mark.parametrize("words", [["memory"], ["memory", "show"], ["doctor"]])
-def test_help_keeps_to_80_columns(words: list[str]) -> None:
+def test_help_fits_in_80_columns(words: list[str]) -> None:
     result = invoke(*words, "--help")
     assert result.exit_code == 0
     assert max(map(len, result.output.splitlines())) <= 80
 
 
-def test_capture_of_another_product_is_compared_with_a_note(tmp_path: Path) -> None:
+def test_diff_warns_about_captures_from_different_server_versions(
+    tmp_path: Path,
+) -> None:
     reading = records.run().variants[0].stages[0].capture
     reading.save(tmp_path / "a.json")
     replace(reading, product="miniet 0.2.0").save(tmp_path / "b.json")

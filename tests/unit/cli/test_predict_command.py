@@ -32,7 +32,7 @@ def stages(*words: str) -> dict[str, Any]:
     return {stage["name"]: stage["prediction"] for stage in document["stages"]}
 
 
-def test_case_study_is_told_within_80_columns() -> None:
+def test_case_study_prediction_fits_in_80_columns() -> None:
     result = predict(*CASE_STUDY)
     assert result.exit_code == 0
     assert max(map(len, result.output.splitlines())) <= 80
@@ -46,7 +46,7 @@ def test_case_study_is_told_within_80_columns() -> None:
         assert said in words
 
 
-def test_figures_are_those_of_the_case_study() -> None:
+def test_prediction_matches_the_case_study_measurements() -> None:
     """Measured on 3.4.23: 1,012 live, RSS 2,426 loaded and 1,198 after 8 minutes."""
     found = stages(*CASE_STUDY)
     live = found["after 6 min"]["live_heap"]["likely"] / MIB
@@ -57,14 +57,14 @@ def test_figures_are_those_of_the_case_study() -> None:
     assert rested["low"] < 1_198 * MIB < rested["high"]
 
 
-def test_snapshot_count_frees_what_compaction_does_not() -> None:
+def test_lower_snapshot_count_reduces_predicted_raft_log_memory() -> None:
     load = ("--puts=12000", "--value-size=1KiB", "--compact", "--emulate=3.5")
     kept = stages(*load)["compacted"]["components"]["raft"]["likely"]
     cut = stages(*load, "--snapshot-count=1000")["compacted"]["components"]["raft"]
     assert cut["likely"] < 0.6 * kept
 
 
-def test_restart_gives_back_what_was_freed() -> None:
+def test_restart_reduces_predicted_rss() -> None:
     load = ("--puts=110000", "--value-size=1KiB", "--emulate=3.4.9")
     found = stages(*load, "--restart")
     restarted, loaded = (
@@ -74,7 +74,7 @@ def test_restart_gives_back_what_was_freed() -> None:
     assert restarted < loaded / 2
 
 
-def test_3_4_9_keeps_what_it_has_freed() -> None:
+def test_etcd_3_4_9_is_predicted_to_retain_freed_memory() -> None:
     old, new = (
         stages(*CASE_STUDY, f"--emulate={name}")["after 6 min"]["resident"]["likely"]
         for name in ("3.4.9", "3.4")
@@ -96,18 +96,18 @@ def test_3_4_9_keeps_what_it_has_freed() -> None:
         ),
     ],
 )
-def test_what_dominates_is_named(words: list[str], said: str) -> None:
+def test_output_names_the_largest_memory_component(words: list[str], said: str) -> None:
     assert said in predict(*words).output
 
 
-def test_flags_overrule_the_file(tmp_path: Path) -> None:
+def test_flags_override_the_workload_file(tmp_path: Path) -> None:
     file = tmp_path / "load.toml"
     file.write_text('puts = 100\nvalue_size = "1MiB"\nsnapshot_count = 10\n')
     raft = stages(f"--workload={file}", "--puts=50")["loaded"]["components"]["raft"]
     assert raft["likely"] == pytest.approx(50 * MIB, rel=0.05)
 
 
-def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
+def test_counts_option_accepts_plain_counts_or_a_capture(tmp_path: Path) -> None:
     counts = Counts(connection_count=1_000)
     bare, capture = tmp_path / "bare.json", tmp_path / "capture.json"
     bare.write_text(json.dumps({"connection_count": 1_000}))
@@ -132,7 +132,7 @@ def test_key_count_alone_implies_an_index(tmp_path):
     assert stages(f"--counts={file}")["now"]["components"]["mvcc"]["likely"] > 100 * MIB
 
 
-def test_typed_forms_equal_plain_numbers(tmp_path):
+def test_numbers_with_suffixes_or_separators_equal_plain_numbers(tmp_path):
     plain = stages("--puts=100000", "--keys=1000", "--value-size=2048")
     typed = "--puts=100k", "--keys=1,000", "--value-size=2Ki", "--quota-backend-bytes=0"
     assert stages(*typed) == plain
@@ -155,7 +155,9 @@ def test_typed_forms_equal_plain_numbers(tmp_path):
         (["--counts=x", "--puts=1"], "choose only one of --counts"),
     ],
 )
-def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
+def test_usage_error_is_reported_without_a_traceback(
+    words: list[str], said: str
+) -> None:
     result = predict(*words)
     assert result.exit_code == 2
     assert said in result.stderr
@@ -173,7 +175,9 @@ def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
         ('{"format": "miniet capture", "version": 9}', "version"),
     ],
 )
-def test_counts_that_are_wrong_say_where(tmp_path: Path, text: str, said: str) -> None:
+def test_invalid_counts_file_is_reported_in_one_line_naming_the_problem(
+    tmp_path: Path, text: str, said: str
+) -> None:
     file = tmp_path / "counts.json"
     file.write_text(text)
     result = predict(f"--counts={file}")
@@ -188,7 +192,9 @@ def test_help_fits_80_columns() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0x2710", "10000"])
-def test_flags_of_a_server_are_read_as_go_reads_them(tmp_path: Path, text: str) -> None:
+def test_captured_server_flags_are_accepted_in_go_syntax(
+    tmp_path: Path, text: str
+) -> None:
     file = tmp_path / "capture.json"
     Capture(
         label="now",
@@ -201,7 +207,7 @@ def test_flags_of_a_server_are_read_as_go_reads_them(tmp_path: Path, text: str) 
     assert predict(f"--counts={file}").exit_code == 0
 
 
-def test_what_a_capture_does_not_know_is_said(tmp_path: Path) -> None:
+def test_output_lists_the_components_missing_from_a_capture(tmp_path: Path) -> None:
     file = tmp_path / "capture.json"
     Capture(
         label="now",
@@ -220,7 +226,7 @@ def test_what_a_capture_does_not_know_is_said(tmp_path: Path) -> None:
     assert "for which no data is available: raft log." in limit
 
 
-def test_limit_is_given_in_place_of_a_forecast() -> None:
+def test_limit_option_prints_a_memory_limit_instead_of_a_forecast() -> None:
     load = ("--puts=1000", "--value-size=1MiB", "--compact", "--emulate=3.6")
     result = predict(*load, "--limit", "--listing-clients=2")
     assert max(map(len, result.output.splitlines())) <= 80
@@ -230,7 +236,7 @@ def test_limit_is_given_in_place_of_a_forecast() -> None:
     assert document["limit"]["limit_bytes"] > 1_000 * MIB
 
 
-def test_load_that_etcd_would_refuse_is_said() -> None:
+def test_output_warns_if_the_workload_exceeds_the_backend_quota() -> None:
     words = " ".join(
         predict("--puts=400000", "--keys=400000", "--value-size=10KiB").output.split()
     )
@@ -238,7 +244,7 @@ def test_load_that_etcd_would_refuse_is_said() -> None:
     assert "--quota-backend-bytes=6442450944" in words
 
 
-def test_rule_of_the_log_is_that_of_the_release() -> None:
+def test_log_truncation_note_depends_on_the_emulated_release() -> None:
     old, new = (
         " ".join(predict("--puts=20000", "--value-size=16KiB", profile).output.split())
         for profile in ("--emulate=3.5", "--emulate=3.7")
@@ -248,7 +254,7 @@ def test_rule_of_the_log_is_that_of_the_release() -> None:
     assert "Only a --snapshot-count below 100" in new
 
 
-def test_rule_of_the_log_has_the_workloads_flags() -> None:
+def test_log_truncation_note_reflects_the_workload_flags() -> None:
     load = "--puts=250", "--value-size=1MiB", "--snapshot-count=50", "--catch-up=300"
     text = " ".join(predict(*load).output.split())
     assert "every 51 entries, and keeps the last 300" in text
@@ -256,14 +262,14 @@ def test_rule_of_the_log_has_the_workloads_flags() -> None:
 
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.33", "3.7"])
-def test_any_release_may_be_asked_for(version: str) -> None:
+def test_emulate_accepts_any_release(version: str) -> None:
     assert (
         f"Predicted memory of etcd {version}"
         in predict("--puts=1", f"--emulate={version}").output
     )
 
 
-def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
+def test_data_option_predicts_from_a_snapshot_file(tmp_path: Path) -> None:
     """A snapshot has no log, and nobody is connected to it."""
     packed = Path(__file__).parents[1] / "memory/datadir/data/etcd-3.6.db.gz"
     snapshot = tmp_path / "snapshot.db"
@@ -281,7 +287,7 @@ def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("catch_up", "snapshot_count"), [(1, 0), (10**11, 1), (5000, 10**13)]
 )
-def test_extreme_log_settings_finish(catch_up, snapshot_count):
+def test_prediction_terminates_with_extreme_raft_log_settings(catch_up, snapshot_count):
     flags = f"--catch-up={catch_up}", f"--snapshot-count={snapshot_count}"
     result = predict("--json", f"--puts={10**12}", *flags)
     counts = json.loads(result.output)["stages"][-1]["counts"]
@@ -302,12 +308,12 @@ def test_catch_up_entries_are_accepted_under_etcds_names(prefix: str) -> None:
     assert stages("--puts=900", flag) != stages("--puts=900")
 
 
-def test_zero_catch_up_entries_are_the_default_as_in_etcd():
+def test_zero_catch_up_entries_means_the_default_as_in_etcd():
     assert stages("--puts=9k", "--snapshot-catchup-entries=0") == stages("--puts=9k")
 
 
 @pytest.mark.parametrize(("release", "has_flag"), [("3.4", False), ("3.5", True)])
-def test_catch_up_entries_that_the_release_cannot_set_are_noted(release, has_flag):
+def test_output_notes_if_the_release_has_no_catch_up_flag(release, has_flag):
     result = predict("--puts=900", "--catch-up=100", f"--emulate={release}")
     assert ("has no flag for the catch-up entries" in result.output) != has_flag
 

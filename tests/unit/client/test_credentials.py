@@ -29,19 +29,19 @@ ACCESS = [
 
 
 @pytest.mark.parametrize("case", ACCESS)
-def test_etcdctl_is_told_all_and_nothing_twice(
+def test_etcdctl_arguments_include_each_credential_exactly_once(
     case: tuple[Credentials, Endpoint, dict[str, str], str],
 ) -> None:
     credentials, endpoint, environment, words = case
     assert credentials.access(endpoint, environment) == words
 
 
-def test_certificates_make_a_tls_endpoint_of_an_address() -> None:
+def test_certificates_enable_tls_for_an_address_without_a_scheme() -> None:
     assert CERTIFICATES.endpoint("db:2379") == TLS
     assert CERTIFICATES.endpoint("http://db:2379") == PLAIN
 
 
-def test_file_at_fault_is_named(tmp_path: Path) -> None:
+def test_tls_error_names_the_invalid_file(tmp_path: Path) -> None:
     files = Files(tmp_path / "tls")
     text = tmp_path / "text"
     text.write_text("no certificate")

@@ -17,9 +17,7 @@ from miniet.client.errors import ClientError
         ("https://db", "db:2379", "https://db:2379"),
     ],
 )
-def test_endpoint_is_read_as_etcdctl_reads_it(
-    text: str, address: str, url: str
-) -> None:
+def test_endpoint_parsing_matches_etcdctl(text: str, address: str, url: str) -> None:
     endpoint = Endpoint.parse(text)
     assert endpoint.address == address
     assert endpoint.url == url
@@ -28,7 +26,7 @@ def test_endpoint_is_read_as_etcdctl_reads_it(
 @pytest.mark.parametrize(
     "text", ["", "http://", "localhost:port", "localhost:99999", "ftp://a:1", "a:1/v3"]
 )
-def test_what_is_no_endpoint_is_refused_by_its_text(text: str) -> None:
+def test_invalid_endpoint_error_quotes_the_input(text: str) -> None:
     with pytest.raises(ClientError, match="is not an endpoint") as refusal:
         Endpoint.parse(text)
     assert repr(text) in str(refusal.value)

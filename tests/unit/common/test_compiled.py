@@ -53,11 +53,11 @@ def run(directory: Path, code: str, **variables: str) -> tuple[int, str, str]:
     return ended.returncode, ended.stdout, ended.stderr
 
 
-def test_sources_alone_are_not_compiled(directory: Path) -> None:
+def test_source_only_install_is_not_reported_as_compiled(directory: Path) -> None:
     assert run(directory, IS_COMPILED) == (0, "False\n", "")
 
 
-def test_what_was_compiled_is_loaded_instead_of_its_source(compiled: Path) -> None:
+def test_compiled_module_is_loaded_instead_of_its_source(compiled: Path) -> None:
     assert run(compiled, IS_COMPILED) == (0, "True\n", "")
     code, _, said = run(compiled, IMPORT)
     assert code == 1
@@ -65,13 +65,13 @@ def test_what_was_compiled_is_loaded_instead_of_its_source(compiled: Path) -> No
     assert COMPILED in said
 
 
-def test_sources_are_loaded_if_the_environment_says_so(compiled: Path) -> None:
+def test_interpreted_variable_forces_loading_the_sources(compiled: Path) -> None:
     variable = {INTERPRETED_VARIABLE: "1"}
     assert run(compiled, IS_COMPILED, **variable) == (0, "False\n", "")
     assert run(compiled, IMPORT, **variable) == (0, "b'\\xac\\x02'\n", "")
 
 
-def test_an_empty_variable_says_nothing(compiled: Path) -> None:
+def test_empty_interpreted_variable_is_ignored(compiled: Path) -> None:
     assert run(compiled, IS_COMPILED, **{INTERPRETED_VARIABLE: ""})[1] == "True\n"
 
 
@@ -83,7 +83,7 @@ restart_interpreted()
 """
 
 
-def test_compiled_program_restarts_once_on_the_sources(compiled):
+def test_compiled_program_restarts_once_in_interpreted_mode(compiled):
     assert run(compiled, RESTART) == (0, "start\nstart\nFalse\n", "")
 
 
@@ -105,7 +105,9 @@ def test_compiled_program_without_sources_restarts_at_most_once(compiled):
 
 
 @pytest.mark.parametrize(("variable", "is_compiled"), [("", True), ("1", False)])
-def test_clearing_the_finders_keeps_the_build(compiled, variable, is_compiled):
+def test_clearing_the_importer_cache_keeps_the_selected_build(
+    compiled, variable, is_compiled
+):
     code = f"{IS_COMPILED}; import sys; sys.path_importer_cache.clear(); {IS_COMPILED}"
     result = run(compiled, code, MINIET_INTERPRETED=variable)
     assert result == (0, f"{is_compiled}\n" * 2, "")

@@ -13,9 +13,7 @@ from tests.support.crash_files import Disk
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_names_of_new_directories_outlive_a_power_failure(
-    tmp_path: Path, seed: int
-) -> None:
+def test_new_directories_survive_a_power_failure(tmp_path: Path, seed: int) -> None:
     root = tmp_path / "root"
     root.mkdir()
     disk = Disk(root)

@@ -75,7 +75,7 @@ def test_fields_agree_with_protobuf(kind: type[Message], random: Random) -> None
 
 
 @given(st.integers(min_value=-(2**63), max_value=2**63 - 1))
-def test_varint_is_protobufs_int64(value: int) -> None:
+def test_varint_matches_protobuf_int64_encoding(value: int) -> None:
     theirs = kv_pb2.KeyValue(version=value).SerializeToString()
     assert theirs == (b"\x20" + varint(value) if value else b"")
     decoded, position = read_varint(varint(value), 0)
@@ -94,12 +94,12 @@ def test_varint_is_protobufs_int64(value: int) -> None:
         (-1, "ff ff ff ff ff ff ff ff ff 01"),
     ],
 )
-def test_varint_bytes(value: int, encoded: str) -> None:
+def test_varint_encodes_known_values(value: int, encoded: str) -> None:
     assert varint(value).hex(" ") == encoded
 
 
 @given(st.binary(max_size=12), st.integers(0, 2**64 - 1), st.binary(max_size=4))
-def test_varint_is_read_where_it_stands(
+def test_read_varint_decodes_at_the_given_offset(
     before: bytes, value: int, after: bytes
 ) -> None:
     encoded = before + varint(value) + after
@@ -123,13 +123,13 @@ DAMAGED = [
 @pytest.mark.parametrize(
     "encoded", [row[1] for row in DAMAGED], ids=[row[0] for row in DAMAGED]
 )
-def test_damaged_message_is_refused(encoded: bytes) -> None:
+def test_malformed_message_is_rejected(encoded: bytes) -> None:
     with pytest.raises(ValueError, match=r"at offset \d+|inside field"):
         list(fields(encoded))
 
 
 @given(st.binary(max_size=40))
-def test_any_bytes_are_walked_or_refused(encoded: bytes) -> None:
+def test_fields_parses_or_rejects_any_bytes(encoded: bytes) -> None:
     try:
         walked = list(fields(encoded))
     except ValueError:

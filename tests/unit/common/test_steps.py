@@ -7,7 +7,7 @@ from miniet.common.steps import Sorter, Work, drain, finish
 from tests.support.small_steps import small_steps
 
 
-def test_a_step_ends_when_its_items_add_up():
+def test_step_ends_when_its_item_count_reaches_the_step_size():
     done = []
 
     def steps():

@@ -18,35 +18,37 @@ MIB = 1 << 20
         (1 << 60, "1048576.0 TiB"),
     ],
 )
-def test_size_is_in_the_unit_that_suits_it(count: int, text: str) -> None:
+def test_size_is_formatted_in_a_suitable_unit(count: int, text: str) -> None:
     assert size(count) == text
 
 
 @pytest.mark.parametrize(
     ("count", "text"), [(MIB, "+1.0 MiB"), (0, "0 B"), (-3, "-3 B")]
 )
-def test_difference_has_its_sign(count: int, text: str) -> None:
+def test_signed_size_includes_the_sign(count: int, text: str) -> None:
     assert signed_size(count) == text
 
 
 @pytest.mark.parametrize(
     ("count", "text"), [(105_000, "105,000"), (3.0, "3"), (1.00781, "1.01")]
 )
-def test_number_is_whole_or_has_two_digits(count: float, text: str) -> None:
+def test_number_is_formatted_as_an_integer_or_with_two_digits(
+    count: float, text: str
+) -> None:
     assert number(count) == text
 
 
 @pytest.mark.parametrize(
     ("count", "text"), [(0, "0 entries"), (1, "1 entry"), (1005, "1,005 entries")]
 )
-def test_noun_follows_its_count(count: int, text: str) -> None:
+def test_counted_picks_singular_or_plural_by_count(count: int, text: str) -> None:
     assert counted(count, "entry", "entries") == text
 
 
 @pytest.mark.parametrize(
     ("share", "text"), [(0.034, "+3 %"), (-0.12, "-12 %"), (0.0, "+0 %")]
 )
-def test_error_has_its_sign(share: float, text: str) -> None:
+def test_percent_includes_the_sign(share: float, text: str) -> None:
     assert percent(share) == text
 
 
@@ -54,5 +56,5 @@ def test_error_has_its_sign(share: float, text: str) -> None:
     ("seconds", "text"),
     [(0.4, "0 s"), (119, "119 s"), (600, "10 min"), (9000, "2.5 h")],
 )
-def test_duration_is_in_the_unit_that_suits_it(seconds: float, text: str) -> None:
+def test_duration_is_formatted_in_a_suitable_unit(seconds: float, text: str) -> None:
     assert duration(seconds) == text

@@ -26,7 +26,7 @@ def read(directory, text):
 
 
 @pytest.mark.parametrize("text", [*LINES, '{\n\t"snapshot-count":\t5\n}\n'])
-def test_tabs_separate_like_spaces(text, tmp_path):
+def test_tabs_are_accepted_as_separators_like_spaces(text, tmp_path):
     assert read(tmp_path, text) == ([("snapshot-count", "5")], [])
     assert Settings.of_file(text) == Settings.of_document({"snapshot-count": 5})
     assert load_yaml(text) == [{"snapshot-count": "5"}]
@@ -34,7 +34,7 @@ def test_tabs_separate_like_spaces(text, tmp_path):
 
 @pytest.mark.etcd
 @pytest.mark.skipif(not find_binary("etcd", "3.6"), reason="needs etcd 3.6")
-def test_etcd_accepts_these_tabs(tmp_path):
+def test_real_etcd_accepts_tabs_as_separators(tmp_path):
     path = tmp_path / "etcd.yaml"
     binary = find_binary("etcd", "3.6")
     etcd = RealEtcd(tmp_path / "data", f"--config-file={path}", binary=binary)

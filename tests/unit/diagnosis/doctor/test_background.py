@@ -85,7 +85,7 @@ def wal_of(folder, requests):
     return read_wal(folder / "wal", folder, 1)
 
 
-def test_generator_knows_every_kind_of_entry():
+def test_entry_generator_covers_every_raft_request_kind():
     assert {*KINDS, *NOT_DRAWN} == set(InternalRaftRequest.DESCRIPTOR.fields_by_name)
 
 
@@ -93,7 +93,9 @@ def test_generator_knows_every_kind_of_entry():
 @pytest.mark.parametrize(
     ("writes", "keys", "others"), [(0, 1, 400_000), (99, 1, 105), (20, 128, 3000)]
 )
-def test_other_entries_unlock_no_limit(writes, keys, kind, others):
+def test_non_write_entries_do_not_count_toward_the_100_write_minimum(
+    writes, keys, kind, others
+):
     diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
     assert not diagnosis.limits
     assert "try again after 100 writes" in diagnosis.notes[0]
@@ -101,22 +103,22 @@ def test_other_entries_unlock_no_limit(writes, keys, kind, others):
 
 @pytest.mark.parametrize("kind", OTHERS)
 @pytest.mark.parametrize(("before", "keys"), [(0, 1), (0, 20), (300, 1)])
-def test_worst_case_is_a_log_full_of_writes(before, keys, kind):
+def test_worst_case_limit_assumes_a_raft_log_full_of_writes(before, keys, kind):
     assert full_log_bytes(member(100, kind, 3000, before=before, keys=keys)) == FULL_LOG
 
 
 @pytest.mark.parametrize(("share", "expected"), [(0.7, SIZE), (0.1, SIZE // 10)])
-def test_only_a_much_smaller_log_outranks_the_mean_write(share, expected):
+def test_mean_write_size_is_used_unless_the_raft_log_is_much_smaller(share, expected):
     facts = Facts(member(300_000, "probes", 0, before=0))
     assert facts.undiluted_bytes(round(share * SIZE * facts.log_count)) == expected
 
 
-def test_rise_in_a_time_series_gives_a_log_full_of_writes():
+def test_time_series_estimate_assumes_a_raft_log_full_of_writes():
     old, new = (Facts(member(n, "probes", 9 * n)) for n in (100, 5000))
     assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
 
 
-def test_probes_that_fill_the_log_do_not_show_its_flags():
+def test_raft_log_full_of_probes_still_requires_the_log_flags():
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
     evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
     assert "depends on the raft log flags" in page(evidence)
@@ -154,18 +156,18 @@ def test_revision_at_startup_gives_the_number_of_writes(revisions):
     assert not miniet.diagnose(with_log(evidence, revisions, age_s=900)).limits
 
 
-def test_revisions_of_deletes_are_not_writes():
+def test_delete_revisions_are_not_counted_as_writes():
     series = {RECEIVED: 0, "etcd_mvcc_delete_total": 200}
     evidence = member(20, "failed txns", 3000, keys=20, **series)
     assert Facts(with_log(evidence, [101])).write_count_min == 20
 
 
-def test_expired_leases_withhold_no_limit():
+def test_expired_leases_do_not_withhold_the_limit():
     evidence = member(200, "failed txns", 50, **revoked(50, key_count=150))
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_only_the_wal_or_the_log_tells_read_only_txns_from_batches(tmp_path):
+def test_wal_or_server_log_distinguishes_read_only_txns_from_batches(tmp_path):
     series = {
         'grpc_server_started_total{grpc_method="Txn"}': 300,
         "etcd_mvcc_range_total": 450,
@@ -179,7 +181,7 @@ def test_only_the_wal_or_the_log_tells_read_only_txns_from_batches(tmp_path):
     assert full_log_bytes(replace(evidence, wal=wal)) == FULL_LOG
 
 
-def test_one_batch_does_not_make_every_txn_count_as_one(tmp_path):
+def test_single_batched_txn_does_not_make_all_txns_count_as_batches(tmp_path):
     evidence = member(5000, "failed txns", 50, **revoked(100, key_count=900))
     wal = wal_of(tmp_path, [guarded({"key": b"k"})] * 5049 + [guarded(*[PUT] * 100)])
     assert Facts(replace(evidence, wal=wal)).write_count_min == 5000 - 127
@@ -200,7 +202,7 @@ def test_wal_shows_whether_txns_or_leases_deleted_the_keys(tmp_path, delete_coun
     "evidence",
     [member(0, "deletes of nothing", 400), member(9, "probes", 400, keys=99)],
 )
-def test_other_entries_hide_no_restart(evidence):
+def test_restart_is_detected_despite_non_write_entries(evidence):
     assert Facts(evidence).is_restarted
 
 
@@ -221,7 +223,9 @@ def test_other_entries_hide_no_restart(evidence):
         ({"header": {"username": "u" * 64, "ID": 1 << 63}, "alarm": {}}, (0, 0, 0)),
     ],
 )
-def test_wal_shows_which_entries_are_part_of_the_load(tmp_path, request_, counts):
+def test_wal_scan_counts_writes_conditional_writes_and_large_entries(
+    tmp_path, request_, counts
+):
     writes = wal_of(tmp_path, [request_]).writes
     assert (writes.count, writes.conditional_count, writes.large_count) == counts
 
@@ -246,7 +250,9 @@ def test_probes_around_the_writes_are_not_part_of_the_load(tmp_path):
 
 
 @pytest.mark.parametrize(("pauses", "expected"), [(1, SIZE), (5, SIZE * 3 // 500)])
-def test_one_pause_does_not_hide_the_writes_before_it(tmp_path, pauses, expected):
+def test_idle_periods_lower_the_sustained_entry_size_only_if_they_recur(
+    tmp_path, pauses, expected
+):
     """Pauses that recur are the load: such a log fills with small entries."""
     put, probe = {"put": {"key": b"k", "value": bytes(SIZE)}}, {"alarm": {}}
     wal = wal_of(tmp_path, [put] * 400 + ([probe] * 300 + [put]) * pauses)

@@ -44,27 +44,27 @@ def needed_bytes(evidence):
 
 
 @pytest.mark.parametrize(("live", "old"), [(SMALL + LARGE, []), (SMALL, LARGE + SMALL)])
-def test_row_of_large_values_is_covered(live, old):
+def test_limit_covers_a_batch_of_consecutive_large_values(live, old):
     assert 2 * sum(LARGE) < needed_bytes(scanned(live, old)) < 2.5 * sum(LARGE)
 
 
 @pytest.mark.parametrize(("live", "old"), [(SPREAD, []), (SMALL, SPREAD)])
-def test_evenly_mixed_values_are_not_taken_for_a_row(live, old):
+def test_evenly_spread_large_values_are_not_treated_as_consecutive(live, old):
     assert needed_bytes(scanned(live, old)) < sum(LARGE) / 2
 
 
-def test_uniform_values_fill_only_one_batch():
+def test_largest_batch_of_uniform_values_is_10000_records():
     batch = Facts(scanned([4000] * 30_000, [4000] * 30_000)).batch_bytes_max
     assert batch == pytest.approx(10_000 * pair_bytes(len(KEY) + 4000), rel=0.01)
 
 
-def test_scan_through_the_api_assumes_a_row():
+def test_api_scan_assumes_that_large_values_are_consecutive():
     evidence = scanned([100], SPREAD, estimated={"old_revision_bytes": "versions"})
     assert needed_bytes(evidence) > 2 * sum(LARGE)
 
 
 @pytest.mark.extended
-def test_advised_deletes_may_leave_a_row():
+def test_limit_covers_large_values_made_consecutive_by_advised_deletes():
     report = page(scanned(SPREAD * 5, heap_mib=230))
     assert "Delete the keys" in report
     assert int(DEMAND.search(report)[1]) * MIB > 2 * 5 * sum(LARGE)
@@ -77,7 +77,7 @@ def without_record_sizes(evidence):
     return Evidence.from_json(document)
 
 
-def test_evidence_of_an_earlier_release_gets_no_limit_from_means():
+def test_limit_is_withheld_for_old_evidence_without_record_sizes():
     assert WITHHELD in page(without_record_sizes(scanned(SMALL + LARGE)))
 
 
@@ -89,7 +89,7 @@ def test_snapshot_replaces_a_partial_or_earlier_scan():
         assert merge([first, snapshot]).keys is full.keys
 
 
-def test_damaged_file_is_not_requested_again():
+def test_report_asks_for_an_intact_snapshot_if_the_file_is_corrupt():
     evidence = scanned(SMALL + LARGE)
     damage = Damage(path="backup.db", offset=0, message="the file is truncated")
     files = Files(path="backup.db", store="bbolt", disk_bytes=MIB, damages=(damage,))
@@ -115,7 +115,7 @@ def test_overestimated_history_does_not_rule_out_large_values():
     assert WITHHELD in page(replace(scanned([4000, 1], SMALL + LARGE), keys=guess.keys))
 
 
-def test_period_does_not_begin_with_zero_leases_after_a_restart():
+def test_lease_growth_does_not_assume_zero_leases_after_a_restart():
     before = scraped(entries=120_000)
     after = scraped(entries=220_000, granted=100_000, live=120)
     cases = [Case(capture=each.capture, collected=each) for each in (before, after)]

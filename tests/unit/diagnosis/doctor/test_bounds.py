@@ -129,7 +129,7 @@ def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
 @pytest.mark.extended
 @settings(max_examples=40)
 @given(scrapes, profiles)
-def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
+def test_profile_that_fits_the_heap_takes_precedence_over_estimates(scrape, sizes):
     live, total = Facts(scrape).live_heap_bytes, sum(sizes.values())
     sizes = {part: n * live // total for part, n in sizes.items()}
     ledger = miniet.diagnose(with_profile(scrape, sizes)).ledger
@@ -146,7 +146,9 @@ def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
 @settings(max_examples=20)
 @given(scrape=scrapes | leaks, log=logs)
 @pytest.mark.parametrize("source", ["log", "flags", "profile", "cgroup"])
-def test_added_source_weakens_no_certain_finding_without_a_reason(scrape, log, source):
+def test_adding_a_source_keeps_certain_findings_except_unexplained_memory(
+    scrape, log, source
+):
     """The only reason here is that the source explains what was unexplained."""
     before = miniet.diagnose(scrape)
     agreeing = {e.part: e.size_bytes for e in before.ledger.entries if e.part in FRAMES}

@@ -68,7 +68,7 @@ def test_headline_without_a_finding_names_the_largest_part_and_prefix():
     ) in page(replace(scraped(db=190), keys=keys), is_brief=True)
 
 
-def test_headline_names_history_that_etcd_33_does_not_show():
+def test_headline_lists_history_as_not_checked_on_etcd_33():
     scrape = SCRAPE.replace("3.5.14", "3.3.10").replace("1.073741824e+09", "2.2e+08")
     for name in ("size_in_bytes", "size_in_use_in_bytes"):
         scrape += f"etcd_mvcc_db_total_{name} 1.8e+08\n"
@@ -82,12 +82,12 @@ def guessed_log(evidence, mib):
     return with_capture(evidence, counts=counts, estimated=estimated)
 
 
-def test_log_with_a_guessed_start_is_not_measured():
+def test_raft_log_with_a_guessed_first_index_is_marked_estimated():
     evidence = guessed_log(scraped(live=20, revision=10**6), 11)
     assert entry(evidence, Part.RAFT_LOG).method is Method.ESTIMATED
 
 
-def test_profile_corrects_a_guessed_start():
+def test_heap_profile_overrides_a_guessed_raft_log_size():
     evidence = guessed_log(scraped(live=120, revision=10**6), 11)
     assert entry(profiled(evidence, 110, LOG), Part.RAFT_LOG).size_bytes == 110 * MIB
 
@@ -97,19 +97,19 @@ def test_profile_does_not_hide_newer_writes():
     assert entry(evidence, Part.RAFT_LOG).size_bytes >= 90 * MIB
 
 
-def test_profile_outranks_writes_that_do_not_fit_into_the_heap():
+def test_profile_overrides_a_raft_log_estimate_larger_than_the_heap():
     evidence = profiled(scraped(**WRITES | {"live": 15}), 5, LOG)
     assert entry(evidence, Part.RAFT_LOG).size_bytes == 5 * MIB
 
 
-def test_profile_and_the_remainder_after_it_are_not_measured():
+def test_profiled_part_is_marked_sampled_and_garbage_estimated():
     evidence = profiled(scraped(live=110), 100, FRAMES[Part.LEASES])
     assert entry(evidence, Part.LEASES).method is Method.SAMPLED
     assert entry(evidence, Part.GARBAGE).method is Method.ESTIMATED
     assert "Leases take about 100 MiB." in page(evidence)
 
 
-def test_part_is_not_counted_from_an_estimated_count():
+def test_part_derived_from_an_estimated_count_is_marked_estimated():
     evidence = scraped(live=200, files=3000, watchers=1000)
     assert entry(evidence, Part.CONNECTIONS).method is Method.ESTIMATED
     assert entry(evidence, Part.WATCHERS).method is Method.COUNTED
@@ -118,7 +118,7 @@ def test_part_is_not_counted_from_an_estimated_count():
 @pytest.mark.parametrize(
     ("row", "log_mib"), [("(*MemoryStorage).Append", 60), ("(*readOnly).recvAck", 0)]
 )
-def test_top_row_in_the_raft_package_is_no_measured_log(row, log_mib):
+def test_raft_log_size_from_pprof_top_is_marked_estimated(row, log_mib):
     log = entry(read(top(f"go.etcd.io/raft/v3.{row}")), Part.RAFT_LOG)
     assert (log.size_bytes, log.method) == (log_mib * MIB, Method.ESTIMATED)
 
@@ -149,7 +149,7 @@ def test_profile_of_a_program_that_embeds_etcd_is_read(tmp_path):
         collect(tmp_path / "top")
 
 
-def test_lazily_freed_heap_gets_its_setting_beside_its_cause():
+def test_lazily_freed_heap_adds_a_madvdontneed_finding_after_its_cause():
     evidence = scraped(**RANGES, rss=720)
     process = replace(evidence.capture.process, lazy_free_bytes=600 * MIB)
     cgroup = Cgroup(
@@ -168,7 +168,7 @@ def test_lazily_freed_heap_gets_its_setting_beside_its_cause():
     assert diagnosis.ledger.container.unreclaimable_bytes == 60 * MIB
 
 
-def test_kill_of_unknown_size_withholds_the_limit():
+def test_oom_kill_at_an_unknown_size_withholds_the_limit():
     evidence = limited(scraped(), None, is_killed=True)
     assert not miniet.diagnose(evidence).limits
     assert "depends on the size at the OOM kill" in page(evidence, is_brief=True)

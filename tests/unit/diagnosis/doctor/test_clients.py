@@ -28,7 +28,7 @@ def calling(method, started, handled=0, **values):
 
 
 @pytest.mark.parametrize("method", ["LeaseKeepAlive", "Observe", "Put"])
-def test_open_calls_own_their_heap_and_stacks(method):
+def test_heap_and_stacks_are_attributed_to_open_calls(method):
     evidence = calling(method, 11_000, 1_000)
     assert causes(evidence) == [("open-calls", "certain")]
     assert f"10,000 {method} calls open" in page(evidence)
@@ -47,12 +47,12 @@ def test_watches_of_waiting_lock_calls_are_not_blamed_on_a_watch_leak():
     assert "Find the holder" in page(evidence)
 
 
-def test_there_are_no_more_open_calls_than_goroutines():
+def test_open_call_count_is_capped_by_the_goroutine_count():
     assert not causes(calling("Put", 10**6, live=8, stacks=MIB, goroutines=200))
 
 
 @pytest.mark.parametrize(("watchers", "is_named"), [(4_000, True), (10, False)])
-def test_connection_for_each_watch_is_named(watchers, is_named):
+def test_one_connection_per_watch_is_reported(watchers, is_named):
     evidence = scraped(live=220, files=4_000, streams=watchers, watchers=watchers)
     assert ("/v3/watch" in page(evidence)) == is_named
 
@@ -60,12 +60,12 @@ def test_connection_for_each_watch_is_named(watchers, is_named):
 @pytest.mark.parametrize(
     ("count", "kind"), [(3_000, "unread-responses"), (3, "large-ranges")]
 )
-def test_many_small_responses_are_not_cured_by_pagination(count, kind):
+def test_many_small_responses_are_not_diagnosed_as_large_ranges(count, kind):
     evidence = scraped(live=300, sent=300 * MIB, ranges=count)
     assert causes(profiled(evidence, 290, ENCODED, count=count)) == [(kind, "certain")]
 
 
-def test_pprof_top_cannot_tell_unread_responses_from_large_ones():
+def test_pprof_top_advice_covers_both_unread_and_large_responses():
     table = f"""Showing nodes accounting for 290MB, 99% of 291MB total
       flat  flat%   sum%        cum   cum%
      290MB    99%    99%      290MB    99%  {ENCODED}
@@ -78,12 +78,12 @@ def test_pprof_top_cannot_tell_unread_responses_from_large_ones():
 @pytest.mark.parametrize(
     ("pending", "words"), [(0, "from an old revision"), (5_000, "do not read")]
 )
-def test_replay_of_history_is_told_from_a_client_that_does_not_read(pending, words):
+def test_history_replay_is_distinguished_from_a_stalled_watch_client(pending, words):
     evidence = profiled(scraped(live=200, pending=pending), 190, "mvcc.kvsToEvents")
     assert words in first(evidence).steps[-1].text
 
 
-def test_stacks_without_an_owner_are_not_sought_in_a_heap_profile():
+def test_unexplained_stacks_recommend_a_goroutine_profile():
     evidence = scraped(stacks=300 * MIB, goroutines=40_000)
     assert "/debug/pprof/goroutine" in first(evidence).command
     assert "the stacks of 40,000 goroutines" in page(evidence)

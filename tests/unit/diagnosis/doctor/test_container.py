@@ -47,11 +47,11 @@ def test_working_set_is_split_and_its_difference_from_rss_is_explained():
     assert "most of the rest is active page cache" in page(evidence)
 
 
-def test_inactive_cache_is_no_finding():
+def test_inactive_page_cache_produces_no_finding():
     assert not causes(contained(usage=900, inactive_file=870, limit=1000))
 
 
-def test_cadvisor_gives_the_working_set_without_the_host():
+def test_working_set_is_read_from_cadvisor_metrics():
     names = ("miniet_container_working_set_bytes", "miniet_container_usage_bytes")
     evidence = scraped(series=dict(zip(names, (700 * MIB, 900 * MIB), strict=True)))
     assert causes(evidence) == [("page-cache", "likely")]
@@ -72,13 +72,13 @@ def test_kill_counter_of_the_members_own_cgroup_is_reported():
 @pytest.mark.parametrize(
     "others", [{"processes": 40}, {"processes": 2, "anonymous": 500}]
 )
-def test_shared_cgroup_is_not_taken_for_the_members_container(others):
+def test_shared_cgroup_is_not_treated_as_the_members_container(others):
     diagnosis = miniet.diagnose(contained(usage=900, kills=1, **others))
     assert (diagnosis.findings, diagnosis.ledger.container) == ([], None)
     assert "shares with other programs" in " ".join(diagnosis.notes)
 
 
-def test_memory_high_is_a_limit_too():
+def test_throttling_at_memory_high_is_reported():
     evidence = contained(scraped(live=500), usage=800, anonymous=790, high=850)
     assert "throttled at memory.high" in first(evidence).title
 
@@ -111,7 +111,7 @@ def collecting(goal_mib, *, heap_mib=300, **series):
         ),
     ],
 )
-def test_garbage_of_a_high_gogc_is_blamed_on_it(evidence, title):
+def test_excess_garbage_is_attributed_to_a_high_gogc(evidence, title):
     [finding] = miniet.diagnose(evidence).findings
     assert finding.title.startswith(title)
     assert finding.command == "GOGC=100"
@@ -119,7 +119,7 @@ def test_garbage_of_a_high_gogc_is_blamed_on_it(evidence, title):
 
 
 @pytest.mark.parametrize("collections", [0, 1])
-def test_profile_before_the_second_collection_shows_garbage(collections):
+def test_heap_profiled_before_the_second_gc_is_attributed_to_gogc(collections):
     evidence = collecting(
         340, go_gc_gogc_percent=2000, go_gc_duration_seconds_count=collections
     )
@@ -127,7 +127,7 @@ def test_profile_before_the_second_collection_shows_garbage(collections):
     assert causes(evidence) == [("gogc", "certain")]
 
 
-def test_default_rate_of_collections_implies_no_high_gogc():
+def test_normal_gc_rate_produces_no_gogc_finding():
     series = {
         "go_gc_duration_seconds_count": 99,
         "go_memstats_alloc_bytes_total": 100 * 200 * MIB,
@@ -166,7 +166,7 @@ def html_page(*members):
     return write_page(diagnosis_page(reports))
 
 
-def test_html_report_starts_from_the_container():
+def test_html_report_shows_container_usage_and_working_set():
     evidence = contained(usage=900, inactive_file=200)
     assert "Container usage 900.0 MiB, working set 700.0 MiB" in html_page(evidence)
     assert "container working set" in html_page(evidence, evidence)

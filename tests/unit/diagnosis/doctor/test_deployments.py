@@ -35,7 +35,9 @@ def findings(folder, command=("etcd",), **metadata):
         {"labels": {"k8s-app": "etcd-manager-main"}},
     ],
 )
-def test_kubernetes_own_pod_is_not_advised_auto_compaction(metadata, tmp_path):
+def test_kubernetes_control_plane_pod_gets_no_auto_compaction_advice(
+    metadata, tmp_path
+):
     assert "auto-compaction" not in findings(tmp_path, **metadata)["history"].command
 
 
@@ -47,7 +49,9 @@ def test_application_pod_is_advised_auto_compaction(tmp_path):
 @pytest.mark.parametrize(
     ("job", "is_kubernetes"), [("kube-etcd", True), ("etcd", False)]
 )
-def test_prometheus_job_shows_kubernetes(job, is_kubernetes, tmp_path):
+def test_kubernetes_is_detected_from_the_prometheus_job_label(
+    job, is_kubernetes, tmp_path
+):
     rows = [
         {"metric": {"__name__": name, "job": job}, "values": [[STARTED_S, "1"]]}
         for name in ("process_resident_memory_bytes", "etcd_server_has_leader")
@@ -58,7 +62,7 @@ def test_prometheus_job_shows_kubernetes(job, is_kubernetes, tmp_path):
 
 
 @pytest.mark.parametrize("name", ["rke2", "k3s"])
-def test_rancher_settings_go_to_etcd_arg(name, tmp_path):
+def test_rancher_advice_uses_etcd_arg(name, tmp_path):
     command = ["etcd", f"--config-file=/var/lib/rancher/{name}/server/db/etcd/config"]
     step = findings(tmp_path, command)["raft-log"].steps[0]
     assert f"/etc/rancher/{name}/config.yaml" in step.place
@@ -74,7 +78,7 @@ def test_distribution_without_a_setting_gets_no_flag(tmp_path):
     assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
 
 
-def test_druid_gets_only_the_settings_of_its_resource(tmp_path):
+def test_druid_advice_uses_only_settings_of_its_custom_resource(tmp_path):
     finding = findings(tmp_path, namespace="shoot--garden--aws")["raft-log"]
     assert yaml.safe_load(finding.command) == {
         "spec": {"etcd": {"snapshotCount": 1000}}
@@ -94,7 +98,7 @@ def test_members_of_one_cluster_share_their_distribution(tmp_path):
     assert [found[n].distribution for n in (0xA1, 0xB2, 0xC3)] == ["k3s", "k3s", None]
 
 
-def test_kill_in_a_rancher_bundle_belongs_to_the_member_of_its_node(tmp_path):
+def test_oom_kill_in_a_rancher_bundle_is_attributed_to_the_nodes_member(tmp_path):
     files = {
         "rke2/podlogs/kube-system-etcd-cp0": LOG,
         "rke2/podlogs/kube-system-etcd-cp1": LOG.replace("a1", "b2").replace(
@@ -109,7 +113,7 @@ def test_kill_in_a_rancher_bundle_belongs_to_the_member_of_its_node(tmp_path):
     assert [member.identity.member_id for member in killed] == [0xB2]
 
 
-def test_talos_settings_go_to_its_machine_configuration():
+def test_talos_advice_uses_the_machine_configuration():
     context = of_process(["/podruntime/etcd"], "")
     [step] = setting_steps(Configuration(), {"snapshot-count": 100}, context)
     assert yaml.safe_load(step.text) == {
@@ -117,7 +121,7 @@ def test_talos_settings_go_to_its_machine_configuration():
     }
 
 
-def test_full_talos_member_gets_every_command_and_its_own_tool():
+def test_talos_nospace_advice_includes_etcdctl_and_talosctl_commands():
     evidence = read(
         "NODE  MEMBER  DB SIZE  IN USE  LEADER  ERRORS\n"
         "192.0.2.1  a1  2.1 GB  2.0 GB (95.00%)  a1  memberID:161 alarm:NOSPACE\n"

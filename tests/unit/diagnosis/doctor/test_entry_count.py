@@ -55,14 +55,14 @@ def with_startups(evidence, indexes, *, stop_s=None):
 
 @pytest.mark.parametrize("before", [0, 300, 6000])
 @pytest.mark.parametrize("keys", [1, 2, 128])
-def test_commit_index_at_startup_gives_the_count(keys, before):
+def test_entry_count_is_derived_from_the_commit_index_at_startup(keys, before):
     evidence = with_startups(with_txns(keys=keys, before=before), {1: before})
     facts = Facts(evidence)
     assert (facts.applied_count, facts.is_restarted) == (200, before > 0)
     assert miniet.diagnose(evidence).limits[0].limit_bytes > 105_000 * 20_000
 
 
-def test_startup_of_the_scraped_process_is_chosen():
+def test_entry_count_uses_the_startup_of_the_scraped_process():
     startups = {-900: 0, -5: 5000, 1: 6000, 30: 6200, 9000: 6100}
     assert Facts(with_startups(with_txns(), startups)).applied_count == 200
 
@@ -81,7 +81,7 @@ UNCOUNTED = {
 
 
 @pytest.mark.parametrize("name", UNCOUNTED)
-def test_limit_is_withheld_without_a_count(name):
+def test_limit_is_withheld_without_an_entry_count(name):
     diagnosis = miniet.diagnose(UNCOUNTED[name])
     assert diagnosis.to_json()["memory_limits"] == []
     assert "which may each hold many keys" in diagnosis.notes[0]
@@ -89,7 +89,7 @@ def test_limit_is_withheld_without_a_count(name):
 
 
 @pytest.mark.parametrize("writes", [{"keys": 1}, {"keys": 1, "size": 100}])
-def test_single_puts_get_the_same_limit_without_the_log(writes):
+def test_single_puts_get_the_same_limit_without_the_startup_log(writes):
     evidence = with_txns(**writes)
     [limit] = miniet.diagnose(evidence).limits
     assert [limit] == miniet.diagnose(with_startups(evidence, {1: 6000})).limits
@@ -100,7 +100,7 @@ def test_read_only_txns_are_not_counted_as_entries():
     assert Facts(with_txns(keys=1, **reads)).applied_count == 200
 
 
-def test_small_txns_get_a_limit_without_a_count():
+def test_small_txns_get_a_limit_without_an_entry_count():
     fsyncs = {"etcd_disk_wal_fsync_duration_seconds_count": 100}  # each has an entry
     assert miniet.diagnose(with_txns(keys=2, size=100, **fsyncs)).limits
     assert not miniet.diagnose(with_txns(keys=2, size=10_000, **fsyncs)).limits
@@ -113,12 +113,12 @@ def test_applied_requests_exclude_the_replayed_entries(startups):
     assert (facts.applied_count, facts.is_restarted) == (200, True)
 
 
-def test_what_if_has_no_limit_without_a_count_or_a_typed_size():
+def test_what_if_limit_needs_an_entry_count_or_an_entered_value_size():
     assert WITHHELD in submit(with_txns(), {"snapshot_count": "50000"})["advice"]
     assert WITHHELD not in submit(with_txns(), {"value_bytes": "20kB"})["advice"]
 
 
-def test_predict_names_the_command_that_takes_the_log():
+def test_predict_suggests_passing_the_startup_log_to_doctor():
     evidence = configured(with_txns("3.5.33", keys=1), {})
     note = _Captured(evidence, evidence.capture, {}, "a server", None).why_no_limit()
     assert note.endswith("also pass etcd's startup log to `miniet doctor`.")
@@ -215,7 +215,7 @@ def test_limit_is_too_low_only_for_entries_that_have_filled_the_log(puts, mib, k
     [SMALL * 2000 + [MIB] * 30, (SMALL * 50 + [MIB]) * 20, LARGE * 300 + SMALL * 3000],
     ids=["last", "spread", "past burst"],
 )
-def test_few_large_writes_are_no_finding(sizes, version, has_wal):
+def test_few_large_writes_produce_no_finding(sizes, version, has_wal):
     evidence = limited(with_puts(sizes, version, has_wal=has_wal), 256)
     assert not miniet.diagnose(evidence).findings
 
@@ -236,7 +236,9 @@ def test_log_that_may_exceed_the_limit_is_listed_as_not_checked(evidence, missin
 
 
 @pytest.mark.parametrize(("go_limit", "is_found"), [("off", True), ("200MiB", False)])
-def test_garbage_counts_unless_gomemlimit_bounds_it(go_limit, is_found):
+def test_forecast_includes_garbage_unless_gomemlimit_bounds_the_heap(
+    go_limit, is_found
+):
     evidence = with_puts([30_000] * 900)
     capture = replace(evidence.capture, flags={"GOGC": "100", "GOMEMLIMIT": go_limit})
     report = page(limited(replace(evidence, capture=capture), 256))
@@ -256,7 +258,9 @@ def test_no_higher_limit_is_demanded_if_flags_suffice():
     ],
     ids=["no catch-up flag", "cluster", "busy cluster"],
 )
-def test_first_step_has_the_whole_limit_if_flags_do_not_suffice(evidence, has_flags):
+def test_first_step_raises_the_memory_limit_if_flags_do_not_suffice(
+    evidence, has_flags
+):
     evidence = limited(evidence, 256)
     report = page(evidence, is_brief=True)
     [finding] = (f for f in miniet.diagnose(evidence).findings if f.kind == "raft-log")

@@ -29,20 +29,20 @@ SORT = (
 )
 
 
-def test_pages_are_not_blamed_for_the_peak_of_a_bulk_load():
+def test_paginated_reads_are_not_blamed_for_a_bulk_load_peak():
     loaded = {"puts": 24_000, "put_bytes": 240 * MIB, "released": 160}
     assert causes(scraped(**PAGINATING, **loaded)) == []
     beyond_writes = loaded | {"released": 900}
     assert first(scraped(**PAGINATING, **beyond_writes)).kind == "large-ranges"
 
 
-def test_the_peak_of_a_startup_is_no_spike():
+def test_startup_peak_is_not_reported_as_a_spike():
     diagnosis = miniet.diagnose(scraped(**PAGINATING, **RESTARTED, released=80))
     assert (diagnosis.findings, diagnosis.ledger.spike) == ([], None)
 
 
 @pytest.mark.parametrize(("value_kib", "released"), [(10, 210), (40, 800)])
-def test_pages_are_not_blamed_for_the_garbage_of_a_startup(value_kib, released):
+def test_paginated_reads_are_not_blamed_for_startup_garbage(value_kib, released):
     """With 80,000 values of 10 kB, etcd 3.5 had up to 219 MiB of heap on starting."""
     data = PAGINATING | RESTARTED | {"keys": 80_000, "db": 80 * value_kib}
     data["sent"] = 3000 * MIB
@@ -54,7 +54,7 @@ def test_pages_are_not_blamed_for_the_garbage_of_a_startup(value_kib, released):
     assert first(scraped(**data, released=4 * released)).kind == "large-ranges"
 
 
-def test_a_page_is_judged_by_its_limit_and_not_by_the_size_of_the_range():
+def test_page_size_advice_uses_the_request_limit_not_the_range_count():
     page = SORT.replace("limit:1 sort_order:DESCEND sort_target:MOD", "limit:500")
     page = page.replace(":586", f':{6 * MIB},"response count":22528')
     evidence = scraped(**RESTARTED, db=300, keys=24_000, released=2000)
@@ -62,12 +62,12 @@ def test_a_page_is_judged_by_its_limit_and_not_by_the_size_of_the_range():
     assert "smaller pages (limit=50)" in finding.steps[0].text
 
 
-def test_replayed_entries_of_unknown_size_are_only_a_suspect():
+def test_replayed_entries_of_unknown_size_are_only_a_possible_cause():
     evidence = scraped("3.5.33", **RESTARTED, live=400, db=120, keys=4000)
     assert dict(causes(evidence))["raft-log"] == "possible"
 
 
-def test_short_report_says_if_its_limit_is_mostly_for_a_log_that_is_not_full():
+def test_brief_report_notes_when_the_limit_is_mostly_for_future_log_growth():
     loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
     evidence = with_default_flags(scraped("3.5.33", **loaded, live=120, db=120))
     diagnosis = replace(miniet.diagnose(evidence), limit_during_fixes=None)
@@ -85,7 +85,7 @@ def test_a_sorted_range_is_named_despite_its_small_response():
     assert "paginate" not in finding.steps[0].text
 
 
-def test_the_lower_limit_keeps_the_writers_share_of_a_spike():
+def test_limit_after_fixes_keeps_the_writers_share_of_a_spike():
     backlog = {"pending": 500, "slow": 4, "puts": 20_000, "put_bytes": 200 * MIB}
     diagnosis = miniet.diagnose(scraped(**backlog, live=60, freed=1500))
     assert diagnosis.limit_after_remedies.depends_on == ["slow-watchers"]
@@ -93,7 +93,7 @@ def test_the_lower_limit_keeps_the_writers_share_of_a_spike():
 
 
 @pytest.mark.parametrize(("version", "wal"), [("3.5.33", 200), ("3.6.14", 100)])
-def test_wal_bytes_count_once(version, wal):
+def test_written_bytes_are_not_double_counted(version, wal):
     evidence = scraped(version, wal=wal * MIB, received=100 * MIB)
     assert Facts(evidence).written_bytes == 100 * MIB
 
@@ -107,13 +107,13 @@ def test_small_responses_do_not_hide_the_largest_in_a_profile():
     assert Facts(replace(scraped(), heap=heap)).concurrent_range_bytes == 40 * MIB
 
 
-def test_a_defragmentation_is_not_blamed_on_pages():
+def test_defragmentation_spike_is_not_blamed_on_paginated_reads():
     data = PAGINATING | {"db": 100, "keys": 8000, "puts": 8000, "released": 330}
     assert first(scraped(**data)).kind == "large-ranges"
     assert first(scraped(**data, defrags=1)).kind == "defragmentation"
 
 
-def test_a_profile_of_small_pages_outranks_the_mean_response():
+def test_profile_of_small_pages_overrides_the_mean_response_size():
     evidence = scraped(**PAGINATING)
     page = HeapStack(
         frames=["etcdserverpb.(*RangeResponse).Marshal"],
@@ -131,6 +131,6 @@ def test_watch_traffic_does_not_rule_ranges_out():
     assert "ranges" in [suspect.part for suspect in suspects]
 
 
-def test_a_scrape_notes_a_lost_peer():
+def test_diagnosis_notes_an_inactive_peer_in_the_metrics():
     text = 'etcd_server_has_leader 1\netcd_network_active_peers{Remote="ab"} 0\n'
     assert any("removed: ab." in note for note in miniet.diagnose(read(text)).notes)

@@ -37,7 +37,7 @@ ETCD = "go.etcd.io/etcd/server/v3/"
     st.sampled_from(["3.3.10", "3.4.3", "3.5.14", "3.6.4", "3.7.1"]),
     st.fixed_dictionaries({}, optional=SIZES | COUNTS),
 )
-def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
+def test_ledger_sums_to_rss_and_limit_exceeds_the_peak_for_any_scrape(version, values):
     evidence = scraped(version, **values)
     diagnosis = miniet.diagnose(evidence)
     ledger = diagnosis.ledger
@@ -65,14 +65,14 @@ def test_healthy_kubernetes_scrapes_have_no_finding():
     assert not [path.name for path in paths if miniet.diagnose(path).findings]
 
 
-def test_heap_that_nothing_explains_is_a_finding_with_a_command():
+def test_unexplained_heap_produces_a_finding_with_a_pprof_command():
     evidence = scraped(live=500)
     assert ledger_of(evidence).size(Part.UNEXPLAINED) > 490 * MIB
     assert causes(evidence) == [("unexplained", "certain")]
     assert "/debug/pprof/heap" in first(evidence).command
 
 
-def test_memory_outside_the_heap_is_not_called_mapped_beyond_the_file():
+def test_non_heap_memory_beyond_the_db_file_size_is_unexplained():
     assert causes(scraped(rss=1000)) == [("unexplained", "certain")]
 
 
@@ -91,19 +91,19 @@ def test_several_candidates_leave_the_heap_unexplained():
     assert page.count("curl ") == 1
 
 
-def test_stalled_watchers_share_their_events():
+def test_events_shared_by_stalled_watchers_are_counted_once():
     written = {"puts": 400, "keys": 400, "put_bytes": 20 * MIB}
     evidence = scraped(live=36, watchers=50, slow=50, pending=50 * 128, **written)
     assert ledger_of(evidence).size(Part.WATCH_BACKLOG) // MIB == 6
     assert causes(evidence) == [("slow-watchers", "likely")]
 
 
-def test_thresholds_scale_with_the_process():
+def test_finding_thresholds_scale_with_the_process_size():
     assert causes(scraped(live=60, watchers=100_000)) == [("watchers", "certain")]
     assert not causes(scraped(live=60, watchers=100_000, db=1500))
 
 
-def test_settings_alone_are_never_healthy():
+def test_settings_alone_produce_a_no_evidence_finding():
     diagnosis = miniet.diagnose(read("name: a\ndata-dir: /a\nsnapshot-count: 10000\n"))
     assert [finding.kind for finding in diagnosis.findings] == ["no-evidence"]
     assert not diagnosis.limits
@@ -122,12 +122,12 @@ def test_settings_alone_are_never_healthy():
         ("unexplained", ["example.com/unknown.New"]),
     ],
 )
-def test_heap_profile_settles_the_cause(kind, frames):
+def test_heap_profile_determines_the_cause(kind, frames):
     assert first(profiled(scraped(live=300), 295, *frames)).kind == kind
 
 
 @pytest.mark.parametrize("sources", [(), (None,)])
-def test_diagnose_rejects_what_is_no_source(sources):
+def test_diagnose_rejects_arguments_that_are_not_sources(sources):
     with pytest.raises(TypeError):
         miniet.diagnose(*sources)
 
@@ -137,7 +137,7 @@ def test_profile_from_another_time_does_not_turn_live_heap_into_garbage():
     assert causes(evidence) == [("unexplained", "certain")]
 
 
-def test_heap_at_gomemlimit_is_not_taken_for_garbage():
+def test_heap_at_gomemlimit_is_not_counted_as_garbage():
     evidence = scraped(live=500)
     capture = replace(evidence.capture, flags={"GOMEMLIMIT": "1050MiB"})
     assert ledger_of(evidence).size(Part.GARBAGE) == 250 * MIB
@@ -148,7 +148,7 @@ def test_spike_that_was_returned_to_the_os_is_still_reported():
     assert first(scraped(released=900)).title.startswith("Memory spiked by")
 
 
-def test_data_directory_without_its_wal_asks_for_it(tmp_path):
+def test_data_directory_without_a_wal_prompts_for_wal_dir(tmp_path):
     with miniet.Server(data_dir=tmp_path / "data"):
         pass
     wal = (tmp_path / "data/member/wal").rename(tmp_path / "wal")
@@ -156,7 +156,7 @@ def test_data_directory_without_its_wal_asks_for_it(tmp_path):
     assert not miniet.diagnose(tmp_path / "data", wal_dir=wal).findings
 
 
-def test_few_batched_events_on_a_busy_member_are_no_backlog():
+def test_few_batched_events_on_a_busy_member_are_not_a_watch_backlog():
     busy = {"events": 10**8, "responses": 99 * 10**6, "sent": 1 << 36}
     assert causes(scraped(live=500, **busy)) == [("unexplained", "certain")]
 

@@ -26,23 +26,23 @@ def unscanned(db):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
-def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(path):
+def test_removing_evidence_never_lowers_the_limit_or_improves_the_verdict(path):
     assert violations(Member.load(path)) == []
 
 
-def test_limit_covers_a_worst_case_near_the_likely_one():
+def test_limit_uses_the_worst_case_when_close_to_the_likely_case():
     limit = miniet.diagnose(unscanned(60)).observed_limit
     assert limit.largest.live_bytes > 2 * 60 * MIB
 
 
 @pytest.mark.parametrize("db", [60, 430])
-def test_limit_below_only_the_worst_case_is_not_checked(db):
+def test_limit_between_likely_and_worst_case_is_listed_as_not_checked(db):
     diagnosis = miniet.diagnose(limited(unscanned(db), 160))
     assert not diagnosis.findings
     assert "the memory limit" in dict(diagnosis.not_judged)
 
 
-def test_limit_below_the_likely_need_is_a_finding_without_a_figure():
+def test_limit_below_the_likely_need_is_reported_without_a_new_value():
     report = page(limited(unscanned(900), 160))
     assert "is too low for this workload" in report
     assert WITHHELD in report
@@ -60,7 +60,7 @@ def test_what_if_has_no_limit_without_value_sizes():
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_member_without_a_limit_does_not_get_that_of_another(is_brief):
+def test_withheld_limit_is_not_replaced_by_another_members_limit(is_brief):
     members = [
         replace(each, identity=replace(each.identity, name=name))
         for name, each in {"a": scraped(), "b": unscanned(430)}.items()
@@ -102,7 +102,9 @@ def test_grants_without_the_metric_of_revocations_are_not_checked():
 
 
 @pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
-def test_short_raft_log_does_not_show_what_a_restart_reads(catch_up, is_withheld):
+def test_limit_is_withheld_for_a_short_raft_log_with_an_unread_wal(
+    catch_up, is_withheld
+):
     written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
     written["snapshots"] = 29
     evidence = scraped(puts=300_000, compacted=300_000, dropped=299_000, **written)
@@ -155,7 +157,7 @@ def test_limit_for_small_writes_does_not_need_the_flags(version):
     assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
 
 
-def test_report_without_a_limit_is_no_longer_than_one_with_it():
+def test_withholding_the_limit_does_not_lengthen_the_brief_report():
     evidence = rewritten("3.5.33", 2000, 5000, live=16)
     known = configured(evidence, {"snapshot-count": "100000"})
     less, full = (page(each, is_brief=True) for each in (evidence, known))
@@ -180,7 +182,7 @@ def test_wal_from_before_startup_is_not_counted_as_empty(values, is_withheld):
 
 
 @pytest.mark.parametrize("snapshot_count", ["1000", "10000"])
-def test_suspected_raft_log_gives_no_limit(snapshot_count):
+def test_limit_is_withheld_if_the_raft_log_is_only_a_suspected_cause(snapshot_count):
     evidence = rewritten("3.4.23", 150, 100, before=20_300, live=90)
     evidence = configured(evidence, {"snapshot-count": snapshot_count})
     assert "depends on the size of the WAL" in page(evidence)
@@ -214,7 +216,7 @@ def test_disarmed_alarm_is_not_reported(value, recorded, is_reported):
 @pytest.mark.parametrize(
     ("snapshots", "is_default"), [(0, False), (1, False), (14, True)]
 )
-def test_rare_snapshots_contradict_the_default_count(snapshots, is_default):
+def test_rare_snapshots_rule_out_the_default_snapshot_count(snapshots, is_default):
     evidence = rewritten("3.6.14", 140_000, 8000, live=50, snapshots=snapshots)
     wal = WalFacts(
         first_index=100_001,
@@ -227,6 +229,6 @@ def test_rare_snapshots_contradict_the_default_count(snapshots, is_default):
     assert bool(miniet.diagnose(replace(evidence, wal=wal)).limits) == is_default
 
 
-def test_replayed_wal_that_go_still_counts_gives_no_limit():
+def test_limit_is_withheld_while_the_replayed_wal_is_still_in_the_heap():
     evidence = rewritten("3.6.14", 700, 200, before=8000, live=550)
     assert "depends on the size of the WAL" in page(configured(evidence, LONG_WAL))

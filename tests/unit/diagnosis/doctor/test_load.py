@@ -49,7 +49,7 @@ def test_100_large_entries_give_a_limit_although_they_store_nothing(tmp_path, ki
 
 
 @pytest.mark.parametrize(("since_startup", "count"), [(99, 0), (100, 100), (250, 200)])
-def test_large_entries_from_before_a_restart_are_not_new(
+def test_load_count_excludes_large_entries_from_before_a_restart(
     tmp_path, since_startup, count
 ):
     wal = wal_of(tmp_path, [guarded(PUT)] * 400)
@@ -92,7 +92,7 @@ def test_scrape_finds_a_log_of_very_large_failed_txns_but_gives_no_limit():
 @pytest.mark.parametrize(
     ("before", "between", "after"), [(0, 9, 0), (900, 0, 0), (0, 0, 900)]
 )
-def test_only_entries_between_the_writes_lower_the_limit_for_the_same_traffic(
+def test_only_interleaved_entries_lower_the_same_traffic_limit(
     tmp_path, kind, other, before, between, after
 ):
     load = [{"put": PUT}, *[other] * between] * 100
@@ -113,7 +113,9 @@ def test_only_entries_between_the_writes_lower_the_limit_for_the_same_traffic(
     ],
 )
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_report_without_findings_says_whether_to_act(limit_mib, advice, is_brief):
+def test_report_without_findings_states_whether_action_is_needed(
+    limit_mib, advice, is_brief
+):
     evidence = readings_of("probes_between_writes")["On the host"]
     report = page(limited(evidence, limit_mib), is_brief=is_brief)
     assert "No findings" in report
@@ -142,20 +144,20 @@ def test_writes_in_batches_are_averaged_with_the_pauses_between_them(tmp_path):
     assert 1 < log_bytes / (FULL_LOG / 21) < 1.6
 
 
-def test_only_the_wal_shows_whether_the_probes_accompany_the_writes():
+def test_same_traffic_limit_requires_the_wal():
     diagnosis = miniet.diagnose(member(100, "probes", 2000, before=0))
     assert diagnosis.limits
     assert diagnosis.same_traffic_limit is None
 
 
 @pytest.mark.parametrize("size", [10, 300])
-def test_failed_txns_do_not_replace_writes_that_have_left_the_log(tmp_path, size):
+def test_failed_txn_size_does_not_replace_the_size_of_earlier_writes(tmp_path, size):
     wal = wal_of(tmp_path, [guarded(KEY | {"value": bytes(size)})] * 125)
     evidence = replace(member(300, "failed txns", 200_000, before=0), wal=wal)
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_failed_txns_just_above_a_probe_do_not_lower_the_worst_case(tmp_path):
+def test_small_failed_txns_do_not_lower_the_worst_case_limit(tmp_path):
     failed = guarded(KEY | {"value": bytes(300)})
     wal = wal_of(tmp_path, [{"put": PUT}, *[failed] * 20] * 150)
     evidence = replace(member(0, "failed txns", 150, before=150), wal=wal)

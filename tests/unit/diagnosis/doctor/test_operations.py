@@ -48,7 +48,7 @@ def request(method, at_s):
         ("Txn", "large-ranges"),
     ],
 )
-def test_request_that_outlasted_the_last_collection_owns_its_heap(method, kind):
+def test_heap_is_attributed_to_a_request_running_at_the_last_gc(method, kind):
     evidence = scraped(
         **RESTARTED, live=200, db=110, keys=2000, sent=100 * MIB, deletes=1
     )
@@ -71,7 +71,7 @@ def test_earlier_request_does_not_rule_the_raft_log_out():
 @pytest.mark.parametrize(
     ("calls", "kind"), [("txns", "large-ranges"), ("deletes", "large-deletes")]
 )
-def test_scrape_names_the_only_method_that_can_have_returned_much(calls, kind):
+def test_spike_is_attributed_to_the_only_method_that_was_called(calls, kind):
     assert (
         first(scraped(released=800, sent=900 * MIB, ranges=0, **{calls: 9})).kind
         == kind
@@ -100,13 +100,13 @@ def test_pprof_top_finds_the_callers_in_its_cumulative_column():
     assert ledger.size(Part.RANGES) == 4 << 30
 
 
-def test_defragmentation_at_the_last_collection_owns_its_heap():
+def test_heap_is_attributed_to_a_defragmentation_running_at_the_last_gc():
     evidence = scraped(**RESTARTED, live=250, db=200, keys=2000, defrags=1)
     assert causes(logged(evidence, defragment=9001)) == [("defragmentation", "likely")]
     assert "defragmentation" not in dict(causes(logged(evidence, defragment=100)))
 
 
-def test_small_past_defragmentation_is_no_finding():
+def test_small_past_defragmentation_produces_no_finding():
     assert not causes(scraped(db=100, keys=8000, puts=8000, released=150, defrags=1))
 
 
@@ -130,7 +130,7 @@ def test_log_kept_for_a_snapshot_send_is_not_blamed_on_large_entries(has_profile
     )
 
 
-def test_entries_queued_for_a_follower_that_lags_are_named():
+def test_entries_queued_for_a_lagging_follower_are_reported():
     evidence = leader(series={"etcd_server_is_leader": 1})
     members = [
         Member(member_id=n, name=f"m{n}", applied_index=index)
@@ -145,7 +145,7 @@ FANNED = {"watchers": 200, "streams": 200, "puts": 3, "keys": 1, "put_bytes": 3 
 
 
 @pytest.mark.parametrize("source", ["scrape", "profile"])
-def test_fan_out_to_watchers_that_keep_up_is_no_backlog(source):
+def test_fan_out_to_synced_watchers_is_not_reported_as_a_backlog(source):
     evidence = scraped(
         **FANNED, live=300, events=400, responses=400, sent=800 * MIB, ranges=0
     )
@@ -163,7 +163,7 @@ def test_fan_out_to_watchers_that_keep_up_is_no_backlog(source):
 SORTING = {"live": 280, "db": 60, "keys": 15_000, "puts": 15_000, "uptime_s": 900}
 
 
-def test_sorted_pages_hold_their_whole_range():
+def test_sorted_pagination_is_reported_as_large_ranges():
     group = replace(
         request("Range", 900),
         count=40,
@@ -206,7 +206,9 @@ def slow_log(request, response, prefix="read-only range ", count=20):
         ("3.5.33", "", "freed-heap"),
     ],
 )
-def test_read_that_loads_more_than_it_returns(version, options, kind):
+def test_read_is_diagnosed_by_the_data_it_loads_not_its_response_size(
+    version, options, kind
+):
     log = slow_log(
         f'key:"/jobs/" range_end:"/jobs0" {options} ',
         "range_response_count:2000 size:90000",
@@ -219,7 +221,7 @@ def test_read_that_loads_more_than_it_returns(version, options, kind):
     ("failure", "kind"),
     [("", "large-deletes"), ('request_range:<key:"/jobs/a" >', "large-ranges")],
 )
-def test_transaction_that_only_deletes_is_a_delete(failure, kind):
+def test_delete_only_txn_is_classified_as_a_delete(failure, kind):
     delete = 'request_delete_range:<key:"/jobs/" range_end:"/jobs0" prev_kv:true >'
     request = f"header:<ID:1 > txn:<success:<{delete}> failure:<{failure}>>"
     log = slow_log(request, f"size:{180 * MIB}", prefix="", count=1)
@@ -235,7 +237,7 @@ def test_transaction_that_only_deletes_is_a_delete(failure, kind):
         ("txn.deleteRange", {"sent": 900 * MIB}, "large-deletes"),
     ],
 )
-def test_allocations_name_an_operation_that_has_ended(caller, values, kind):
+def test_cumulative_allocations_identify_a_finished_operation(caller, values, kind):
     stack = HeapStack(
         frames=[f"{MVCC}(*storeTxnCommon).rangeKeys", f"etcdserver/{caller}"],
         allocated_bytes=900 * MIB,
@@ -250,7 +252,9 @@ def test_allocations_name_an_operation_that_has_ended(caller, values, kind):
     [(20, 0, "slow-peer"), (20, 1, "snapshot-send"), (0, 0, "snapshot-send")],
     ids=["slow", "restarted", "new"],
 )
-def test_why_a_follower_is_being_sent_a_snapshot(sent_mib, disconnects, kind):
+def test_peer_metrics_determine_the_cause_of_a_snapshot_send(
+    sent_mib, disconnects, kind
+):
     series = {
         'etcd_network_peer_sent_bytes_total{To="0"}': 150 * MIB,
         'etcd_network_peer_sent_bytes_total{To="1"}': sent_mib * MIB,
@@ -260,7 +264,7 @@ def test_why_a_follower_is_being_sent_a_snapshot(sent_mib, disconnects, kind):
     assert causes(leader(series=series)) == [(kind, "likely")]
 
 
-def test_past_defragmentation_that_doubled_the_process_is_no_minor_finding():
+def test_past_defragmentation_that_doubled_rss_is_not_rated_minor():
     evidence = scraped(**RESTARTED, db=230, keys=2000, released=600, defrags=1)
     assert (first(evidence).kind, first(evidence).severity) == (
         "defragmentation",
@@ -271,7 +275,7 @@ def test_past_defragmentation_that_doubled_the_process_is_no_minor_finding():
 @pytest.mark.parametrize(
     ("sent_mib", "kind"), [(145, "slow-watchers"), (2000, "large-ranges")]
 )
-def test_replayed_events_above_the_mean_size_are_not_taken_for_ranges(sent_mib, kind):
+def test_large_replayed_events_are_not_mistaken_for_ranges(sent_mib, kind):
     writes = {"puts": 5700, "put_bytes": 21 * MIB, "wal": 21 * MIB}
     events = {"events": 8500, "responses": 1800}
     evidence = scraped(

@@ -6,7 +6,7 @@ from tests.unit.diagnosis.doctor.reports import FOLDER, LOADS, reports_of
 
 
 @pytest.mark.parametrize("name", LOADS)
-def test_report_equals_the_saved_one(name):
+def test_report_matches_the_golden_file(name):
     saved = (FOLDER / f"{name}.txt").read_text("utf-8")
     assert reports_of(name) == saved, (
         "run python -m tests.unit.diagnosis.doctor.reports"

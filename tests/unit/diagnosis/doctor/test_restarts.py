@@ -50,12 +50,12 @@ def test_limit_covers_a_full_log_of_the_measured_writes_or_is_withheld(count, be
         assert "try again after 100 writes" in diagnosis.notes[0]
 
 
-def test_few_large_writes_support_a_limit_only_once_clients_had_time_to_resume():
+def test_limit_from_few_large_writes_is_withheld_soon_after_a_restart():
     assert miniet.diagnose(written(40, MIB, before=600)).limits
     assert "may not have resumed" in page(written(40, MIB, before=600, uptime_s=20))
 
 
-def test_wal_of_the_old_flags_is_no_new_problem():
+def test_wal_written_under_the_old_flags_is_rated_transient():
     evidence = written(18, 1000, before=7400, flags=SHORT_LOG, live=90)
     assert causes(evidence) == [("raft-log", "likely")]
     assert first(evidence).severity is Severity.PASSES
@@ -88,7 +88,7 @@ def test_limit_explains_a_peak_from_the_old_wal(changes, is_explained, is_brief)
     assert ("restart once more" in page(evidence, is_brief=is_brief)) == is_explained
 
 
-def test_failed_txns_beside_puts_are_no_sign_of_a_long_replay():
+def test_failed_txns_among_puts_do_not_imply_a_long_wal_replay():
     puts = {'grpc_server_started_total{grpc_method="Put"}': 2500}
     values = {"txns": 2500, "series": puts, "snapshots": 5, "freed": 400}
     spike = first(written(2500, 1000, before=7400, flags=SHORT_LOG, **values))
@@ -96,7 +96,7 @@ def test_failed_txns_beside_puts_are_no_sign_of_a_long_replay():
     assert not any(step.restarts for step in spike.steps)
 
 
-def test_second_fix_credits_the_first():
+def test_finding_notes_if_the_current_flags_already_shorten_the_log():
     finding = first(written(1900, 90_000, flags=SHORT_LOG))
     assert finding.flags
     assert "already shorten the log" in finding.evidence[0]
@@ -114,7 +114,7 @@ def test_second_fix_credits_the_first():
         ({"db": 150}, 8000, False),
     ],
 )
-def test_wal_that_a_restart_has_cached_is_no_new_problem(changes, limit, is_reported):
+def test_wal_page_cache_after_a_restart_is_not_reported(changes, limit, is_reported):
     member = written(200, 1000, **{"before": 7400, "uptime_s": 60} | changes)
     evidence = contained(member, usage=900, inactive_file=200, limit=limit)
     case = Case(capture=evidence.capture, collected=evidence)
@@ -131,7 +131,7 @@ def test_wal_that_a_restart_has_cached_is_no_new_problem(changes, limit, is_repo
         (SHORT_LOG, 12_000, 2_000, 86_400, True),
     ],
 )
-def test_counters_that_the_advised_restart_has_reset_are_no_sign_of_history(
+def test_counters_reset_by_the_advised_restart_do_not_imply_history(
     flags, keys, each, uptime_s, is_suspected
 ):
     values = dict.fromkeys(("put_bytes", "wal", "received"), 20 * each)
@@ -160,7 +160,7 @@ def test_spike_after_lowered_flags_is_reported_with_a_way_to_find_its_cause(
     ("snapshots", "sent_mib", "kinds"),
     [(38, 30, ["freed-heap"]), (38, 300, ["large-ranges"]), (25, 30, ["large-ranges"])],
 )
-def test_ranges_are_blamed_for_that_spike_only_if_they_returned_enough(
+def test_ranges_are_blamed_for_a_restart_spike_only_if_responses_are_large(
     snapshots, sent_mib, kinds
 ):
     """2,500 writes explain 25 raft snapshots; the others come from the WAL's replay."""
@@ -229,7 +229,7 @@ def pod(*, status=True, **annotations):
         ),
     ],
 )
-def test_settings_go_where_the_next_start_reads_them(document, place):
+def test_settings_advice_names_the_place_that_a_restart_reads(document, place):
     evidence = read(json.dumps(document))
     case = Case(capture=evidence.capture, collected=evidence)
     steps = change_settings(case, {"snapshot-count": 100, "GOGC": 50})

@@ -46,7 +46,7 @@ SYMPTOMS = [
 
 
 @pytest.mark.parametrize(("kind", "values"), SYMPTOMS, ids=dict(SYMPTOMS))
-def test_one_scrape_shows_the_cause(kind, values):
+def test_cause_is_identified_from_a_single_scrape(kind, values):
     assert first(scraped(**values)).kind == kind
 
 
@@ -82,7 +82,9 @@ def test_v2_steps_clear_the_event_history_that_counts_as_reclaimable():
         ("3.6.8", "3.6.9", {"pending": 5000, "slow": 5, "db": 300}),
     ],
 )
-def test_known_leak_needs_its_release_and_its_symptom(broken, fixed, values):
+def test_known_leak_is_reported_only_for_affected_release_with_symptom(
+    broken, fixed, values
+):
     assert "release-leak" in dict(causes(scraped(broken, live=300, **values)))
     assert "release-leak" not in dict(causes(scraped(fixed, live=300, **values)))
     assert "release-leak" not in dict(causes(scraped(broken, live=300)))
@@ -96,7 +98,7 @@ def test_known_leak_needs_its_release_and_its_symptom(broken, fixed, values):
         ("3.6.14", "--snapshot-count=100 --snapshot-catchup-entries=10"),
     ],
 )
-def test_raft_settings_fit_the_release_and_have_floors(version, flags):
+def test_advised_raft_flags_match_the_release_and_respect_minimums(version, flags):
     assert first(scraped(version, live=1010, put_bytes=1000 * MIB)).command == flags
 
 
@@ -130,7 +132,7 @@ def with_keys(evidence, live_mib, history_mib):
     return replace(evidence, keys=keys)
 
 
-def test_one_hot_key_among_small_ones_is_history():
+def test_growth_from_one_hot_key_is_diagnosed_as_history():
     evidence = scraped(db=200, puts=1250)
     assert causes(evidence) == [("history", "possible")]
     assert "compact" not in first(evidence).command
@@ -149,7 +151,7 @@ def test_small_renewals_among_large_values_are_not_history():
     assert not causes(with_keys(scraped(db=200, puts=4000), 190, 1))
 
 
-def test_kubernetes_that_compacts_is_not_told_to_compact():
+def test_compaction_is_not_advised_if_kubernetes_already_compacts():
     regular = {"puts": 9000, "compacted": 8000, "dropped": 7000, "compactions": 9}
     evidence = replace(
         with_keys(scraped(db=200, **regular), 2, 190), context=KUBERNETES
@@ -171,7 +173,7 @@ def test_only_unreclaimable_memory_counts_against_the_limit(values, is_near):
     assert ("memory-limit" in dict(causes(evidence))) == is_near
 
 
-def test_limit_below_the_peak_names_its_remedy():
+def test_limit_below_the_peak_lists_the_fix_it_depends_on():
     diagnosis = miniet.diagnose(scraped(**LISTED))
     reduced = diagnosis.limit_after_remedies
     assert reduced.limit_bytes < 800 * MIB < diagnosis.limits[0].go_limit_bytes
@@ -197,7 +199,7 @@ def test_limit_covers_a_full_log_of_the_newest_entries():
     assert "500 writes to /conf/7" in " ".join(diagnosis.findings[0].evidence)
 
 
-def test_history_that_nothing_compacts_is_reported_below_half_of_the_file():
+def test_uncompacted_history_is_reported_even_below_half_of_the_file():
     assert first(with_keys(scraped(db=500, puts=1500), 300, 190)).kind == "history"
 
 
@@ -244,7 +246,7 @@ def raft_finding(version, chunk_mib):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_flags_promise_no_more_than_they_would_free_now(seed):
+def test_reclaimable_estimate_does_not_exceed_what_the_flags_free_now(seed):
     rng = random.Random(seed)
     version = rng.choice(["3.4.23", "3.5.33", "3.6.14"])
     burst, since = rng.randint(4, 25), rng.randint(0, 15)
@@ -269,14 +271,14 @@ def test_flags_alone_shrink_a_long_log_of_evenly_mixed_writes():
 
 
 @pytest.mark.parametrize("newest", [0, 5, 19])
-def test_promise_excepts_the_bursts_of_a_periodic_batch_job(newest):
+def test_raft_log_saving_is_stated_to_exclude_periodic_bursts(newest):
     cycle = [0.03] * newest + [90] + [0.03] * (19 - newest)
     finding = raft_finding("3.7.1", (3 * cycle)[:50])
     assert finding.flags
     assert finding.condition == "except during a burst of large writes"
 
 
-def test_projection_says_when_it_rests_on_the_newest_entries():
+def test_projection_notes_when_it_is_based_on_the_newest_entries():
     begun, steady = [30] * 5 + [0.02] * 45, [3] * 50
     assert "like the newest" in raft_finding("3.6.14", begun).evidence[0]
     assert "like the newest" not in raft_finding("3.6.14", steady).evidence[0]

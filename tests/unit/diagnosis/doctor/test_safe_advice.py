@@ -48,7 +48,7 @@ def test_lower_limit_of_a_cluster_covers_a_snapshot_send():
     assert Situation.SNAPSHOT_SEND in [n.situation for n in diagnosis.limits[0].needs]
 
 
-def test_busy_cluster_is_told_that_only_the_writes_can_change():
+def test_busy_cluster_is_advised_to_change_the_client_not_catch_up_entries():
     finding = first(scraped(**LARGE_WRITES, peers=2, uptime_s=4))
     assert CATCH_UP not in finding.command
     assert "only limits what a restart reads" in finding.price
@@ -56,7 +56,7 @@ def test_busy_cluster_is_told_that_only_the_writes_can_change():
     assert finding.condition == "only by changing the client"
 
 
-def test_quiet_moments_after_a_restart_do_not_lower_the_catch_up_entries():
+def test_idle_period_after_a_restart_does_not_lower_catch_up_entries():
     restarted = {"keys": 40, "puts": 2, "revision": 1203, "compacted": 1200}
     evidence = scraped(**restarted, live=130, db=4, peers=2, uptime_s=15)
     frame = "go.etcd.io/raft/v3/raftpb.(*Entry).Unmarshal"
@@ -73,19 +73,19 @@ def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
     assert "the write rate is unknown" in page(evidence)
 
 
-def test_time_series_without_peer_metrics_is_not_taken_for_a_single_member():
+def test_time_series_without_peer_metrics_is_assumed_to_have_peers():
     evidence = replace(scraped(**LARGE_WRITES, uptime_s=100), history=History())
     assert first(evidence).flags[CATCH_UP] >= 300
 
 
-def test_status_alone_does_not_show_a_single_member():
+def test_endpoint_status_alone_is_assumed_to_have_peers():
     status = read("db:2379, 8e9e05c52164694d, 3.5.33, 2.1 GB, true, false, 4, 9, 9, ")
     assert Facts(status).has_peers
     assert not Facts(scraped()).has_peers
 
 
 @pytest.mark.parametrize("version", ["", "3.5", "3.9.0"])
-def test_unknown_release_gets_no_flag_that_could_stop_it(version):
+def test_unknown_release_is_not_advised_a_catch_up_flag(version):
     assert "catch" not in first(scraped(version, **LARGE_WRITES)).command
 
 
@@ -108,7 +108,7 @@ def test_unknown_release_gets_no_limit(version):
         ),
     ],
 )
-def test_retention_comes_with_its_mode(settings, step):
+def test_retention_advice_includes_the_compaction_mode(settings, step):
     assert step in first(configured(scraped(**HISTORY), settings)).steps[-1].text
 
 
@@ -140,7 +140,7 @@ def test_duration_in_revision_mode_is_named_as_the_cause():
 @pytest.mark.parametrize(
     ("backups", "words"), [(0, "no backup"), (1, "1 open snapshot stream")]
 )
-def test_defragmentation_waits_for_backups(backups, words):
+def test_defragmentation_step_has_a_precondition_about_running_backups(backups, words):
     steps = first(scraped(**HISTORY, backups=backups)).steps
     [defragment] = (step for step in steps if " defrag " in step.text)
     assert words in defragment.precondition
@@ -155,7 +155,7 @@ def test_limit_includes_memory_that_cannot_be_reclaimed(field):
     assert limit.go_limit_bytes <= plain.go_limit_bytes + 16 * MIB
 
 
-def test_mlock_flag_pins_the_database_without_the_host():
+def test_mlock_flag_counts_the_database_as_pinned_without_host_data():
     evidence = configured(scraped(db=500), {"memory-mlock": "true"})
     assert miniet.diagnose(evidence).limits[0].terms[Term.PINNED] == 500 * MIB
 
@@ -171,7 +171,7 @@ def test_worst_case_is_shown_beside_the_observed_workload():
 
 
 @pytest.mark.parametrize("limit_mib", range(100, 2600, 250))
-def test_limit_that_is_too_low_is_never_called_no_problem(limit_mib):
+def test_too_low_limit_is_never_reported_as_no_findings(limit_mib):
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
     evidence = replace(scraped(db=800), configuration=limited)
     assert ("No findings" in page(evidence)) == (limit_mib > 1650)
@@ -189,7 +189,7 @@ def test_etcd_is_never_advised_the_byte_limit_that_only_miniet_has(version, peer
     assert "max-raft-log-bytes" not in f"{findings} {page(evidence)}"
 
 
-def test_limit_is_written_the_same_in_text_and_table():
+def test_limit_has_the_same_format_in_text_and_table():
     text = page(scraped(db=800))
     limit = miniet.diagnose(scraped(db=800)).limits[0].limit_bytes // MIB
     assert limit > 1000
@@ -197,7 +197,7 @@ def test_limit_is_written_the_same_in_text_and_table():
     assert f"{limit:,}" not in text
 
 
-def test_no_more_is_locked_than_is_resident():
+def test_mlock_flag_produces_no_finding_when_the_database_exceeds_rss():
     """Without fsync, bbolt locks the pages that it adds only at the next startup."""
     evidence = configured(scraped(db=500, rss=70), {"memory-mlock": "true"})
     diagnosis = miniet.diagnose(evidence)
@@ -205,7 +205,7 @@ def test_no_more_is_locked_than_is_resident():
     assert diagnosis.limits[0].terms[Term.PINNED] == 500 * MIB
 
 
-def test_entry_size_does_not_depend_on_the_phase_of_a_short_log():
+def test_entry_size_estimate_is_stable_just_after_a_log_truncation():
     """The profile has 110 entries of 100 KiB, and the log was just truncated to 10."""
     evidence = scraped(live=20, puts=3000, put_bytes=300 * MIB, keys=3000)
     evidence = configured(evidence, {CATCH_UP: "10", "snapshot-count": "10000"})
@@ -224,11 +224,11 @@ def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
     assert not miniet.diagnose(evidence).limits
 
 
-def test_healthy_member_without_a_limit_is_told_to_add_room_for_growth():
+def test_healthy_member_without_a_limit_is_advised_to_add_headroom():
     assert "more data or clients, add room" in page(scraped())
 
 
-def test_small_extra_at_startup_is_not_called_the_peak():
+def test_small_startup_overhead_is_not_reported_as_the_peak():
     assert "Usage peaks" not in page(scraped(live=500, watchers=900_000))
     assert "Usage peaks" in page(scraped(db=800))
 
@@ -249,7 +249,7 @@ def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_st
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
 
 
-def test_status_alone_does_not_show_that_compaction_is_useless():
+def test_quota_advice_from_status_alone_tries_compaction_first():
     row = "db:2379, a1, 3.6.14, 3.6.0, 2.1 GB, 2.1 GB, 0%, 2.1 GB, true, false, 4, 9, 9"
     for errors in ("", "memberID:161 alarm:NOSPACE"):
         finding = first(read(f"{row}, {errors}"))
@@ -264,14 +264,14 @@ def quota_step(finding):
 
 
 @pytest.mark.parametrize("old", [10, 500])
-def test_scrape_raises_the_quota_only_after_a_compaction_has_failed(old):
+def test_quota_advice_from_a_scrape_tries_compaction_first(old):
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=9000, puts=9000 + old, series=series))
     assert finding.command.index(" compact ") < finding.command.index("--quota")
     assert "still above 208 MB" in quota_step(finding).precondition
 
 
-def test_few_keys_cannot_fill_the_quota():
+def test_full_quota_with_few_keys_is_attributed_to_history():
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=3, puts=300, series=series))
     assert finding.evidence[1].startswith("History fills it")
@@ -282,7 +282,7 @@ def test_few_keys_cannot_fill_the_quota():
     ("db", "quota", "advised"),
     [(2000, 2048, 4096), (7000, 2048, 16384), (5000, 5120, 8192), (7000, 7168, 14336)],
 )
-def test_advised_quota_leaves_room(db, quota, advised):
+def test_advised_quota_includes_headroom(db, quota, advised):
     series = {"etcd_server_quota_backend_bytes": quota * MIB}
     step = quota_step(first(scraped(db=db, keys=90_000, puts=90_000, series=series)))
     assert step.arguments[0] == f"--quota-backend-bytes={advised * MIB}"
@@ -311,7 +311,7 @@ def test_settings_of_several_findings_share_one_restart():
     assert "change settings" not in page(full(**HISTORY))
 
 
-def test_stopped_member_gets_regular_compaction_before_its_start():
+def test_stopped_member_is_advised_auto_compaction_before_startup():
     files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
     stored = capture(ill_members.HISTORY, source=Source.DIRECTORY, files=files)
     settings, start, *others = first(Evidence(capture=stored)).steps
@@ -321,14 +321,14 @@ def test_stopped_member_gets_regular_compaction_before_its_start():
     assert {step.how for step in others} == {"run"}
 
 
-def test_alarm_steps_from_a_scrape_name_their_commands():
+def test_alarm_list_and_disarm_steps_each_have_a_description():
     steps = first(full(db=9)).steps
     said = {step.text.split()[-1]: step.precondition for step in steps}
     assert said["list"] == "Then list the alarms:"
     assert said["disarm"].endswith("clear it:")
 
 
-def test_estimated_part_is_not_rounded_past_its_whole():
+def test_estimated_part_is_not_rounded_above_the_total():
     evidence = full(db=15.9, keys=100, puts=100)
     keys = KeyFacts(
         live_bytes=round(15.6 * MIB),
@@ -343,7 +343,7 @@ def test_estimated_part_is_not_rounded_past_its_whole():
     assert "Reclaimable: about 897.0 MiB" in history
 
 
-def test_brief_report_keeps_the_conditions_of_its_promises():
+def test_brief_report_keeps_the_caveats_of_its_estimates():
     busy = page(
         with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=4)), is_brief=True
     )
@@ -406,7 +406,7 @@ COMPACTED = {
 }
 
 
-def test_stalled_backup_is_stopped_before_anything_else():
+def test_stopping_a_stalled_backup_is_advised_before_the_quota_fix():
     series = {"etcd_server_quota_backend_bytes": 250 * MIB}
     findings = miniet.diagnose(scraped(**COMPACTED, backups=1, series=series)).findings
     assert [each.kind for each in findings] == ["open-backup", "quota"]
@@ -427,21 +427,23 @@ OF_MINIET = {
 }
 
 
-def test_scrape_of_miniet_gets_its_exact_log_and_its_byte_limit():
+def test_miniet_scrape_gets_the_exact_log_size_and_byte_limit_advice():
     evidence = scraped(live=200, series=OF_MINIET)
     assert page(evidence).startswith("miniet as etcd 3.6.14")
     assert first(evidence).title.startswith("The raft log holds 190.0 MiB")
     assert "--max-raft-log-bytes=33554432" in first(evidence).price
 
 
-def test_limit_for_etcd_explains_that_it_lacks_the_byte_limit():
+def test_report_notes_that_etcd_lacks_max_raft_log_bytes():
     evidence = scraped(live=200, series=OF_MINIET)
     capped = replace(evidence.capture, flags={"max-raft-log-bytes": str(200 * MIB)})
     assert "etcd has no --max-raft-log-bytes" in page(replace(evidence, capture=capped))
 
 
 @pytest.mark.parametrize(("put_kib", "confidence"), [(1, "possible"), (30, "likely")])
-def test_history_before_startup_is_doubted_if_writes_are_small(put_kib, confidence):
+def test_pre_startup_history_gets_lower_confidence_if_writes_are_small(
+    put_kib, confidence
+):
     evidence = scraped(
         db=230, keys=4000, revision=10_000, puts=400, put_bytes=400 * put_kib * 1024
     )

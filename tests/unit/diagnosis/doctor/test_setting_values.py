@@ -39,7 +39,7 @@ def collected(directory, *contents):
         ("auto-compaction-retention", "0h30m", "0h30m"),
     ],
 )
-def test_flag_in_force(tmp_path, name, given, meant):
+def test_flag_value_resolves_to_the_value_etcd_uses(tmp_path, name, given, meant):
     evidence = collected(tmp_path, SCRAPE, f"etcd --{name}={given}")
     assert Facts(evidence).setting(name) == meant
 
@@ -58,7 +58,7 @@ def test_flag_in_force(tmp_path, name, given, meant):
         ("max-request-bytes", "0", "request_bytes_max", 1536 << 10),
     ],
 )
-def test_fact(name, given, fact, meant):
+def test_derived_fact_interprets_the_flag_value_as_etcd_does(name, given, fact, meant):
     assert getattr(Facts(configured(scraped(), {name: given})), fact) == meant
 
 
@@ -66,17 +66,17 @@ def test_fact(name, given, fact, meant):
     ("metric", "name"),
     [("go_gc_gogc_percent", "GOGC"), ("go_gc_gomemlimit_bytes", "GOMEMLIMIT")],
 )
-def test_zero_makes_go_collect_continuously(metric, name):
+def test_zero_gogc_or_gomemlimit_is_reported_as_continuous_gc(metric, name):
     assert first(scraped(series={metric: 0})).title.startswith(f"{name}=0 makes Go")
 
 
-def test_zero_retention_gets_automatic_compaction(tmp_path):
+def test_zero_retention_is_advised_auto_compaction(tmp_path):
     evidence = collected(tmp_path, SCRAPE, "etcd --auto-compaction-retention=0h")
     change = regular_compaction(Case(capture=evidence.capture, collected=evidence))
     assert change.settings["auto-compaction-retention"] == "1h"
 
 
-def test_disabled_quota_in_endpoint_status():
+def test_quota_of_18_eb_in_endpoint_status_is_read_as_disabled():
     row = (
         "http://127.0.0.1:2379, 6c4c5050494ab60f, 3.6.14, 3.5.0, 20 kB, 16 kB, 20%, "
         "18 EB, true, false, 2, 4, 4, , , false\n"
@@ -88,7 +88,9 @@ def test_disabled_quota_in_endpoint_status():
     ("max_wals", "tmpfs_mib", "has_limit"),
     [("5", 130, True), ("0", 130, False), ("0", 2, True), ("0", 0, True)],
 )
-def test_unlimited_wal_in_memory_has_no_limit(max_wals, tmpfs_mib, has_limit):
+def test_limit_is_withheld_for_an_unbounded_wal_on_tmpfs(
+    max_wals, tmpfs_mib, has_limit
+):
     process = ProcessFacts(pid=1, tmpfs_bytes=tmpfs_mib * MIB)
     evidence = replace(configured(scraped(), {"max-wals": max_wals}), process=process)
     diagnosis = miniet.diagnose(evidence)
@@ -120,7 +122,9 @@ STARTING = line("starting an etcd server", 2, **{"etcd-version": "3.6.14"})
         ([f"{LOADED}\n{RUNNING}\n{STARTING}\n"], "--snapshot-count"),
     ],
 )
-def test_settings_beside_a_config_file_are_no_facts(tmp_path, sources, ignored):
+def test_settings_outside_the_config_file_are_ignored_with_a_note(
+    tmp_path, sources, ignored
+):
     evidence = collected(tmp_path, SCRAPE, *sources)
     assert Facts(evidence).setting("snapshot-count") == ""
     assert Facts(evidence).gogc == (50 if "GOGC" in sources[-1] else 100)

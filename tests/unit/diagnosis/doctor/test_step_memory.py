@@ -56,7 +56,7 @@ def test_limit_is_raised_before_a_restart_that_exceeds_it(limit):
     assert RESTART_MIB < int(re.search(RAISE, before)[1]) <= advised_mib(evidence)
 
 
-def test_cluster_report_first_raises_the_limit_of_a_member_that_it_does_not_show():
+def test_cluster_report_first_raises_the_limit_of_a_member_not_shown():
     members = [limited(long_wal(), limit) for limit in (2048, 600)]
     reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
     before, _ = write(cluster_page(reports, is_brief=True)).split("--snapshot-count=")
@@ -154,7 +154,7 @@ def test_early_second_diagnosis_warns_of_the_history_still_to_come():
 
 
 @pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
-def test_burst_is_not_extended_to_the_retention(uptime_s):
+def test_write_burst_is_not_extrapolated_over_the_retention_period(uptime_s):
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
     assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
     assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
@@ -167,7 +167,7 @@ def test_period_beyond_the_advised_retention_is_explained():
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
-def test_steps_are_recognized_by_their_effects_and_not_their_words(effect):
+def test_precondition_is_added_by_step_effect_not_step_text(effect):
     finding = miniet.diagnose(long_wal()).findings[0]
     steps = by_hand("Restart the server; defragment."), by_hand("Go.", **{effect: True})
     found = with_precondition([replace(finding, steps=[s]) for s in steps], "First.")
@@ -222,7 +222,7 @@ DEPLOYMENTS = {
 @pytest.mark.parametrize(
     ("path", "is_withheld"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
 )
-def test_no_limit_for_data_on_a_volume_in_memory(form, path, is_withheld):
+def test_limit_is_withheld_for_data_on_a_memory_backed_volume(form, path, is_withheld):
     file = DEPLOYMENTS[form]
     text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
     report = page(replace(long_wal(), configuration=read(text).configuration))

@@ -51,7 +51,7 @@ def original_findings(name):
         ("sosreport", 1, {"memory-limit": [0xA1]}),
     ],
 )
-def test_findings_are_on_the_right_members(name, count, expected):
+def test_findings_are_attributed_to_the_right_members(name, count, expected):
     found = original_findings(name)
     assert len(read(BUNDLES[name])) == count
     for kind, members in expected.items():
@@ -82,22 +82,22 @@ def test_unrelated_file_is_listed_and_adds_nothing(name):
 
 
 @pytest.mark.parametrize("text", texts.ALL.values(), ids=texts.ALL)
-def test_every_kind_is_found_in_a_bundle(text):
+def test_every_file_type_is_recognized_in_a_bundle(text):
     assert read({"file": text})[0].origins
 
 
-def test_kill_on_another_node_is_stated_but_not_attributed():
+def test_oom_kill_on_another_node_is_noted_but_not_attributed():
     notes = " ".join(read(bundles.must_gather())[0].notes)
     assert "nodes/worker/dmesg shows an OOM kill, but it could not be matched" in notes
 
 
-def test_kill_that_fits_several_members_is_not_guessed():
+def test_oom_kill_matching_several_members_is_not_attributed():
     members = read({"a": scrape(1), "b": scrape(2), "dmesg": KILL("etcd")})
     assert [member.log for member in members] == [None, None]
     assert "dmesg shows an OOM kill" in " ".join(members[0].notes)
 
 
-def test_scrape_is_not_given_to_the_first_of_several_pods():
+def test_scrape_is_not_attributed_to_the_first_of_several_pods():
     pods = {f"pod{n}": bundles.pod(n, is_killed=n == 1) for n in (1, 2)}
     members = read(pods | {"metrics": scrape(2)})
     assert not any(m.metrics and m.configuration.was_oom_killed for m in members)
@@ -127,7 +127,7 @@ def test_folders_do_not_count_as_files(monkeypatch):
 
 
 @pytest.mark.parametrize("form", ["folder", "tar", "zip"])
-def test_file_past_a_limit_is_skipped_with_that_limit(form, monkeypatch):
+def test_oversized_file_is_skipped_with_a_note_naming_the_limit(form, monkeypatch):
     monkeypatch.setattr(streams, "FREE_TEXT_BYTES", 1 << 20)
     monkeypatch.setattr(documents, "DOCUMENT_BYTES_MAX", 1 << 20)
     files = {
@@ -141,7 +141,7 @@ def test_file_past_a_limit_is_skipped_with_that_limit(form, monkeypatch):
 
 
 @pytest.mark.extended
-def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
+def test_gzip_bomb_log_is_rejected_early(tmp_path, monkeypatch):
     monkeypatch.setattr(streams, "FREE_TEXT_BYTES", 1 << 20)
     (tmp_path / "log").write_bytes(gzip.compress(texts.line("x").encode() * 400_000))
     with pytest.raises(EvidenceError, match="expands to more than 200 times"):
@@ -150,7 +150,9 @@ def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("form", ["gzip", "zip", "tar.gz"])
-def test_text_just_past_the_ratio_is_rejected_early(form, tmp_path, monkeypatch):
+def test_text_just_above_the_expansion_ratio_is_rejected_early(
+    form, tmp_path, monkeypatch
+):
     text = texts.line("x", padding="y" * 9000).encode() * 8000
     path = tmp_path / "log"
     if form == "gzip":
@@ -179,7 +181,7 @@ def test_truncated_archive_keeps_the_files_before_the_damage(tmp_path):
 
 
 @pytest.mark.parametrize("form", ["folder", "zip", "tar.gz"])
-def test_progress_runs_once_through_the_whole_bundle(form, tmp_path):
+def test_progress_increases_monotonically_across_the_whole_bundle(form, tmp_path):
     calls = []
     path = pack(bundles.must_gather(), tmp_path / "in", form)
     collect_members(path, on_progress=lambda *call: calls.append(call))

@@ -36,30 +36,30 @@ def seen(
     return count(view, None, peer_count=peer_count, samples=True)
 
 
-def test_revisions_of_a_whole_life_are_exact() -> None:
+def test_revision_count_is_exact_if_the_member_never_restarted() -> None:
     metrics = {KEYS: 10, PUTS: 500, COMPACTED: 400, COMPACTED_KEYS: 390}
     assert seen(501, metrics=metrics).counts.index_revision_count == 110
 
 
-def test_revisions_after_a_restart_are_a_bound() -> None:
+def test_revision_count_is_only_a_bound_after_a_restart() -> None:
     metrics = {KEYS: 10, PUTS: 5, COMPACTED: 400}
     assert seen(501, metrics=metrics).counts.index_revision_count == 111
 
 
-def test_estimates_say_what_they_rest_on() -> None:
+def test_estimates_state_their_basis() -> None:
     estimated = seen(flags={"snapshot-count": "777"}, metrics={KEYS: 1}).estimated
     assert estimated["raft_entry_count"].endswith("--snapshot-count=777")
     assert "the default" in seen().estimated["raft_entry_count"]
     assert "raft_last_index" not in estimated
 
 
-def test_open_files_tell_connections() -> None:
+def test_connection_count_is_estimated_from_open_file_descriptors() -> None:
     result = seen(peer_count=2, metrics={"process_open_fds": 127})
     assert result.counts.connection_count == 100
     assert "file descriptors" in result.estimated["connection_count"]
 
 
-def test_what_3_3_does_not_tell_is_not_known() -> None:
+def test_backend_in_use_size_is_unavailable_on_etcd_3_3() -> None:
     result = seen(2_000_000, "3.3", metrics={PUTS: 5})
     assert "backend_in_use_bytes" in result.unseen
     assert "backend_in_use_bytes" not in seen(5).unseen
@@ -67,7 +67,7 @@ def test_what_3_3_does_not_tell_is_not_known() -> None:
     assert result.counts.raft_snapshot_index > 1_900_000
 
 
-def test_what_is_not_known_is_unseen_and_zero() -> None:
+def test_unknown_counts_are_zero_and_marked_unavailable() -> None:
     result = seen(2_000)
     for name in (
         "connection_count", "key_count", "lease_count", "put_total",
@@ -78,6 +78,6 @@ def test_what_is_not_known_is_unseen_and_zero() -> None:
         assert name not in result.estimated
 
 
-def test_data_of_entries_from_before_the_start_is_unseen() -> None:
+def test_raft_payload_size_is_unavailable_for_entries_before_startup() -> None:
     result = seen(1900, metrics={PUTS: 1, PUT_BYTES: 5, KEYS: 1})
     assert "raft_payload_bytes" in result.unseen

@@ -30,11 +30,11 @@ def flags(
     "words", [("--snapshot-count", "777"), ("-snapshot-count=777",), ("--name", "a",
      "--snapshot-count=0x309", "--enable-pprof")]
 )  # fmt: skip
-def test_command_line_is_read_as_go_reads_it(words: tuple[str, ...]) -> None:
+def test_command_line_is_parsed_with_go_flag_syntax(words: tuple[str, ...]) -> None:
     assert flags(*words) == {"snapshot-count": "777"}
 
 
-def test_what_was_not_said_is_not_known_unless_all_was_seen() -> None:
+def test_defaults_are_assumed_only_if_the_environment_is_known() -> None:
     assert flags() == {}
     seen = flags(variables={})
     assert seen["snapshot-count"] == "100000"
@@ -42,14 +42,14 @@ def test_what_was_not_said_is_not_known_unless_all_was_seen() -> None:
     assert flags(variables={}, release="3.6")["snapshot-count"] == "10000"
 
 
-def test_empty_variable_is_not_set() -> None:
+def test_empty_variable_is_treated_as_unset() -> None:
     said = {"ETCD_SNAPSHOT_COUNT": "", "ETCD_QUOTA_BACKEND_BYTES": "0x2710"}
     seen = flags(variables=said)
     assert seen["snapshot-count"] == "100000"
     assert seen["quota-backend-bytes"] == "10000"
 
 
-def test_zero_is_the_default() -> None:
+def test_zero_value_resolves_to_the_default() -> None:
     seen = flags("--quota-backend-bytes=0", "--backend-batch-interval=0s")
     assert seen == {
         "quota-backend-bytes": str(2 << 30),
@@ -57,7 +57,7 @@ def test_zero_is_the_default() -> None:
     }
 
 
-def test_file_replaces_all_else() -> None:
+def test_config_file_overrides_command_line_and_environment() -> None:
     text = "quota-backend-bytes: 16777216\nbackend-batch-interval: 20000000\n"
     seen = flags(
         "--config-file=x", "--snapshot-count=5", variables={"ETCD_NAME": "n"}, file=text
@@ -68,7 +68,7 @@ def test_file_replaces_all_else() -> None:
 
 
 @pytest.mark.parametrize("text", [None, "a: [", "only text"])
-def test_file_that_cannot_be_read_leaves_nothing_known(text: str | None) -> None:
+def test_unreadable_config_file_makes_all_flags_unknown(text: str | None) -> None:
     assert flags("--config-file=x", "--snapshot-count=5", file=text) == {}
 
 
@@ -85,7 +85,7 @@ CATCH_UP_NAMES = [
 
 
 @pytest.mark.parametrize(("release", "name", "counts"), CATCH_UP_NAMES)
-def test_catch_up_entries_go_by_the_names_of_the_release(
+def test_catch_up_setting_is_read_only_under_the_releases_flag_name(
     release: str, name: str, counts: bool
 ) -> None:
     variable = f"ETCD_{name.upper().replace('-', '_')}"
@@ -93,13 +93,13 @@ def test_catch_up_entries_go_by_the_names_of_the_release(
     assert (seen.get(CATCH_UP) == "70") == counts
 
 
-def test_file_spells_the_old_name_otherwise() -> None:
+def test_config_file_uses_the_hyphenated_experimental_catch_up_key() -> None:
     for name, value in (("catch-up", "70"), ("catchup", "5000")):
         text = f"experimental-snapshot-{name}-entries: 70"
         assert flags("--config-file=x", file=text)[CATCH_UP] == value
 
 
-def test_server_tells_its_quota_and_how_it_collects() -> None:
+def test_quota_and_gc_settings_are_read_from_metrics_and_status() -> None:
     page = "go_gc_gogc_percent 50\ngo_gc_gomemlimit_bytes 9.223372036854776e+18\n"
     status = rpc_pb2.StatusResponse(dbSizeQuota=5)
     assert told_by_server(Metrics(page), status) == {
@@ -112,6 +112,6 @@ def test_server_tells_its_quota_and_how_it_collects() -> None:
     assert told == {"quota-backend-bytes": str(2 << 30)}
 
 
-def test_variables_of_go_have_defaults_where_they_were_seen() -> None:
+def test_go_variables_get_defaults_only_if_the_environment_is_known() -> None:
     assert variables_in_force(None) == {}
     assert variables_in_force({"GOGC": ""}) == {"GOGC": "100", "GOMEMLIMIT": "off"}

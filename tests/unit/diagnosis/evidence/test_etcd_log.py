@@ -35,12 +35,14 @@ LOGS = [
 
 
 @pytest.mark.parametrize("case", LOGS, ids=lambda case: case[0])
-def test_log_is_worked_out_from_the_applied_index(case: tuple[Any, ...]) -> None:
+def test_first_log_index_is_derived_from_the_applied_index(
+    case: tuple[Any, ...],
+) -> None:
     _, applied, release, flags, snapshots, first = case
     assert rule(release, flags).guess(applied, snapshots).first_index == first
 
 
-def test_rule_says_what_it_rests_on() -> None:
+def test_truncation_rule_states_its_basis() -> None:
     assert rule("3.4", {"snapshot-count": "777"}).basis == "--snapshot-count=777"
     assert rule("3.4").basis == "the default of --snapshot-count (100,000)"
     assert rule("3.6").basis == "etcd 3.6's raft log compaction interval (101 entries)"

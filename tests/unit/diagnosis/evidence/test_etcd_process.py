@@ -34,22 +34,24 @@ def young() -> Iterator[int]:
         child.communicate(b"\n")
 
 
-def test_start_of_a_process_is_known(young: int) -> None:
+def test_process_start_times_are_ordered_and_in_the_past(young: int) -> None:
     assert start_of(os.getpid()) <= start_of(young) <= time.time()
 
 
-def test_process_that_is_no_etcd_is_refused_by_its_number(young: int) -> None:
+def test_pid_of_a_non_etcd_process_is_rejected(young: int) -> None:
     here = Endpoint("127.0.0.1", 1)
     with pytest.raises(ClientError, match=f"process {young} is not etcd"):
         find_process(here, None, young)
 
 
-def test_no_process_is_looked_for_on_another_machine() -> None:
+def test_find_process_returns_none_for_a_remote_endpoint() -> None:
     # An address of RFC 5737, which no machine has.
     assert find_process(Endpoint("192.0.2.1", 2379), time.time()) is None
 
 
-def test_files_are_read_as_the_process_sees_them(tmp_path: Path) -> None:
+def test_read_text_resolves_paths_from_the_process_working_directory(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "file").write_text("text")
     with subprocess.Popen(
         [sys.executable, "-c", "input()"], stdin=subprocess.PIPE, cwd=tmp_path
@@ -61,7 +63,7 @@ def test_files_are_read_as_the_process_sees_them(tmp_path: Path) -> None:
         child.communicate(b"\n")
 
 
-def test_exact_start_follows_a_file_written_just_before():
+def test_exact_start_time_is_accurate_to_a_clock_tick():
     tick_s = 0.02
     before_s = time.time()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:

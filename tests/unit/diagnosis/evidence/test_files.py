@@ -67,7 +67,7 @@ def test_json_round_trips_without_secrets(text):
 
 
 @every_kind
-def test_damaged_text_is_read_or_rejected_by_name(text):
+def test_corrupt_text_is_parsed_or_rejected_with_the_file_name(text):
     generator = random.Random(1)
     for _ in range(25):
         at = generator.randrange(len(text))
@@ -134,7 +134,7 @@ def test_logged_setting_wins_over_an_edited_file():
     ],
     ids=range(10),
 )
-def test_settings_keep_their_form(text, form, limit):
+def test_configuration_records_the_format_of_its_source(text, form, limit):
     evidence = read(text)
     assert evidence.capture.flags["snapshot-count"] == "10000"
     assert evidence.configuration.form == form
@@ -145,7 +145,7 @@ def test_templated_setting_is_unknown_not_default():
     assert "snapshot-count" not in read(POD.replace("10000", "$(N)")).capture.flags
 
 
-def test_pprof_top_keeps_the_omitted_rest():
+def test_pprof_top_keeps_omitted_bytes_as_an_empty_stack():
     assert {s.frames: s.in_use_bytes >> 20 for s in read(texts.TOP).heap.stacks} == {
         ("mvccpb.(*KeyValue).Unmarshal", "main.main"): 1024,
         ("bytes.growSlice",): 512,
@@ -165,7 +165,7 @@ def test_log_wrappers_are_ignored(log):
         assert read("\n".join(map(wrap, log.splitlines()))).log == read(log).log
 
 
-def test_log_reformatted_by_jq():
+def test_log_reformatted_by_jq_is_parsed_like_the_original():
     records = list(map(json.loads, LOG.splitlines()))
     assert read(json.dumps(records, indent=2)) == read(LOG)
     assert read("\n".join(json.dumps(each, indent=2) for each in records)) == read(LOG)
@@ -187,7 +187,7 @@ def test_lists_are_grouped_by_client_and_prefix():
     )
 
 
-def test_rotated_logs_and_the_kernel_log_add_up():
+def test_rotated_logs_and_the_kernel_log_are_merged():
     oom = "[9.1] Out of memory: Killed process 7 (etcd) total-vm:9kB, anon-rss:2048kB\n"
     log = read(texts.listing(50), oom, LOG).log
     assert log.requests[0].count == 4
@@ -296,7 +296,7 @@ def test_unusable_file_is_explained(content, message):
 
 
 @pytest.mark.parametrize("limit", [2 << 20, 32 << 20])
-def test_backup_without_meta_pages_is_called_unusable(monkeypatch, limit):
+def test_backup_without_meta_pages_is_reported_as_corrupt(monkeypatch, limit):
     monkeypatch.setattr(documents, "DOCUMENT_BYTES_MAX", limit)
     pages = gzip.decompress(PACKED_DB.read_bytes())[8192:]
     with pytest.raises(EvidenceError, match="is a backup, it is damaged") as raised:
@@ -352,7 +352,7 @@ def test_stdin_is_read_without_unix_modules():
 
 @pytest.mark.extended
 @needs_samples
-def test_public_samples():
+def test_public_sample_files_are_parsed():
     for path in SAMPLES.glob("metrics/*"):
         evidence = collect(path)
         assert (evidence.identity.version, evidence.notes) == (

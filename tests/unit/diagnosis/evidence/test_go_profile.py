@@ -127,13 +127,13 @@ heap profile: 3: 1200 [9: 9000] @ heap/1048576
 
 
 @pytest.mark.parametrize(("component", "frames"), STACKS)
-def test_block_belongs_to_first_frame_that_a_rule_names(
+def test_allocation_is_attributed_to_the_first_frame_matching_a_rule(
     component: str, frames: list[str]
 ) -> None:
     assert component_of(frames) == component
 
 
-def test_sampling_is_undone_per_stack() -> None:
+def test_sampled_sizes_are_scaled_up_per_stack() -> None:
     # A block as large as the rate is seen with chance 1 - 1/e, one of a 32nd of it
     # with one of 3 %: that one stands for 32 others.
     sizes = GoProfile.parse(PROFILE).bytes_by_component
@@ -141,18 +141,18 @@ def test_sampling_is_undone_per_stack() -> None:
     assert sizes["lease"] == pytest.approx(16384 / 0.03077, rel=0.001)
 
 
-def test_every_component_has_a_figure() -> None:
+def test_every_component_has_a_size() -> None:
     sizes = GoProfile.parse(PROFILE).bytes_by_component
     assert tuple(sizes) == tuple(GoComponent)
     assert sizes["backend"] == 0
 
 
-def test_memstats_come_along() -> None:
+def test_memstats_are_parsed_with_the_profile() -> None:
     memstats = GoProfile.parse(PROFILE).memstats
     assert memstats == {"HeapAlloc": 1234567, "Stack": 688128}
 
 
 @pytest.mark.parametrize("text", ["", "<html>", "heap profile: 0: 0 [0: 0]"])
-def test_what_is_no_profile_is_refused(text: str) -> None:
+def test_non_profile_text_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not a Go heap profile"):
         GoProfile.parse(text)

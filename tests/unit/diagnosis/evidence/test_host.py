@@ -43,7 +43,7 @@ def cgroup_of(files, folder):
         (V2, True),
     ],
 )
-def test_limit_of_an_ancestor_is_shared(tmp_path, files, is_shared):
+def test_limit_of_an_ancestor_cgroup_is_marked_shared(tmp_path, files, is_shared):
     assert cgroup_of(files, tmp_path).is_limit_shared is is_shared
 
 
@@ -58,7 +58,7 @@ def test_usage_is_split_by_kind(tmp_path, kernel):
 @pytest.mark.parametrize(
     ("files", "limit"), [(V1, 4096), (V2, 4096), (UNLIMITED, None)]
 )
-def test_limit_includes_ancestors(tmp_path, files, limit):
+def test_effective_limit_includes_ancestor_cgroups(tmp_path, files, limit):
     cgroup = cgroup_of(files, tmp_path)
     assert (cgroup.limit_bytes, cgroup.oom_kill_count) == (limit, 2)
     assert read_cgroup(8, tmp_path) is None

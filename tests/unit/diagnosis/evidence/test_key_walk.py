@@ -80,7 +80,7 @@ def test_small_pages_need_few_requests_and_narrow_ranges(shape: str, seed: int) 
     ],
     ids=["kubernetes", "names with numbers", "binary numbers", "long directory"],
 )
-def test_server_counts_few_keys_more_than_once(keys: list[bytes]) -> None:
+def test_walk_bounds_the_keys_counted_and_the_requests_sent(keys: list[bytes]) -> None:
     answers = Answers(keys)
     assert _read(answers, 100) == sorted(keys)
     # Pages to the end of all keys would count each 50 times and more.
@@ -88,7 +88,7 @@ def test_server_counts_few_keys_more_than_once(keys: list[bytes]) -> None:
     assert answers.asked < 10 * len(keys) / 100
 
 
-def test_walk_goes_on_where_it_was_after_keys_have_changed() -> None:
+def test_walk_resumes_in_order_after_keys_change() -> None:
     answers = Answers(_KUBERNETES)
     walk = KeyWalk()
     found: list[bytes] = []

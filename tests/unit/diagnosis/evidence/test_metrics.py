@@ -18,7 +18,7 @@ def test_labelled_samples_are_added_up() -> None:
     assert Metrics(PAGE).get("grpc_server_started_total") == 7
 
 
-def test_numbers_are_whole() -> None:
+def test_value_in_scientific_notation_is_parsed_as_a_whole_number() -> None:
     assert Metrics(PAGE).get("etcd_mvcc_db_total_size_in_bytes") == 2147483648
 
 
@@ -26,6 +26,6 @@ def test_missing_metric_is_not_zero() -> None:
     assert Metrics(PAGE).get("etcd_mvcc_put_total") is None
 
 
-def test_page_of_something_else_is_refused() -> None:
+def test_non_metrics_page_is_rejected() -> None:
     with pytest.raises(ClientError, match="cannot be parsed"):
         Metrics("<html>\nhello there\n")

@@ -101,7 +101,7 @@ def kills(evidence):
 
 
 @pytest.mark.parametrize("text", ALARMS.values(), ids=ALARMS)
-def test_stated_alarm_is_read(read, text):
+def test_nospace_alarm_is_parsed_from_each_format(read, text):
     assert [alarm.kind for alarm in read(text).capture.health.alarms] == ["NOSPACE"]
 
 
@@ -114,17 +114,17 @@ def test_order_of_lines_decides_whether_an_undated_alarm_was_cleared(read):
     assert read(raised + cleared + raised).capture.health.alarms
 
 
-def test_key_named_like_an_error_is_no_alarm(read):
+def test_key_named_like_an_error_is_not_parsed_as_an_alarm(read):
     request = TEXT('read-only range request "key:\\"error:etcdserver: no space\\" "')
     assert read(request).capture.health is None
 
 
 @pytest.mark.parametrize("text", KILLS.values(), ids=KILLS)
-def test_stated_kill_is_read_once(read, text):
+def test_oom_kill_is_counted_once_in_each_format(read, text):
     assert kills(read(text)) == 1
 
 
-def test_named_excerpt_needs_no_container_name(tmp_path):
+def test_explicitly_passed_oom_excerpt_needs_no_container_name(tmp_path):
     (tmp_path / "x").write_text("Last State:  Terminated\n  Reason:    OOMKilled\n")
     assert kills(collect(tmp_path / "x")) == 1
 
@@ -179,7 +179,7 @@ def test_outage_is_found_after_any_amount_of_other_lines(read, monkeypatch):
 
 
 @pytest.mark.parametrize(("name", "text"), LIMITS.items(), ids=LIMITS)
-def test_limit_is_read(read, name, text):
+def test_memory_limit_is_parsed_from_each_format(read, name, text):
     assert read(text, name=name).configuration.memory_limit_bytes == 512 << 20
 
 

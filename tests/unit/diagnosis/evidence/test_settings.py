@@ -152,7 +152,7 @@ READ = {
 
 
 @pytest.mark.parametrize(("text", "limit", "settings"), READ.values(), ids=READ)
-def test_setting_is_read(members, text, limit, settings):
+def test_settings_are_parsed_from_each_format(members, text, limit, settings):
     [member] = members(text + "\n")
     assert summary(member) == (limit, settings)
     assert not [note for note in member.notes if "not read" in note]
@@ -167,7 +167,7 @@ def test_setting_is_read(members, text, limit, settings):
         ("1288490188800m", 1288490189),
     ],
 )
-def test_kubernetes_quantity(members, text, size):
+def test_kubernetes_memory_quantity_is_converted_to_bytes(members, text, size):
     assert members(POD.replace("2G", text))[0].configuration.memory_limit_bytes == size
 
 
@@ -212,7 +212,7 @@ UNREAD = [
 
 
 @pytest.mark.parametrize(("setting", "text"), UNREAD, ids=[row[0] for row in UNREAD])
-def test_unread_setting_is_named(members, setting, text):
+def test_unparsed_setting_is_named_in_a_note(members, setting, text):
     [member] = members(text + "\n")
     [note] = (note for note in member.notes if "not read" in note)
     assert setting in note
@@ -233,7 +233,9 @@ def test_unread_setting_is_named(members, setting, text):
         ("our etcd is slow\n", "mentions etcd"),
     ],
 )
-def test_paste_about_etcd_gets_what_to_collect(members, text, problem):
+def test_error_for_unusable_pasted_text_explains_what_to_collect(
+    members, text, problem
+):
     with pytest.raises(EvidenceError, match=f"{problem}.*curl -o metrics.txt"):
         members(text)
 
@@ -269,7 +271,7 @@ def test_variables_of_a_script_or_unit_are_applied(members, text):
         (f"docker run -m 2g {IMAGE}\ndocker update --memory 1g etcd", "docker update"),
     ],
 )
-def test_settings_from_elsewhere_are_named(members, text, name):
+def test_settings_from_an_external_source_are_noted_as_not_read(members, text, name):
     [member] = members(text)
     assert any(name in note and "not read" in note for note in member.notes)
 
@@ -314,6 +316,6 @@ PAST_A_LIMIT = {
 
 @pytest.mark.extended
 @pytest.mark.parametrize("limit", PAST_A_LIMIT)
-def test_settings_past_a_limit_are_rejected(members, limit):
+def test_settings_exceeding_a_parser_limit_are_rejected(members, limit):
     with pytest.raises(EvidenceError, match=f"more than .*{limit}"):
         members(PAST_A_LIMIT[limit])

@@ -30,19 +30,19 @@ RESTARTED = traffic(puts=1, put_bytes=2, revision=3002, entries=3005, last=3005)
 
 
 @pytest.mark.parametrize("profiled", [None, 3 * MIB])
-def test_log_that_was_never_truncated_has_all_writes(profiled):
+def test_untruncated_log_size_is_the_total_size_of_all_writes(profiled):
     assert estimate_payload(WHOLE, profiled) == (
         34 * MIB,
         "the total size of all writes",
     )
 
 
-def test_truncated_log_has_entries_of_the_mean_size():
+def test_truncated_log_size_is_estimated_from_the_mean_write_size():
     assert estimate_payload(TRUNCATED, None) == (10 * MIB, "the mean size of writes")
 
 
 @pytest.mark.parametrize("member", [TRUNCATED, RESTARTED])
-def test_profile_outranks_the_mean(member):
+def test_heap_profile_overrides_the_mean_write_size(member):
     payload, basis = estimate_payload(member, 86 * MIB)
     assert (payload // MIB, basis) == (80, "the heap profile")
 
@@ -52,6 +52,6 @@ def test_entries_from_before_a_restart_are_unknown():
 
 
 @given(st.integers(0, 1 << 36), st.integers(1, 10**6))
-def test_payload_and_heap_convert_both_ways(payload, count):
+def test_payload_to_heap_conversion_round_trips(payload, count):
     heap = WHOLE.log_heap_bytes(payload, count)
     assert abs(WHOLE.payload_of_heap(heap, count) - payload) <= 1

@@ -16,7 +16,7 @@ from miniet.diagnosis.evidence.sources import is_path
         (parse_seconds, {"5m": 300, "1h30m": 5400, "500ms": 0.5, "2.5": 2.5}),
     ],
 )
-def test_quantities(parse, values):
+def test_valid_quantities_are_parsed_and_invalid_ones_rejected(parse, values):
     assert {text: parse(text) for text in values} == values
     for text in ("", "1,5", "0,500", "nan", "5 apples", "k"):
         with pytest.raises(ValueError, match="is not a"):
@@ -44,12 +44,12 @@ def test_missing_files_are_not_host_names(tmp_path, monkeypatch):
         ("unix:e", "e"),
     ],
 )
-def test_unix_endpoints(text, path):
+def test_unix_endpoint_path_is_parsed_and_round_trips(text, path):
     assert Endpoint.parse(text).path == path
     assert Endpoint.parse(str(Endpoint.parse(text))).path == path
 
 
-def test_list_never_downgrades_to_plaintext():
+def test_endpoint_list_never_downgrades_to_plaintext():
     assert split_endpoints("https://a:1, b:2,,b:2") == ["https://a:1", "https://b:2"]
     assert Credentials(insecure_skip_tls_verify=True).endpoint("a:1").is_tls
 
@@ -65,7 +65,7 @@ def test_list_never_downgrades_to_plaintext():
         ("http://a", "http://b", True),
     ],
 )
-def test_password_stays_off_weaker_transports(given, advertised, is_sent):
+def test_password_is_not_sent_over_a_less_secure_transport(given, advertised, is_sent):
     credentials = Credentials(user="root", password="pw")
     other = credentials.for_advertised(advertised, Endpoint.parse(given))
     assert bool(other.password) is is_sent

@@ -98,7 +98,7 @@ def test_each_cluster_is_sized_like_its_busiest_member():
     assert "Give y the same limit" in second
 
 
-def test_two_leaders_are_not_sized_together():
+def test_members_get_separate_limits_if_there_are_two_leaders():
     page = words(diagnosed("a", 8, is_leader=True), diagnosed("b", 900, is_leader=True))
     assert "may belong to different clusters" in page
     assert page.count("container memory limit") == 2

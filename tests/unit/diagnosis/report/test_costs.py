@@ -17,7 +17,7 @@ BAND = Band(90 * MIB, 103 * MIB, 130 * MIB)
         (MIB - 1, BAND, "-"),
     ],
 )
-def test_error_is_that_of_the_likely_figure(
+def test_prediction_error_is_computed_from_the_likely_value(
     measured: int | None, band: Band | None, text: str
 ) -> None:
     assert error_text(measured, band) == text

@@ -7,19 +7,19 @@ from miniet.diagnosis.report import data, text
 from tests.unit.diagnosis.report.records import real_run, run
 
 
-def test_run_comes_back_as_it_was_saved(tmp_path: Path) -> None:
+def test_run_round_trips_through_save_and_load(tmp_path: Path) -> None:
     path = tmp_path / "run.json"
     data.save(run(), path)
     assert data.to_json(data.load(path)) == data.to_json(run())
 
 
-def test_saved_run_makes_the_same_report(tmp_path: Path) -> None:
+def test_reloaded_run_renders_the_same_report(tmp_path: Path) -> None:
     path = tmp_path / "run.json"
     data.save(real_run(), path)
     assert text.render(data.load(path)) == text.render(real_run())
 
 
-def test_keys_stay() -> None:
+def test_json_keys_are_stable() -> None:
     document = data.to_json(run())
     stage = document["variants"][0]["stages"][1]
     assert document["version"] == 1
@@ -38,7 +38,7 @@ def test_keys_stay() -> None:
         ('{"format": "miniet run", "version": 1}', "is missing"),
     ],
 )
-def test_other_file_is_refused_in_one_line(
+def test_file_that_is_not_a_run_is_rejected_in_one_line(
     content: str, message: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "run.json"
@@ -49,7 +49,7 @@ def test_other_file_is_refused_in_one_line(
     assert "\n" not in str(refused.value)
 
 
-def test_damaged_field_is_named() -> None:
+def test_error_names_the_invalid_field() -> None:
     document = json.loads(json.dumps(data.to_json(run())))
     document["variants"][1]["stages"][0]["capture"]["time_s"] = "now"
     with pytest.raises(ValueError, match=r"variants\[1\].stages\[0\].capture.time_s"):

@@ -58,7 +58,7 @@ def steps_of(finding: Finding) -> str:
 
 
 @pytest.mark.parametrize("row", ROWS, ids=str)
-def test_finding_has_its_stake_and_its_steps(row: Row) -> None:
+def test_finding_has_the_expected_kind_reclaimable_bytes_and_steps(row: Row) -> None:
     [finding] = found(row.capture)
     assert (finding.kind, finding.at_stake_bytes, steps_of(finding)) == (
         row.kind,
@@ -71,7 +71,7 @@ def test_idle_fresh_server_has_no_finding():
     assert found(capture(IDLE)) == []
 
 
-def test_keys_put_once_are_no_history() -> None:
+def test_keys_written_once_produce_no_history_finding() -> None:
     once = Counts(
         key_count=1000,
         index_revision_count=1000,
@@ -81,13 +81,13 @@ def test_keys_put_once_are_no_history() -> None:
     assert found(capture(once)) == []
 
 
-def test_findings_are_ranked_by_bytes_at_stake() -> None:
+def test_findings_are_ranked_by_reclaimable_bytes() -> None:
     both = replace(LOG_OF_LARGE_VALUES, backend_size_bytes=1500 * MIB)
     kinds = [finding.kind for finding in found(capture(both))]
     assert kinds == ["free-pages", "raft-log"]
 
 
-def test_what_stops_the_server_comes_first() -> None:
+def test_nospace_alarm_ranks_above_memory_findings() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     kinds = [
         finding.kind for finding in found(capture(LOG_OF_LARGE_VALUES, health=ill))
@@ -95,7 +95,7 @@ def test_what_stops_the_server_comes_first() -> None:
     assert kinds == ["no-space", "raft-log"]
 
 
-def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
+def test_finding_fixed_by_an_earlier_findings_steps_is_omitted() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     finding = only(HISTORY, health=ill, flags=AT_QUOTA)
     assert (
@@ -103,7 +103,7 @@ def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
     )
 
 
-def test_store_that_is_compacted_is_not_compacted_again() -> None:
+def test_compaction_is_not_advised_for_an_already_compacted_store() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     assert "compact" not in steps_of(only(FULL, health=ill))
 
@@ -119,17 +119,17 @@ def test_command_without_a_known_endpoint_requires_one() -> None:
 @pytest.mark.parametrize(
     ("count", "most"), [("100000", "about 100 GiB"), ("500", "about 5.4 GiB")]
 )
-def test_raft_log_says_how_far_it_may_grow(count: str, most: str) -> None:
+def test_raft_log_finding_states_the_maximum_log_size(count: str, most: str) -> None:
     flags = FLAGS | {"snapshot-count": count}
     assert most in " ".join(only(LOG_OF_LARGE_VALUES, flags=flags).evidence)
 
 
-def test_raft_log_of_unknown_flags_says_no_figure() -> None:
+def test_raft_log_finding_omits_the_maximum_size_if_flags_are_unknown() -> None:
     text = " ".join(only(LOG_OF_LARGE_VALUES, flags={}).evidence)
     assert "would take" not in text
 
 
-def test_traced_bytes_go_before_counted_ones() -> None:
+def test_traced_bytes_take_precedence_over_counted_bytes() -> None:
     log = found(capture(LOG_OF_LARGE_VALUES, traced=traced()))[0]
     assert "tracemalloc" in log.basis
     assert log.resident_bytes == 1002 * MIB
@@ -146,17 +146,17 @@ def test_tracing_from_the_start_replaces_estimates():
     assert only(leases, traced=traced(log_mib=1), flags=flags).kind == "tracing"
 
 
-def test_tracing_left_on_is_told_however_little_it_holds() -> None:
+def test_tracing_left_enabled_is_reported_even_if_it_uses_little_memory() -> None:
     finding = only(IDLE, traced=traced(log_mib=1), time_s=START_S + 600)
     assert steps_of(finding) == "miniet memory db:2379 --trace off"
     assert "for 10 min" in finding.evidence[0]
 
 
-def test_no_quota_is_no_finding() -> None:
+def test_disabled_quota_produces_no_finding() -> None:
     assert found(capture(FULL, flags=FLAGS | {"quota-backend-bytes": "-1"})) == []
 
 
-def test_quota_that_nobody_told_is_not_judged() -> None:
+def test_unknown_quota_is_listed_as_not_checked() -> None:
     diagnosis = diagnose(capture(FULL, flags={}))
     assert not diagnosis.findings
     assert dict(diagnosis.not_judged) == WITHOUT_HOST | {
@@ -164,7 +164,7 @@ def test_quota_that_nobody_told_is_not_judged() -> None:
     }
 
 
-def test_count_that_is_not_known_ends_a_rule() -> None:
+def test_rule_is_listed_as_not_checked_if_a_count_is_unavailable() -> None:
     reading = capture(IDLE, unseen=("range_response_bytes_max", "wal_pending_bytes"))
     assert diagnose(reading, prediction(0.0, 0.0)).not_judged == [
         *WITHOUT_HOST.items(),
@@ -172,7 +172,7 @@ def test_count_that_is_not_known_ends_a_rule() -> None:
     ]
 
 
-def test_estimated_figure_says_what_it_rests_on() -> None:
+def test_finding_states_the_basis_of_its_estimated_values() -> None:
     estimated = {"raft_entry_count": "the applied index", "lease_count": "a guess"}
     finding = only(LOG_OF_LARGE_VALUES, estimated=estimated)
     assert finding.estimated == ["the applied index"]
@@ -187,6 +187,6 @@ def test_estimated_figure_says_what_it_rests_on() -> None:
         (IDLE, "--user=reader", False),
     ],
 )
-def test_advice_for_another_user_names_the_root_role(counts, access, is_noted):
+def test_advice_for_a_non_root_user_mentions_the_root_role(counts, access, is_noted):
     notes = diagnose(capture(counts), endpoint="db:2379", access=access).notes
     assert any("root role" in note for note in notes) == is_noted

@@ -52,7 +52,7 @@ def test_raft_log_is_explained_by_its_counts() -> None:
     assert "--snapshot-count" in said
 
 
-def test_what_is_not_live_is_named() -> None:
+def test_remainder_lists_the_rss_outside_the_live_heap() -> None:
     assert remainder(forecast(GoComponent.RAFT)) == (
         "Predicted RSS is about 300 MiB (range 150 MiB to 600 MiB): 110 MiB of live "
         "heap, 10 MiB for the mapped backend, and 180 MiB for Go garbage, Go "
@@ -60,7 +60,7 @@ def test_what_is_not_live_is_named() -> None:
     )
 
 
-def test_small_components_are_summed_up_and_none_is_lost() -> None:
+def test_small_components_are_grouped_and_columns_sum_to_the_total() -> None:
     page = text.write(forecast_page("title", [forecast(GoComponent.RAFT, 992)]))
     table = page.partition("The process")[0]
     assert "raft log" in table
@@ -70,7 +70,7 @@ def test_small_components_are_summed_up_and_none_is_lost() -> None:
     assert sum(cells) == pytest.approx(total)
 
 
-def test_notes_of_the_prediction_are_passed_on() -> None:
+def test_prediction_notes_appear_on_the_page() -> None:
     one = forecast(GoComponent.RAFT)
     noted = replace(one, prediction=replace(one.prediction, notes=("not measured",)))
     assert "Note: not measured" in text.write(forecast_page("title", [noted]))

@@ -63,15 +63,15 @@ def test_page_is_well_formed(page: str) -> None:
     assert {"h1", "table", "pre"} <= set(parse(page).tags)
 
 
-def test_same_run_makes_the_same_page(page: str) -> None:
+def test_rendering_is_deterministic(page: str) -> None:
     assert html.render(run()) == page
 
 
-def test_run_of_a_real_etcd_has_its_page() -> None:
+def test_run_of_a_real_etcd_renders_with_its_version() -> None:
     assert "etcd 3.4.23" in parse(html.render(real_run())).text
 
 
-def test_page_refers_to_nothing_outside_of_it(page):
+def test_page_references_no_external_resources(page):
     links = {value for name, value in parse(page).attributes if name in ("src", "href")}
     assert links == {"data:,"}
     assert "default-src 'none'" in page

@@ -30,7 +30,7 @@ def test_every_reported_field_has_its_own_label():
         ("loaded", "loaded"),
     ],
 )
-def test_stage_label(name, label):
+def test_stage_name_maps_to_its_display_label(name, label):
     assert stage_label(name) == label
 
 

@@ -28,14 +28,14 @@ def words(release: str, *, counts: Counts = LOADED, listing_clients: int = 1) ->
     return " ".join(page.split())
 
 
-def test_verdict_has_the_limit_and_what_decides_it() -> None:
+def test_verdict_states_the_limit_and_the_cause_of_the_peak() -> None:
     limit = memory_limit(LOADED, profile_of("3.6"), listing_clients=4)
     said = limit_verdict(limit, listing_clients=4)
     assert f"limit of {limit.limit_bytes // MIB} MiB, with GOMEMLIMIT=" in said
     assert said.endswith("Usage peaks when 4 clients list all keys.")
 
 
-def test_block_is_of_a_kubernetes_container() -> None:
+def test_settings_snippet_is_a_kubernetes_container_spec() -> None:
     limit = memory_limit(LOADED, profile_of("3.6"))
     memory = f"{limit.limit_bytes // MIB}Mi"
     assert settings(limit).splitlines()[:3] == [
@@ -47,20 +47,20 @@ def test_block_is_of_a_kubernetes_container() -> None:
     assert "GOMEMLIMIT" not in settings(memory_limit(LOADED, profile_of("3.4.9")))
 
 
-def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
+def test_flags_that_lower_the_limit_use_release_specific_names() -> None:
     count, catch_up = "--snapshot-count=300", "snapshot-catchup-entries"
     assert f"With {count} --{catch_up}=200, once" in words("3.7")
     assert f"--experimental-{catch_up}=100, once" in words("3.5.14")
     assert "With --snapshot-count=1000, once" in words("3.5.13")
 
 
-def test_pages_are_advised_where_lists_decide() -> None:
+def test_pagination_is_advised_when_list_requests_determine_the_limit() -> None:
     assert "per page) or use RangeStream." in words("3.7", listing_clients=9)
     assert "per page)." in words("3.6", listing_clients=9)
     assert "keys per page" not in words("3.6", listing_clients=0)
 
 
-def test_log_that_still_grows_is_told() -> None:
+def test_still_growing_raft_log_is_reported() -> None:
     young = Counts(
         raft_entry_count=1_000, raft_payload_bytes=1_000 * MIB, raft_last_index=1_000
     )
@@ -68,7 +68,7 @@ def test_log_that_still_grows_is_told() -> None:
     assert "still growing" not in words("3.6")
 
 
-def test_smaller_limits_are_exact_and_come_with_their_gomemlimit() -> None:
+def test_reduced_limits_are_exact_and_include_their_gomemlimit() -> None:
     """A rounded saving, subtracted from a large limit, leaves too little."""
     flags = {"snapshot-count": "1000"}
     profile = profile_of("3.5.13")

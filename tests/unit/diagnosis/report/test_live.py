@@ -17,7 +17,7 @@ def shown(*pages: str, is_terminal: bool) -> str:
     return file.getvalue()
 
 
-def test_file_gets_the_last_page_alone() -> None:
+def test_non_terminal_output_gets_only_the_last_page() -> None:
     assert shown("first\n", "last\n", is_terminal=False) == "last\n"
 
 
@@ -27,10 +27,10 @@ def test_terminal_gets_every_page_and_keeps_the_last() -> None:
     assert written.endswith("last\n")
 
 
-def test_brackets_of_a_page_are_no_markup() -> None:
+def test_square_brackets_are_not_interpreted_as_markup() -> None:
     assert shown("[bold]12 MiB[/bold]\n", is_terminal=False) == "[bold]12 MiB[/bold]\n"
 
 
-def test_page_longer_than_the_terminal_is_whole_at_the_end() -> None:
+def test_page_taller_than_the_terminal_is_printed_in_full_on_exit() -> None:
     page = "".join(f"line {number}\n" for number in range(20))
     assert shown(page, is_terminal=True).endswith(page)

@@ -24,7 +24,7 @@ PNG = b"\x89PNG\r\n\x1a\n"
 
 
 @pytest.mark.extended
-def test_plots_are_files_as_wide_as_a_page_shows(tmp_path: Path) -> None:
+def test_plots_are_saved_as_png_files_1200_pixels_wide(tmp_path: Path) -> None:
     paths = plot.save(run(), tmp_path)
     assert [path.name for path in paths] == [
         "resident.png",
@@ -56,7 +56,7 @@ def test_axis_reaches_the_peak_of_a_later_variant() -> None:
     assert resident.axes[1].get_ylim()[1] >= 60_000 - idle_mib
 
 
-def test_charts_of_the_answer_are_drawn_with_their_values() -> None:
+def test_run_charts_are_drawn_with_their_values() -> None:
     bars = Chart(
         title="a", categories=["x", "y"], series=[Series("s", [3 * MIB, None])]
     )
@@ -82,11 +82,11 @@ def test_deprecated_figures_and_split_still_work():
         assert series.split(loaded)[series.PartOf.FREED] == 1012 * MIB
 
 
-def test_run_without_figures_has_no_plots() -> None:
+def test_run_without_variants_has_no_plots() -> None:
     assert _texts(replace(run(), variants=())) == []
 
 
-def test_missing_matplotlib_is_told_in_one_line(
+def test_missing_matplotlib_error_suggests_pip_install(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
@@ -95,7 +95,7 @@ def test_missing_matplotlib_is_told_in_one_line(
 
 
 @pytest.mark.parametrize("resident_mib", [10, 100, 1120, 5000])
-def test_parts_of_a_process_add_up_to_what_is_resident(resident_mib: int) -> None:
+def test_ledger_parts_sum_to_rss(resident_mib: int) -> None:
     stage = run().variants[0].stages[1]
     process = replace(stage.capture.process, resident_bytes=resident_mib * MIB)  # type: ignore[type-var]
     ledger = Moment(0, replace(stage.capture, process=process)).ledger()
@@ -103,13 +103,13 @@ def test_parts_of_a_process_add_up_to_what_is_resident(resident_mib: int) -> Non
     assert min(entry.size_bytes for entry in ledger.entries) >= 0
 
 
-def test_freed_heap_of_go_is_a_part_of_its_own() -> None:
+def test_freed_go_heap_is_a_separate_ledger_part() -> None:
     loaded = real_run().variants[0].stages[1].capture
     freed = Moment(0, loaded).ledger().size(Part.FREED_HEAP)
     assert freed == pytest.approx(1012 * MIB, rel=0.1)
 
 
-def test_moments_are_stages_and_points_in_order_of_time() -> None:
+def test_moments_list_stages_and_samples_in_time_order() -> None:
     found = [moment for moment in moments(run().variants[0]) if not moment.is_peak]
     assert [moment.time_s for moment in found[:3]] == [0.0, 1.0, 2.0]
     assert [moment.stage for moment in found if moment.stage] == [
@@ -120,7 +120,7 @@ def test_moments_are_stages_and_points_in_order_of_time() -> None:
     ]
 
 
-def test_moment_without_its_process_is_left_out() -> None:
+def test_capture_without_process_data_is_omitted_from_moments() -> None:
     blind = replace(
         capture("", Counts(), ProcessMemory(resident_bytes=1)), process=None
     )
@@ -128,7 +128,7 @@ def test_moment_without_its_process_is_left_out() -> None:
     assert moments(Variant(name="", stages=[stage])) == []
 
 
-def test_growth_is_what_python_pays_where_both_ends_were_traced() -> None:
+def test_growth_uses_traced_bytes_if_first_and_last_stages_were_traced() -> None:
     first, *_, last = run().variants[0].stages
     stages = [
         replace(first, capture=replace(first.capture, traced=traced(log_mib=2))),
@@ -139,7 +139,7 @@ def test_growth_is_what_python_pays_where_both_ends_were_traced() -> None:
 
 
 @pytest.mark.extended
-def test_stages_at_one_moment_are_drawn_all_the_same(tmp_path: Path) -> None:
+def test_stages_with_identical_timestamps_are_still_plotted(tmp_path: Path) -> None:
     variant = run().variants[0]
     stages = [
         replace(stage, capture=replace(stage.capture, time_s=START_S))

@@ -79,7 +79,7 @@ def test_corrupt_minority_is_replaced_from_the_majority(hashes, replaced, source
     "hashes",
     [(), (7,), (7, 8), (6, 7, 8), (7, 7, 8, 8), (7, None, 7), (7, 8, 8, 8, None)],
 )
-def test_corrupt_advice_only_reads_without_a_proven_majority(hashes):
+def test_corruption_advice_is_read_only_without_a_proven_majority(hashes):
     found = advice("corrupt", members(*hashes), CORRUPT)
     assert {step.arguments[4] for step in found[:-1]} == {"save", "hashkv"}
 
@@ -136,7 +136,9 @@ ONLINE = (
         (Source.SNAPSHOT, "", None, ONLINE),
     ],
 )
-def test_defragmentation_fits_the_files(source, data_dir, is_in_use, expected):
+def test_defragmentation_step_depends_on_the_examined_files(
+    source, data_dir, is_in_use, expected
+):
     files = Files(
         path="db", store="bbolt", disk_bytes=GIB, data_dir=data_dir, is_in_use=is_in_use
     )

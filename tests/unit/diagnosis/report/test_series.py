@@ -18,7 +18,7 @@ def drawn_mib(*readings):
     return [each.ledger().total_bytes / MIB for each in moments(variant("v", stages))]
 
 
-def test_peak_between_two_captures_is_a_moment():
+def test_peak_between_two_captures_is_drawn():
     assert drawn_mib((50, 50), (85, 319)) == [50, 319, 85]
 
 
@@ -34,7 +34,7 @@ def test_peak_from_before_the_experiment_is_not_drawn():
     assert drawn_mib((50, 900), (60, 900)) == [50, 60]
 
 
-def test_steady_growth_has_no_extra_moments():
+def test_steady_growth_draws_no_extra_peak_points():
     assert drawn_mib((50, 50), (60, 60), (70, 70)) == [50, 60, 70]
 
 
@@ -52,7 +52,7 @@ LEDGERS = st.dictionaries(st.sampled_from(Part), st.integers(0, 1000)).map(ledge
 
 
 @given(LEDGERS, LEDGERS)
-def test_parts_of_the_growth_add_up_to_it(idle, later):
+def test_growth_parts_sum_to_the_total_growth(idle, later):
     grown = growth_above(idle, later)
     assert sum(grown.values()) == max(later.total_bytes - idle.total_bytes, 0)
     assert all(size > 0 for size in grown.values())

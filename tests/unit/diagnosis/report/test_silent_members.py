@@ -45,7 +45,7 @@ def evidence(states, examined=1):
         ("up connected down", "Member m3 is down or cut off", "m2 is unknown"),
     ],
 )
-def test_silent_voter_is_a_finding(states, title, outlook):
+def test_unresponsive_voter_produces_a_finding(states, title, outlook):
     [finding] = diagnose(evidence(states)).findings
     assert (finding.kind, finding.title) == ("members-away", title)
     assert outlook in " ".join(finding.evidence)

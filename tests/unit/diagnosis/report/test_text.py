@@ -25,7 +25,7 @@ def lines(*blocks: object) -> list[str]:
     return write(Document("T", blocks)).splitlines()[3:]  # type: ignore[arg-type]
 
 
-def test_every_block_keeps_to_80_columns() -> None:
+def test_every_block_fits_in_80_columns() -> None:
     wide = Sheet(
         title=WORDS,
         columns=[Column(name="a", is_text=True), Column(name="b", is_text=True)],
@@ -36,18 +36,18 @@ def test_every_block_keeps_to_80_columns() -> None:
     assert max(map(len, lines(*blocks))) <= 80
 
 
-def test_command_is_never_broken() -> None:
+def test_command_is_never_wrapped() -> None:
     command = "etcdctl " + "--option " * 20
     assert f"  {command}" in lines(Command(command))
 
 
-def test_number_stays_with_its_unit() -> None:
+def test_line_wrapping_keeps_a_number_with_its_unit() -> None:
     for length in range(60, 80):
         text = "\n".join(lines(Paragraph("x" * length + " 12.5 MiB of it")))
         assert "12.5 MiB" in text
 
 
-def test_column_with_nothing_is_left_out() -> None:
+def test_column_of_only_zeros_and_dashes_is_omitted() -> None:
     made = Sheet(
         title="",
         columns=[Column(name="row", is_text=True), Column(name="a"), Column(name="b")],
@@ -56,23 +56,23 @@ def test_column_with_nothing_is_left_out() -> None:
     assert lines(made)[0].split() == ["row", "b"]
 
 
-def test_wide_sheet_is_split_between_groups() -> None:
+def test_wide_table_is_split_between_column_groups() -> None:
     made = lines(sheet("one", "one", "one", "two", "two", "two", "two"))
     heads = [line.split() for line in made if line.startswith("row")]
     assert heads == [["row", "c0", "c1", "c2"], ["row", "c3", "c4", "c5", "c6"]]
 
 
-def test_group_stands_once_above_its_columns() -> None:
+def test_group_heading_appears_once_above_its_columns() -> None:
     made = lines(sheet("one group of two", "one group of two", cell="1"))
     assert made[0].split() == ["one", "group", "of", "two"]
 
 
-def test_sheet_without_rows_is_left_out() -> None:
+def test_table_without_rows_is_omitted() -> None:
     empty = Sheet(title="Nothing", columns=[Column(name="row")], rows=[])
     assert lines(empty) == []
 
 
-def test_sizes_of_a_sheet_share_a_unit() -> None:
+def test_sizes_in_a_table_share_a_unit() -> None:
     scale = Scale.of([10, None, -3 << 20])
     assert [scale.cell(size) for size in (3 << 20, 10, 0, None)] == [
         "3.0",
@@ -83,7 +83,7 @@ def test_sizes_of_a_sheet_share_a_unit() -> None:
     assert Scale.of([1000]).unit == "KiB"
 
 
-def test_outside_text_is_neither_control_codes_nor_markup():
+def test_untrusted_text_is_not_interpreted_as_control_codes_or_markup():
     raw = "[red]\x1b[2J\n:smile:"
     columns = [Column(name=raw, group=raw, is_text=True), Column(name=raw)]
     blocks = [

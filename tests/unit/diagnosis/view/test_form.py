@@ -64,7 +64,7 @@ def test_limit_below_the_observed_peak_has_a_warning():
     assert "already used 2000.0 MiB" in text
 
 
-def test_only_a_changed_scenario_has_a_limit_of_its_own():
+def test_only_a_changed_scenario_gets_its_own_memory_limit():
     for unchanged in ({}, {"list_count": "0"}, {"release": "3.6.14"}):
         assert "container memory limit" not in advice(scraped(), **unchanged)
     text = advice(scraped(), list_count="1")
@@ -144,7 +144,7 @@ def test_limit_below_the_peak_names_the_reclaimable_file_and_the_quota():
     assert "below the predicted peak" not in advice(scraped(), list_count="1")
 
 
-def test_quota_forecast_is_only_for_a_history_that_nothing_compacts():
+def test_quota_forecast_is_shown_only_without_regular_compaction():
     load = {"value_bytes": "10K", "writes_per_s": "100"}
     assert "reaches its quota in" in advice(scraped(), **load)
     regular = scraped(compactions=10, compacted=950)
@@ -153,7 +153,7 @@ def test_quota_forecast_is_only_for_a_history_that_nothing_compacts():
         assert "reaches its quota in" not in advice(member, **load)
 
 
-def test_quota_that_is_reached_is_not_forecast():
+def test_quota_forecast_is_omitted_once_the_quota_is_reached():
     in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 2000 * MIB}
     text = advice(scraped(db=2048, series=in_use), value_bytes="10K", writes_per_s="1")
     assert "has already reached its quota" in text
