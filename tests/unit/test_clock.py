@@ -5,7 +5,7 @@ import pytest
 from miniet.clock import Clock, ManualClock, SystemClock
 
 
-def test_manual_clock_stands_still_until_moved() -> None:
+def test_manual_clock_changes_only_when_advanced() -> None:
     clock = ManualClock(monotonic_s=5.0, unix_s=100.0)
     assert (clock.monotonic_s(), clock.unix_s()) == (5.0, 100.0)
     assert (clock.monotonic_s(), clock.unix_s()) == (5.0, 100.0)
@@ -15,14 +15,14 @@ def test_manual_clock_stands_still_until_moved() -> None:
     assert (clock.monotonic_s(), clock.unix_s()) == (7.5, 102.5)
 
 
-def test_manual_clock_refuses_to_go_back() -> None:
+def test_manual_clock_rejects_a_negative_advance() -> None:
     clock = ManualClock()
     with pytest.raises(ValueError, match="cannot move the clock backward"):
         clock.advance(-1)
     assert clock.monotonic_s() == 0.0
 
 
-def test_system_clock_never_goes_back() -> None:
+def test_system_clock_is_monotonic() -> None:
     clock: Clock = SystemClock()
     readings = [clock.monotonic_s() for _ in range(100)]
     assert readings == sorted(readings)

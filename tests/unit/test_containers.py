@@ -31,7 +31,7 @@ def store(tmp_path):
     backend.close()
 
 
-def test_raft_log_reads_like_a_list_of_its_entries():
+def test_raft_log_behaves_like_a_list_of_its_entries():
     log = MemoryStorage()
     assert (len(log), list(log), log[:]) == (0, [], [])
     entries = [Entry(term=1, index=n, data=b"%d" % n) for n in range(1, 6)]
@@ -49,7 +49,7 @@ def test_raft_log_reads_like_a_list_of_its_entries():
         assert b"3" in log
 
 
-def test_index_reads_like_a_sorted_dict(store):
+def test_index_behaves_like_a_sorted_dict(store):
     index = store.index
     put(store, "é".encode())
     assert list(index) == [b"a", b"b", "é".encode()]
@@ -62,7 +62,7 @@ def test_index_reads_like_a_sorted_dict(store):
         index[0]
 
 
-def test_loop_over_the_index_may_empty_it(store):
+def test_keys_can_be_removed_while_iterating_over_the_index(store):
     visited = []
     for key in store.index:
         visited.append(key)
@@ -71,7 +71,7 @@ def test_loop_over_the_index_may_empty_it(store):
     assert (visited, list(store.index)) == ([b"a", b"b"], [b"last"])
 
 
-def test_key_index_and_generations_read_like_lists_of_revisions(store):
+def test_key_index_and_generations_behave_like_lists_of_revisions(store):
     history = store.index["a"]
     assert list(history) == [(2, 0), (3, 0), (4, 0), (5, 1)]
     assert (len(history), history[0], history[-1]) == (4, (2, 0), (5, 1))
@@ -83,7 +83,7 @@ def test_key_index_and_generations_read_like_lists_of_revisions(store):
     assert (4 in closed, 4 in newest) == (True, False)
 
 
-def test_backend_reads_like_a_dict_by_revision(store):
+def test_backend_behaves_like_a_dict_keyed_by_revision(store):
     backend = store.backend
     assert list(backend) == [(2, 0), (3, 0), (4, 0), (5, 0), (5, 1), (6, 0)]
     first = backend[2]
@@ -106,7 +106,7 @@ def test_backend_reads_like_a_dict_by_revision(store):
             read(backend)
 
 
-def test_lessor_has_the_leases_and_its_heap_the_revoked_ones_too():
+def test_revoked_lease_is_in_the_expiry_heap_but_not_in_the_lessor():
     lessor = Lessor(ManualClock())
     lessor.promote(extend_s=0)
     for lease_id, ttl_s in {7: 30, 8: 10, 9: 20}.items():
@@ -120,7 +120,7 @@ def test_lessor_has_the_leases_and_its_heap_the_revoked_ones_too():
         heap[0]
 
 
-def test_dicts_have_the_other_reads_of_a_dict(store):
+def test_mappings_support_dict_items_values_and_reversed(store):
     lessor = store.lessor
     lessor.promote(extend_s=0)
     for lease_id in (1, 2):
@@ -133,7 +133,7 @@ def test_dicts_have_the_other_reads_of_a_dict(store):
         assert list(reversed(structure)) == list(reversed(expected))
 
 
-def test_watchers_read_like_a_list_that_also_takes_keys(store):
+def test_watchers_behave_like_a_list_with_lookup_by_key(store):
     watchers = WatchableStore(store, ManualClock(), Random(0))
     first, second = (watchers.new_stream(lambda: None) for _ in range(2))
     first.create(WatchCreate(b"a"))

@@ -60,7 +60,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], Any], Any]] = {
 @pytest.mark.parametrize(("decode", "kind"), DECODERS.values(), ids=DECODERS)
 @MANY
 @given(seed=SEEDS)
-def test_decoder_takes_any_bytes_or_says_that_they_are_none(
+def test_decoder_parses_or_rejects_any_bytes(
     decode: Callable[[bytes], Any], kind: Any, seed: int
 ) -> None:
     random = Random(seed)
@@ -92,7 +92,7 @@ REQUESTS: list[tuple[Any, Callable[[Any], Any]]] = [
 )
 @MANY
 @given(seed=SEEDS)
-def test_request_is_read_or_refused(
+def test_mutated_request_is_accepted_or_raises_request_error(
     kind: Any, check: Callable[[Any], Any], seed: int
 ) -> None:
     random = Random(seed)
@@ -116,7 +116,7 @@ def segment(tmp_path_factory: pytest.TempPathFactory) -> tuple[str, bytes]:
 
 @FILES
 @given(seed=SEEDS)
-def test_log_of_any_bytes_is_read_or_refused(
+def test_corrupt_wal_is_read_or_rejected_with_its_path(
     segment: tuple[str, bytes], tmp_path: Path, seed: int
 ) -> None:
     random = Random(seed)
@@ -136,7 +136,7 @@ def test_log_of_any_bytes_is_read_or_refused(
 
 @FILES
 @given(seed=SEEDS)
-def test_snapshot_file_of_any_bytes_is_read_or_refused(
+def test_corrupt_snapshot_file_is_read_intact_or_rejected_with_its_path(
     tmp_path: Path, seed: int
 ) -> None:
     random = Random(seed)

@@ -59,7 +59,7 @@ def reading(**mib):
 
 
 @pytest.mark.parametrize("first", [0, 7 * BLOCK])
-def test_block_has_every_cause_and_a_fifth_healthy(first):
+def test_seed_block_covers_every_cause_and_is_one_fifth_healthy(first):
     plans = [plan_incident(seed) for seed in range(first, first + BLOCK)]
     counts = Counter(len(plan.causes) for plan in plans)
     assert (counts[0], set(counts)) == (BLOCK / 5, {0, 1, 2})
@@ -69,7 +69,7 @@ def test_block_has_every_cause_and_a_fifth_healthy(first):
     assert [plan.causes for plan in plans if plan.is_huge] == [[], []]
 
 
-def test_three_blocks_have_every_variant():
+def test_three_seed_blocks_cover_every_cause_variant():
     plans = map(plan_incident, range(3 * BLOCK))
     planted = {
         (p.cause, p.variant) for plan in plans if plan.causes for p in plan.planted
@@ -84,7 +84,7 @@ def test_plan_is_repeatable_and_a_redraw_keeps_the_cause():
         assert causes(plan) & causes(redrawn) or plan.causes == redrawn.causes == []
 
 
-def test_plans_are_possible_on_their_release():
+def test_planned_causes_are_compatible_with_the_planned_setup():
     for plan in map(plan_incident, range(500)):
         assert len(causes(plan) & set(STORED)) <= 1
         assert "v2-store" not in causes(plan) or "--enable-v2" in plan.flags
@@ -106,12 +106,12 @@ def test_plans_are_possible_on_their_release():
         ("garbage", {"heap": 40, "anonymous": 300}, 220),
     ],
 )
-def test_effect_counts_only_memory_that_the_cause_took(cause, after, mib):
+def test_effect_counts_only_memory_attributable_to_the_cause(cause, after, mib):
     assert effect(cause, reading(), reading(**after), reading(**after)) == mib * MIB
 
 
 @pytest.mark.parametrize(("collections", "mib"), [(12, 0), (41, 0), (102, 900)])
-def test_collections_are_a_cause_from_four_times_the_default(collections, mib):
+def test_frequent_gc_counts_as_a_cause_from_four_times_the_default(collections, mib):
     after = replace(reading(allocated=100), collections=collections)
     assert effect("frequent-collections", reading(), after, after) == mib * MIB
 
@@ -130,7 +130,9 @@ def test_collections_are_a_cause_from_four_times_the_default(collections, mib):
         ({"frequent-collections": 900}, {"raft-log": 40}, 60, False),
     ],
 )
-def test_measurements_must_confirm_the_plan(planted, side_effects, heap, is_valid):
+def test_incident_is_valid_only_if_measurements_confirm_the_plan(
+    planted, side_effects, heap, is_valid
+):
     truth = Truth(in_bytes(planted), in_bytes(side_effects))
     assert (not truth.flaw(reading(heap=heap))) == is_valid
 
@@ -149,7 +151,9 @@ def test_measurements_must_confirm_the_plan(planted, side_effects, heap, is_vali
         (outcome(HEALTHY, "raft-log"), False, True),
     ],
 )
-def test_outcome(result, is_right, is_wrong):
+def test_outcome_classifies_claims_as_right_or_certain_and_wrong(
+    result, is_right, is_wrong
+):
     assert (result.is_right, result.is_certain_and_wrong) == (is_right, is_wrong)
 
 
@@ -157,7 +161,7 @@ def test_outcome(result, is_right, is_wrong):
     ("history_mib", "states_residency", "is_wrong"),
     [(200, True, False), (200, False, True), (5, True, True)],
 )
-def test_history_on_disk_needs_its_resident_size(
+def test_certain_claim_of_on_disk_history_must_state_its_resident_size(
     history_mib, states_residency, is_wrong
 ):
     truth = Truth({"raft-log": 200 * MIB}, {}, history_mib * MIB)
@@ -168,7 +172,7 @@ def test_history_on_disk_needs_its_resident_size(
     assert Outcome(truth, claims).is_certain_and_wrong == is_wrong
 
 
-def test_container_cause_is_a_miss_in_every_view():
+def test_undetected_container_cause_counts_as_a_miss_in_every_view():
     unseen = [outcome(Truth({"page-cache": 300}, {}))]
     host, scrape = rates("host", unseen), rates("scrape-and-log", unseen)
     assert not scrape["Planted cause first"].is_met
@@ -176,14 +180,14 @@ def test_container_cause_is_a_miss_in_every_view():
     assert not host["Healthy when planted"].is_met
 
 
-def test_missing_apiserver_names_its_package(monkeypatch, tmp_path):
+def test_missing_apiserver_error_names_the_package_to_install(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(apiserver, "PREFIX", tmp_path)
     with pytest.raises(ServerError, match="conda-forge kubernetes-server"):
         apiserver.find_apiserver()
 
 
-def test_rates_and_confusion():
+def test_rates_and_confusion_summarize_the_outcomes():
     outcomes = [
         *[outcome(TWO_CAUSES, "raft-log")] * 8,
         outcome(TWO_CAUSES, "watchers"),
@@ -247,27 +251,29 @@ def test_overload_excuses_only_the_documented_findings(cause, kind, count, is_ex
         (CallError("etcdserver: permission denied"), 1),
     ],
 )
-def test_only_a_timeout_is_redrawn(error, attempts, tmp_path, monkeypatch):
+def test_incident_generation_is_retried_only_after_a_timeout(
+    error, attempts, tmp_path, monkeypatch
+):
     monkeypatch.setattr(generate, "run_incident", run := Mock(side_effect=error))
     with pytest.raises(generate.RUN_ERRORS, match=str(error)):
         generate.generate(0, tmp_path)
     assert run.call_count == attempts
 
 
-def test_promise_is_checked_in_both_directions():
+def test_freed_memory_must_be_near_the_promised_amount_in_both_directions():
     results = [Followed("", promised=90, freed=n) for n in (-90, 59, 60, 135, 136)]
     assert [each.freed for each in results if each.is_promise_kept] == [60, 135]
     assert not Followed("no finding").is_promise_kept
 
 
-def test_survival_needs_a_limit_and_every_trial():
+def test_has_survived_requires_a_limit_and_all_trials_to_pass():
     passed, killed = Trial(MIB, True, ""), Trial(MIB, False, "OOM-killed in startup")
     assert Followed("", trials=[passed]).has_survived
     assert not Followed("", trials=[passed, killed]).has_survived
     assert not Followed("no limit").has_survived
 
 
-def test_rounding_does_not_meet_a_target():
+def test_rate_is_compared_with_its_target_without_rounding():
     assert not Rate(949, 1000, at_least=95).is_met
     assert not Rate(21, 1000, at_most=2).is_met
 
@@ -282,7 +288,7 @@ def test_rounding_does_not_meet_a_target():
         (10, 1, False),
     ],
 )
-def test_measured_size_may_be_off_by_a_share_or_a_few_mib(size, truth, expected):
+def test_is_near_allows_a_relative_or_small_absolute_error(size, truth, expected):
     assert is_near(size << 20, truth << 20, truth << 20) == expected
 
 
@@ -308,7 +314,9 @@ def test_spike_is_a_new_problem_if_it_outlasts_the_second_restart(moment):
 
 
 @pytest.mark.parametrize("confidence", Confidence)
-def test_operator_changes_no_client_on_a_suspicion(confidence, monkeypatch):
+def test_operator_does_not_fix_a_client_for_a_merely_possible_finding(
+    confidence, monkeypatch
+):
     monkeypatch.setattr(advice, "fix_client", fix := Mock())
     _, report = diagnosis_of(live=150, granted=400_000)
     finding = replace(
@@ -329,7 +337,9 @@ def test_operator_changes_no_client_on_a_suspicion(confidence, monkeypatch):
         (2031, 0, set()),  # its free pages are the cause, which the fix must remove
     ],
 )
-def test_only_what_the_harness_did_is_a_side_effect(seed, defragmentations, kinds):
+def test_side_effects_include_only_actions_of_the_harness(
+    seed, defragmentations, kinds
+):
     metrics = {"etcd_disk_backend_defrag_duration_seconds_count": defragmentations}
     incident = Mock(plan=plan_incident(seed), member=Mock(metrics=lambda: metrics))
     assert side_effects(incident) == kinds

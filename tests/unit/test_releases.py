@@ -16,12 +16,12 @@ from miniet.releases import release_of
         ("3.9.2", "3.9.2"),
     ],
 )
-def test_version_is_read_as_etcd_writes_it(version: str, name: str) -> None:
+def test_release_of_parses_etcd_version_strings(version: str, name: str) -> None:
     assert release_of(version).name == name
 
 
 @pytest.mark.parametrize("version", ["main", "3", "2.3.8", "3.2.1", "", "3.5.1.7"])
-def test_what_is_no_release_is_refused(version: str) -> None:
+def test_unknown_release_is_rejected(version: str) -> None:
     with pytest.raises(ValueError, match="unknown etcd release"):
         release_of(version)
 
@@ -36,7 +36,9 @@ def test_what_is_no_release_is_refused(version: str) -> None:
         ("3.7.1", "snapshot-catchup-entries"),
     ],
 )
-def test_flag_for_catch_up_entries_has_its_name(version: str, flag: str) -> None:
+def test_catchup_entries_flag_name_depends_on_the_release(
+    version: str, flag: str
+) -> None:
     assert release_of(version).catch_up_flag == flag
 
 
@@ -51,7 +53,7 @@ def test_flag_for_catch_up_entries_has_its_name(version: str, flag: str) -> None
         ("3.8.0", True),
     ],
 )
-def test_change_that_was_ported_back_has_a_patch_in_each_line(
+def test_backported_change_starts_at_its_patch_in_each_minor_release(
     version: str, keeps: bool
 ) -> None:
     assert release_of(version).keeps_deletes_at_compaction is keeps
@@ -61,7 +63,7 @@ def test_change_that_was_ported_back_has_a_patch_in_each_line(
     ("version", "in_memory", "on_disk"),
     [("3.3", 0, 100_000), ("3.5", 0, 100_000), ("3.6", 100, 10_000)],
 )
-def test_log_is_cut_by_the_rule_of_its_release(
+def test_snapshot_counts_depend_on_the_release(
     version: str, in_memory: int, on_disk: int
 ) -> None:
     release = release_of(version)
@@ -85,7 +87,7 @@ def test_log_is_cut_by_the_rule_of_its_release(
         ("streams_ranges", "3.6.14", "3.7.0"),
     ],
 )
-def test_patch_brings_what_the_model_of_memory_needs(
+def test_memory_model_fields_change_at_the_expected_patch_release(
     field: str, before: str, since: str
 ) -> None:
     old, new = (getattr(release_of(name), field) for name in (before, since))

@@ -30,7 +30,7 @@ FLAGS = pytest.mark.parametrize(
 
 @pytest.mark.extended
 @FLAGS
-def test_every_user_of_the_rule_agrees_with_the_engine(
+def test_all_users_of_the_truncation_rule_agree_with_the_engine(
     version, snapshot_count, catchup_entries
 ):
     release = release_of(version)
@@ -79,7 +79,9 @@ def test_every_user_of_the_rule_agrees_with_the_engine(
 @pytest.mark.parametrize(
     ("version", "snapshot_count"), [("3.6", 12), *((each, 150) for each in CURRENT)]
 )
-def test_etcd_truncates_where_the_rule_says(version, snapshot_count, tmp_path):
+def test_etcd_truncates_its_log_where_the_rule_predicts(
+    version, snapshot_count, tmp_path
+):
     if not (binary := find_binary("etcd", version)):
         pytest.skip(f"needs etcd {version}")
     release = release_of(version)

@@ -9,7 +9,7 @@ NAME = "a\nINFO \x1b[2J\x9b"
 RECORD = logging.makeLogRecord({"msg": "added %s", "args": (NAME,)})
 
 
-def test_text_is_escaped():
+def test_text_format_escapes_control_characters():
     assert TextLines().format(RECORD) == r"added a\nINFO \x1b[2J\x9b"
 
 

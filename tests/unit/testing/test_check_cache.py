@@ -189,7 +189,7 @@ def test_put_without_effect_is_not_counted_or_repeated(
         [Put(b"/app/a", b"v1"), Put(b"/app/a", b"v2")],
     ],
 )
-def test_backlog_allows_for_existing_keys(etcd, second, backlogs, history):
+def test_backlog_accounts_for_preexisting_keys(etcd, second, backlogs, history):
     etcd.load({"/app/a": "v1"})
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
@@ -272,14 +272,16 @@ def result_of(history):
 
 
 @pytest.mark.parametrize(("history", "kind"), [*cells(passing=True)])
-def test_table_of_passing_caches(etcd, second, history, kind):
+def test_correct_caches_pass_each_sample_history(etcd, second, history, kind):
     with running(kind, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
     assert etcd.dump(b"/app/") == result_of(history)
 
 
 @pytest.mark.parametrize(("history", "kind"), [*cells(passing=False)])
-def test_table_of_failing_caches(etcd, second, history, kind, monkeypatch):
+def test_faulty_caches_fail_their_sample_histories(
+    etcd, second, history, kind, monkeypatch
+):
     assert_fails(etcd, second, history, kind, monkeypatch)
 
 
@@ -297,7 +299,7 @@ def assert_fails(etcd, second, history, kind, monkeypatch):
     assert not crashes
 
 
-def test_table_has_the_history_of_the_manual():
+def test_sample_histories_include_the_example_from_the_manual():
     [source] = re.findall(r"`(\[Put.*\])`", (ROOT / "docs/compaction.md").read_text())
     assert TABLE["manual"] == (eval(source), set())
 
@@ -329,7 +331,7 @@ LEASED = {
 
 
 @pytest.mark.parametrize("writes", LEASED.values(), ids=LEASED)
-def test_keys_end_with_the_leases_of_the_history(etcd, second, writes):
+def test_final_key_leases_match_the_history(etcd, second, writes):
     history, model = [Grant(1), Grant(2), *writes], Model()
     for request in history:
         model.apply(request)
@@ -379,14 +381,14 @@ def slow_except(quick, kinds):
 
 @pytest.mark.usefixtures("_hurried")
 @pytest.mark.parametrize("kind", slow_except(KeepsOldValues, FAULTY))
-def test_short_lease_hides_no_bug(etcd, second, kind, monkeypatch):
+def test_short_lease_does_not_mask_a_cache_bug(etcd, second, kind, monkeypatch):
     history = SHORT_LEASE if kind in NO_DELETE else SHORT_LEASE[:-1]
     assert_fails(etcd, second, history, kind, monkeypatch)
 
 
 @pytest.mark.usefixtures("_hurried")
 @pytest.mark.parametrize("kind", slow_except(Resuming, CORRECT))
-def test_only_leases_of_the_historys_keys_expire_late(etcd, second, kind):
+def test_expiry_is_deferred_only_for_leases_on_keys_of_the_history(etcd, second, kind):
     def read():
         seen.append(etcd.dump())
         return cache.data
@@ -407,14 +409,16 @@ def test_cache_that_misses_an_expiry_fails(etcd, second, monkeypatch):
 
 
 @pytest.mark.usefixtures("_hurried")
-def test_short_lease_of_a_deleted_key_hides_no_bug(etcd, second, monkeypatch):
+def test_short_lease_of_a_deleted_key_does_not_mask_a_cache_bug(
+    etcd, second, monkeypatch
+):
     keys = [f"/app/{name}" for name in "abcd"]
     etcd.load(dict.fromkeys(keys, "on"), lease=etcd.client().grant(9))
     history = [*map(DeleteRange, keys)]
     assert_fails(etcd, second, history, SkipsCompactedEvents, monkeypatch)
 
 
-def test_short_lease_on_a_follower(etcd_cluster):
+def test_check_with_a_short_lease_passes_on_a_follower(etcd_cluster):
     def read():
         etcd_cluster.advance(3)
         return cache.data
@@ -439,7 +443,7 @@ def test_leases_expire_after_a_failed_check(etcd, second):
     assert etcd.statistics().lease.lease_count == 0
 
 
-def test_refused_write_of_the_check_is_reported(etcd, second):
+def test_rejected_write_added_by_the_check_is_reported(etcd, second):
     check = caches._Check([], etcd, second, dict, timeout_s=1)
     with pytest.raises(ValueError, match=r"refused Put.*no such lease"):
         check._add(Put("/app/a", "on", 7))
@@ -448,7 +452,9 @@ def test_refused_write_of_the_check_is_reported(etcd, second):
 
 
 @pytest.mark.parametrize("outage", ["_reconnect", "_compacted_before_watch"])
-def test_timeout_of_a_waiting_client_names_backoff(etcd, second, outage):
+def test_timeout_error_mentions_backoff_when_the_client_does_not_retry(
+    etcd, second, outage
+):
     class BacksOff(Resuming):
         def on_disconnection(self):
             self.done.wait()
@@ -461,7 +467,7 @@ def test_timeout_of_a_waiting_client_names_backoff(etcd, second, outage):
             getattr(check, outage)()
 
 
-def test_history_may_have_text(etcd, second):
+def test_history_accepts_str_keys_and_values(etcd, second):
     history = [Put("/app/a", "é"), Txn((), (DeleteRange("/app/b", "/app/c"),))]
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
@@ -480,7 +486,7 @@ def test_dropped_connection_is_not_probed_for_tls(etcd, monkeypatch):
     assert not probes
 
 
-def test_history_without_writes_still_has_the_compactions(etcd, second):
+def test_empty_history_still_triggers_compaction_notices(etcd, second):
     with running(Resuming, second.endpoint) as cache:
         check_cache([], etcd, second, lambda: cache.data)
     assert cache.notices >= 2
@@ -494,7 +500,9 @@ def test_history_without_writes_still_has_the_compactions(etcd, second):
         (compacted_before_watch, Listing, 1),
     ],
 )
-def test_outage_of_a_history_causes_a_notice(etcd, second, outage, kind, notices):
+def test_outage_during_check_history_causes_a_compaction_notice(
+    etcd, second, outage, kind, notices
+):
     history = [*[Put(b"/app/a")] * 3, Compact(4)]
     with running(kind, second.endpoint) as cache:
         check_history(history, etcd, outage=partial(outage, etcd, second))
@@ -532,14 +540,14 @@ def test_endpoint_may_be_the_callers_own_proxy(etcd, second):
     assert cache.notices >= 2
 
 
-def test_wrong_argument_is_named(etcd, second):
+def test_invalid_argument_error_names_the_argument(etcd, second):
     with pytest.raises(TypeError, match=r"endpoint must come from server\.second_end"):
         check_cache([], etcd, second.endpoint, dict)
     with pytest.raises(ValueError, match="timeout_s must be finite"):
         check_cache([], etcd, second, dict, timeout_s=-1)
 
 
-def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
+def test_cut_after_created_disconnects_before_the_first_event(etcd, second):
     class Recording(Resuming):
         def on_created(self, revision):
             seen.append(dict(self.data))
@@ -553,7 +561,7 @@ def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
     assert not any(seen)  # the last watcher, too, was created before the event
 
 
-def test_cut_in_a_backlog_comes_after_its_first_revision(etcd, second, monkeypatch):
+def test_cut_in_backlog_disconnects_after_the_first_revision(etcd, second, monkeypatch):
     class Recording(Resuming):
         def position(self, response, event):
             seen.append((len(response.events), response.header.revision))
@@ -579,7 +587,7 @@ def test_cut_in_a_backlog_comes_after_its_first_revision(etcd, second, monkeypat
     [{"keys": KEYS, "values": VALUES}, {"keys": KEYS}, {"values": VALUES}],
     ids=" and ".join,
 )
-def test_every_write_has_the_given_keys_and_values(options):
+def test_generated_puts_use_the_given_keys_and_values(options):
     @settings(max_examples=15)
     @given(histories(prefix="/app/", watchers=True, min_steps=0, **options))
     def check(history):
@@ -592,7 +600,7 @@ def test_every_write_has_the_given_keys_and_values(options):
     check()
 
 
-def test_default_history_is_filled_outside_the_prefix():
+def test_filler_writes_of_a_default_history_are_outside_the_prefix():
     assert caches._fillers(history_of(0)) == [Put(b"-")]
 
 
@@ -636,7 +644,7 @@ def test_parsed_values_from_read_are_rejected_with_advice(etcd, second):
         check_cache([], etcd, second, lambda: {"/app/a": {"port": 1}})
 
 
-def test_call_on_the_loop_of_the_cache_says_so(etcd, second):
+def test_call_on_the_event_loop_of_the_cache_suggests_to_thread(etcd, second):
     async def main():
         cache = asyncio.create_task(asyncio.Event().wait())
         with pytest.raises(RuntimeError, match=r"asyncio\.to_thread"):
@@ -649,7 +657,9 @@ def test_call_on_the_loop_of_the_cache_says_so(etcd, second):
 
 
 @pytest.mark.parametrize("outage", [cannot_resume, compacted_before_watch])
-def test_outage_that_reaches_no_client_says_why(etcd, second, outage, monkeypatch):
+def test_outage_that_affects_no_client_reports_the_reason(
+    etcd, second, outage, monkeypatch
+):
     monkeypatch.setattr(outages, "PATIENCE_S", 0)
     with pytest.raises(ValueError, match="nothing watched"), outage(etcd, second):
         pass

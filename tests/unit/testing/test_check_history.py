@@ -52,7 +52,7 @@ LOST_EVENT = [
 ]
 
 
-def test_after_is_called_between_the_requests(etcd):
+def test_after_callback_runs_after_each_request(etcd):
     seen = []
     check_history(LOST_EVENT, etcd, after=lambda n: seen.append((n, len(etcd.dump()))))
     assert seen == [(0, 1), (1, 0), (2, 0), (3, 1), (4, 1)]
@@ -88,12 +88,12 @@ def test_model_follows_the_release_of_a_real_etcd(etcd_cluster_factory, release)
         lambda etcd: etcd.compact(),
     ],
 )
-def test_other_writer_is_the_users_mistake(etcd, interfere):
+def test_write_by_another_client_raises_value_error(etcd, interfere):
     with pytest.raises(ValueError, match="neither `after` nor another client"):
         check_history(LOST_EVENT, etcd, after=lambda position: interfere(etcd))
 
 
-def test_writer_in_the_background_is_the_users_mistake(etcd):
+def test_write_during_an_outage_raises_value_error(etcd):
     @contextmanager
     def write():
         etcd.load({"/locks/job": ""})
@@ -115,13 +115,13 @@ def test_writer_in_the_background_is_the_users_mistake(etcd):
     ],
     ids=lambda each: type(each).__name__,
 )
-def test_invalid_request_is_the_users_mistake(etcd, request_):
+def test_invalid_request_raises_value_error(etcd, request_):
     with pytest.raises(ValueError, match="not valid: the server rejects"):
         check_history([request_], etcd)
 
 
 @pytest.mark.parametrize(("key", "begin"), [(b"a", (6, 3)), (b"b", (1, -1))])
-def test_outage_spans_the_last_compaction_and_a_write_that_lasts(etcd, key, begin):
+def test_outage_spans_the_last_compaction_and_a_surviving_write(etcd, key, begin):
     seen = []
 
     @contextmanager
@@ -179,7 +179,7 @@ def test_most_histories_discard_a_revision(options):
 
 
 @pytest.mark.extended
-def test_ending_shrinks_away():
+def test_shrinking_removes_the_generated_ending():
     def puts_c(history):
         return any(isinstance(each, Put) and each.key == b"c" for each in history)
 
@@ -187,7 +187,7 @@ def test_ending_shrinks_away():
 
 
 @pytest.mark.parametrize("max_steps", range(5))
-def test_ending_counts_toward_max_steps(monkeypatch, max_steps):
+def test_generated_ending_counts_toward_max_steps(monkeypatch, max_steps):
     monkeypatch.setattr(Generator, "step", lambda generator, choose: generator.put())
     monkeypatch.setattr(Generator, "_check_boundary", lambda generator: None)
     monkeypatch.setattr(Generator, "is_compacted", False)
@@ -201,7 +201,7 @@ def test_ending_counts_toward_max_steps(monkeypatch, max_steps):
     assert max(counts) == max_steps
 
 
-def test_model_takes_a_version_as_its_release():
+def test_model_accepts_a_version_string_as_its_release():
     assert Model(release="3.6").apply(BY_RELEASE[0]) is Reason.FUTURE_REVISION
     assert Model(release="3.5").apply(BY_RELEASE[0]) is Reason.LEASE_NOT_FOUND
     for wrong in "latest", 3.6:
@@ -220,7 +220,9 @@ def test_histories_leave_a_revision_to_compact(history):
 @pytest.mark.extended
 @settings(max_examples=settings().max_examples // 10)
 @given(history=histories(min_steps=5, watchers=True, all_fields=True))
-def test_helpers_work_after_any_history(etcd_server, tmp_path_factory, history):
+def test_server_helper_methods_work_after_any_history(
+    etcd_server, tmp_path_factory, history
+):
     etcd = etcd_server
     etcd.reset()
     check_history(history, etcd)
@@ -258,7 +260,7 @@ def test_right_error_text_with_a_wrong_code_is_a_violation(etcd):
         check_history([Put(b"a"), Compact(2), read], etcd)
 
 
-def test_full_stream_makes_victims_and_is_read_with_a_login(etcd_factory):
+def test_blocked_watch_stream_creates_victims_with_auth_enabled(etcd_factory):
     etcd, victims = etcd_factory(users={"root": "secret"}), []
     large = [Put(b"a", b"1".zfill(20_000))] * 8
     check_history(
@@ -275,7 +277,7 @@ def test_full_stream_makes_victims_and_is_read_with_a_login(etcd_factory):
     assert max(victims) > 0
 
 
-def test_server_with_data_is_left_alone(etcd):
+def test_non_empty_server_is_rejected_and_left_unchanged(etcd):
     etcd.load({"a": "mine"})
     with pytest.raises(ValueError, match="empty server"):
         check_history([DeleteRange(b"a")], etcd)

@@ -91,24 +91,24 @@ ACCEPTED = {
 
 @pytest.mark.parametrize("release", CURRENT)
 @pytest.mark.parametrize("name", ACCEPTED)
-def test_edge_value_is_played_on_a_node(name, release):
+def test_history_with_edge_values_passes_on_a_toy_node(name, release):
     with ToyNode(emulate=release) as node:
         check_history(ACCEPTED[name], node)
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_edge_values_are_played_on_a_server(etcd_factory, release):
+def test_history_with_edge_values_passes_on_a_server(etcd_factory, release):
     etcd = etcd_factory(emulate=release)
     for history in ACCEPTED.values():
         check_history(history, etcd)
         etcd.reset()
 
 
-def test_watcher_may_have_a_name_as_its_id(etcd):
+def test_watcher_id_may_be_a_string(etcd):
     check_history([OpenWatcher("w", "a"), PUT, ReadEvents(), CancelWatcher("w")], etcd)
 
 
-def test_name_of_an_enum_has_its_effect():
+def test_enum_fields_accept_names_as_strings():
     model = Model()
     for key in "ba":
         model.apply(Put(key))
@@ -117,14 +117,14 @@ def test_name_of_an_enum_has_its_effect():
 
 
 @pytest.mark.parametrize("target", [2, CompareTarget.MOD, "MOD"])
-def test_request_prints_names_and_can_be_pasted(target):
+def test_request_repr_uses_enum_names_and_round_trips_through_eval(target):
     txn = Txn((Compare("a", target=target),), (Range("a", sort_order=2),))
     assert "target='MOD'" in repr(txn)
     assert "sort_order='DESCEND'" in repr(txn)
     assert eval(repr(txn), vars(api)) == txn
 
 
-def test_only_ties_may_change_their_order():
+def test_sorted_range_may_differ_from_the_model_only_in_ties():
     model = Model()
     for key, value in "a1", "b2", "c2", "d2", "e3":
         model.apply(Put(key, value))
@@ -139,7 +139,7 @@ def test_only_ties_may_change_their_order():
     assert not any(map(is_accepted, ["bac", "abe", "abb", "ab", "abcd", "bcd"]))
 
 
-def test_negative_numbers_print_as_comments():
+def test_requests_with_negative_numbers_print_as_comments():
     history = [Grant(-1), Put("a", lease=-1), Compact(-1), Grant(1, -5), Revoke(-1)]
     assert all(line.startswith("# Send ") for line in commands(history))
 
@@ -191,7 +191,9 @@ MISTAKES = [
 @pytest.mark.parametrize(
     ("mistake", "error", "text"), MISTAKES, ids=[text for *_, text in MISTAKES]
 )
-def test_mistake_is_named_before_anything_is_sent(etcd, mistake, error, text):
+def test_invalid_history_item_is_reported_before_anything_is_sent(
+    etcd, mistake, error, text
+):
     with etcd.second_endpoint() as second:
         for check, rest in (check_history, ()), (check_cache, (second, dict)):
             with pytest.raises(error) as raised:
@@ -211,13 +213,13 @@ def test_callback_must_be_a_function(etcd, name):
         check_history([PUT], etcd, **{name: 5})
 
 
-def test_request_beyond_a_limit_of_the_server_is_named(etcd_factory):
+def test_request_beyond_a_server_limit_is_reported_with_its_position(etcd_factory):
     history = [PUT, Txn(success=(Put("a"), Put("b")))]
     with pytest.raises(ValueError, match=r"too many operations.*history\[1\]"):
         check_history(history, etcd_factory(max_txn_ops=1))
 
 
-def test_missing_permission_is_no_violation(etcd):
+def test_permission_denied_is_a_usage_error_not_a_violation(etcd):
     with (
         etcd.failing("Defragment", "PERMISSION_DENIED"),
         pytest.raises(ValueError, match="the server rejects MeasureSpace"),
@@ -237,21 +239,21 @@ def once(position, action):
     [Put("a", lease=1), Revoke(1), Grant(1), Txn(success=(Put("a", lease=1),))],
     ids=repr,
 )
-def test_expired_lease_is_named(member, ending):
+def test_expired_lease_is_reported(member, ending):
     with pytest.raises(ValueError, match=r"lease 1 has expired before history\[2\]"):
         check_history(
             [Grant(1, 10), PUT, ending], member, after=lambda _: member.advance(6)
         )
 
 
-def test_expiry_that_deletes_keys_is_not_taken_for_a_writer(member):
+def test_lease_expiry_is_not_mistaken_for_another_writer(member):
     history = [Grant(1, 10), Put("a", lease=1), Range("b")]
     with pytest.raises(ValueError, match="lease 1 has expired"):
         check_history(history, member, after=lambda _: member.advance(6))
 
 
 @pytest.mark.patching
-def test_expiry_between_two_requests_is_named(etcd):
+def test_lease_expiry_between_two_requests_is_reported(etcd):
     """On a real clock, a lease can expire at any time, and not only in `after`."""
     send = Remote.send
 
@@ -267,7 +269,7 @@ def test_expiry_between_two_requests_is_named(etcd):
 
 
 @pytest.mark.extended
-def test_expiry_in_a_cluster_is_named(etcd_cluster_factory):
+def test_lease_expiry_in_a_cluster_is_reported(etcd_cluster_factory):
     cluster = etcd_cluster_factory(1)
     with pytest.raises(ValueError, match="lease 1 has expired"):
         check_history(
@@ -280,7 +282,7 @@ def test_server_may_be_wrapped(etcd):
     check_history([Grant(1), Restart(), Put("a", lease=1)], wrapper, after=id)
 
 
-def test_lease_changed_by_after_is_named(member):
+def test_lease_changed_by_the_after_callback_is_reported(member):
     client = client_of(member)
     grant = once(0, lambda: client.grant(60, lease=1))
     with pytest.raises(ValueError, match=r"lease 1 was granted before history\[1\]"):
@@ -292,7 +294,7 @@ def test_lease_changed_by_after_is_named(member):
         )
 
 
-def test_lease_changed_by_an_outage_is_named(etcd):
+def test_lease_changed_by_an_outage_is_reported(etcd):
     @contextmanager
     def outage():
         yield
@@ -302,7 +304,7 @@ def test_lease_changed_by_an_outage_is_named(etcd):
         check_history([Grant(1), PUT, PUT, Compact(3), Revoke(1)], etcd, outage=outage)
 
 
-def test_leases_that_the_history_does_not_need_may_come_and_go(member):
+def test_unrelated_lease_grants_and_expiries_are_ignored(member):
     def after(position):
         client_of(member).grant(10, lease=100 + position)
         member.advance(6)
@@ -318,20 +320,20 @@ def test_leftover_lease_matters_only_if_the_history_uses_it(etcd):
 
 
 @pytest.mark.parametrize("last", [HashKV(), Compact(1)], ids=repr)
-def test_leftover_compaction_at_revision_1_is_named(member, last):
+def test_leftover_compaction_at_revision_1_is_reported(member, last):
     check_history([Compact(1)], member)
     with pytest.raises(ValueError, match="has compacted more than the history"):
         check_history([PUT, last], member)
 
 
 @pytest.mark.parametrize("last", [HashKV(2), Compact(1)], ids=repr)
-def test_compaction_at_1_by_after_is_named_after_one_at_0(member, last):
+def test_callback_compaction_at_1_is_reported_after_a_compaction_at_0(member, last):
     compact = once(0, lambda: client_of(member).compact(1))
     with pytest.raises(ValueError, match="has compacted more than the history"):
         check_history([Compact(0), PUT, last], member, after=compact)
 
 
-def test_reset_by_after_is_named(etcd):
+def test_reset_by_the_after_callback_is_reported(etcd):
     with pytest.raises(ValueError, match="has been reset"):
         check_history([PUT, Range("a")], etcd, after=lambda _: etcd.reset())
 
@@ -356,7 +358,7 @@ def test_lease_that_the_server_loses_is_a_violation(has_after):
 
 
 @pytest.mark.patching
-def test_compaction_beyond_its_revision_is_not_blamed_on_the_user_alone(member):
+def test_over_compaction_is_reported_as_a_possible_server_bug(member):
     compact = Store.compact
     with (
         patch.object(Store, "compact", lambda store, at: compact(store, at + 1)),
@@ -369,13 +371,13 @@ def test_compaction_beyond_its_revision_is_not_blamed_on_the_user_alone(member):
         assert raised.match(r"history\[3\] got 'error: .*the server's bug")
 
 
-def test_watchers_canceled_by_after_are_named(etcd):
+def test_watchers_canceled_by_the_after_callback_are_reported(etcd):
     history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
     with pytest.raises(ValueError, match=r"cancel_watches\(\) has canceled"):
         check_history(history, etcd, after=once(0, etcd.cancel_watches))
 
 
-def test_stream_ended_by_after_is_inconclusive(etcd):
+def test_stream_ended_by_the_after_callback_is_inconclusive(etcd):
     history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
     with pytest.raises(MinietError, match=r"history\[2\].*`after` and `outage` must"):
         check_history(history, etcd, after=once(0, etcd.restart))
@@ -384,20 +386,20 @@ def test_stream_ended_by_after_is_inconclusive(etcd):
 # ---- space
 
 
-def test_space_allows_for_the_leases_of_the_history():
+def test_space_check_accounts_for_leases_of_the_history():
     with ToyNode() as node:
         check_history([*map(Grant, range(1, 4001)), MeasureSpace()], node)
         assert node.backend.size_bytes > size_limit(Model())
 
 
-def test_space_allows_for_other_leases():
+def test_space_check_accounts_for_leases_of_other_clients():
     with ToyNode() as node:
         grant = once(0, lambda: [node.lease(60) for _ in range(4000)])
         check_history([PUT, MeasureSpace()], node, after=grant)
         assert node.backend.size_bytes > size_limit(Model())
 
 
-def test_space_allows_for_users_and_roles(etcd):
+def test_space_check_accounts_for_users_and_roles(etcd):
     def call(method, **fields):
         request = getattr(rpc_pb2, f"Auth{method}Request")(**fields)
         response_type = getattr(rpc_pb2, f"Auth{method}Response")

@@ -155,14 +155,14 @@ def test_model_checks_a_txn_as_its_release_does(release, in_order, kept_value):
 
 
 @pytest.mark.extended
-def test_missing_hypothesis_names_the_extra():
+def test_missing_hypothesis_error_names_the_package_to_install():
     code = "import sys; sys.modules['hypothesis'] = None; import miniet.cli.check\n"
     code += "from miniet.testing import histories"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     assert done.stderr.endswith("pip install hypothesis\n")
 
 
-def test_seed_decides_the_history():
+def test_history_is_determined_by_the_seed():
     assert random_history(Random(0), 30) == HISTORIES[0] != HISTORIES[1]
 
 
@@ -237,7 +237,7 @@ FIELDS_BY_DEFAULT = {
 
 @settings(max_examples=20)
 @given(histories(min_steps=20, watchers=True))
-def test_default_histories_have_only_simple_requests_that_etcdctl_can_send(history):
+def test_default_histories_use_only_requests_that_etcdctl_can_send(history):
     """A program that sends them with its own client knows no others."""
     for request in history:
         assert not isinstance(request, MeasureSpace)
@@ -263,7 +263,7 @@ def before_each(is_kind):
     ],
     ids=["overwritten", "deleted", "tombstone", "of a txn", "leased", "first"],
 )
-def test_each_kind_of_record_that_a_server_keeps_shows_in_its_size(leaked):
+def test_space_check_detects_each_kind_of_leaked_record(leaked):
     class Leaking(Correct):
         def records(self):
             kept = map(leaked, self.model.histories.values())
@@ -276,7 +276,7 @@ def test_each_kind_of_record_that_a_server_keeps_shows_in_its_size(leaked):
 
 
 @pytest.mark.parametrize(("size", "is_exercised"), [(10, False), (10**7, True)])
-def test_space_is_exercised_only_if_enough_was_discarded(size, is_exercised):
+def test_space_property_is_exercised_only_if_enough_was_discarded(size, is_exercised):
     history, exercised = (
         [Put(b"a", bytes(size)), PUT, Compact(3), MeasureSpace()],
         set(),
@@ -340,7 +340,7 @@ def test_failures_shrink_to_a_few_requests_in_few_attempts(server, violated, len
     assert max(lengths) <= 8
 
 
-def test_wrong_hash_during_a_compaction_shrinks_to_one_without_a_race():
+def test_wrong_hash_shrinks_to_a_history_with_a_physical_compaction():
     class RemembersOnlyRightHashes(Correct):
         remembered = None
 
@@ -446,7 +446,7 @@ EARLY = ProgressAnswer(2, LATE, is_early=True)
         ("3.5.8", [PUT, ReadEvents()], EARLY, None),
     ],
 )
-def test_known_issue_needs_its_release_its_cause_and_its_symptom(
+def test_known_issue_matches_only_on_release_cause_and_symptom(
     release, history, actual, issue
 ):
     model = model_of(history[:-1], release)
@@ -457,7 +457,7 @@ def test_known_issue_needs_its_release_its_cause_and_its_symptom(
 
 
 @pytest.mark.parametrize(("start", "issue"), [(1, SKIPPED_EVENTS), (2, None)])
-def test_watcher_that_skips_a_retained_event_must_have_been_compacted(start, issue):
+def test_skipped_event_is_a_known_issue_only_for_a_compacted_watcher(start, issue):
     watcher = OpenWatcher(0, b"a", start_revision=start)
     history = [PUT, watcher, Compact(2), StopReading(), PUT, ReadEvents()]
     model = model_of(history)
@@ -476,7 +476,7 @@ def test_filtered_watch_may_lack_a_change_that_its_txn_replaced():
     assert [*play([history[0], *history[2:]], KeepsOnlyTheLastChange())]
 
 
-def test_open_watchers_are_a_block_that_feeds_one_watch():
+def test_open_watchers_print_as_one_interactive_etcdctl_watch_block():
     large = Put(b"a", b"7".zfill(20_000))
     history = [PUT, OpenWatcher(1, b"a"), large, RequestProgress(), ReadEvents()]
     assert repr(large) == "Put(key=b'a', value=b'7'.zfill(20000))"
@@ -512,7 +512,7 @@ def test_counterexample_has_the_property_the_commands_and_both_responses():
     ]
 
 
-def test_long_counterexample_is_cut_but_shows_the_first_difference():
+def test_long_counterexample_is_truncated_but_shows_the_first_difference():
     same = [f"line {n}" for n in range(50)]
     text = counterexample_text("", same, [*same, "this"], [*same, "\x1bthat", *same])
     assert len(text.splitlines()) < 38
@@ -531,17 +531,17 @@ def test_long_counterexample_is_cut_but_shows_the_first_difference():
         Txn((Compare(b"a", b"c"),)),
     ],
 )
-def test_request_without_a_plain_command_is_a_comment(request_):
+def test_request_without_an_etcdctl_command_prints_as_a_comment(request_):
     assert line(request_) == f"# Send {request_!r}"
     assert line(request_).isprintable()
 
 
-def test_only_a_final_watch_is_a_command_because_it_blocks():
+def test_watch_prints_as_a_command_only_when_it_is_the_last_request():
     lines = commands([Watch(b"a"), DELETE, Watch(b"a")])
     assert [each.startswith("#") for each in lines] == [True, False, False]
 
 
-def test_commands_do_nothing_without_their_variable(tmp_path):
+def test_printed_commands_do_not_run_without_the_endpoint_variable(tmp_path):
     (tmp_path / "etcdctl").write_text("#!/bin/sh\necho called\n")
     (tmp_path / "etcdctl").chmod(0o755)
     text = counterexample_text("", commands([DELETE, Defragment()]), [], [])

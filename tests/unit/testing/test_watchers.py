@@ -68,7 +68,7 @@ def violated(history, responses):
         ([WatchResponse(header={"revision": 2}), puts(2, 3, 4)], PROGRESS),
     ],
 )
-def test_watcher_gets_every_event_or_one_notice(responses, expected):
+def test_watcher_gets_every_event_or_one_compaction_notice(responses, expected):
     history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES]
     assert violated(history, responses) is expected
 
@@ -77,7 +77,9 @@ def test_watcher_gets_every_event_or_one_notice(responses, expected):
     ("responses", "expected"),
     [([notice(4)], None), ([], DELIVERY), ([puts(3, 4)], DELIVERY)],
 )
-def test_watcher_from_a_compacted_revision_gets_only_a_notice(responses, expected):
+def test_watcher_at_a_compacted_revision_gets_only_a_compaction_notice(
+    responses, expected
+):
     history = [*WRITES, OpenWatcher(1, b"a", b"", 3), OpenWatcher(2, b"z")]
     assert violated(history, responses) is expected
 
@@ -91,7 +93,7 @@ def test_watcher_from_a_compacted_revision_gets_only_a_notice(responses, expecte
         ([WatchResponse(canceled=True), puts(2)], DELIVERY),
     ],
 )
-def test_canceled_watcher_gets_the_first_of_its_events(responses, expected):
+def test_canceled_watcher_gets_a_prefix_of_its_events(responses, expected):
     history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES, CancelWatcher(1)]
     assert violated(history, responses) is expected
 
@@ -113,7 +115,7 @@ def play_with_failing_close(history, error, **options):
 
 
 @pytest.mark.parametrize("error", [CrashError("gone"), OSError()], ids=repr)
-def test_error_in_cleanup_replaces_no_failure(error):
+def test_cleanup_error_does_not_mask_an_earlier_failure(error):
     [lost] = play_with_failing_close([Put(b"a"), ReadEvents()], error)
     assert lost.property is DELIVERY
     [wrong] = play_with_failing_close([Put(b"a")], error, send=repr)

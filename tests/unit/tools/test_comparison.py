@@ -29,7 +29,7 @@ def table(*stages):
     return str(MemoryComparison("3.6.14", stages))
 
 
-def test_table():
+def test_table_matches_the_expected_text():
     assert table(Stage("defragmented", NODE, ETCD)) == TABLE
 
 
@@ -43,7 +43,9 @@ def test_table():
         (0, MIB, True),
     ],
 )
-def test_mark_needs_the_factor_and_a_mib(node_bytes, etcd_bytes, is_marked):
+def test_difference_is_marked_only_beyond_both_the_factor_and_1_mib(
+    node_bytes, etcd_bytes, is_marked
+):
     node = replace(NODE, traced_peak_bytes=136 * MIB, file_bytes=node_bytes)
     etcd = replace(ETCD, resident_bytes=MIB, file_bytes=etcd_bytes)
     text = table(Stage("one", node, etcd))
@@ -54,7 +56,7 @@ def test_mark_needs_the_factor_and_a_mib(node_bytes, etcd_bytes, is_marked):
 @pytest.mark.parametrize(
     ("peak_mib", "is_marked"), [(6, True), (10, False), (100, False), (170, True)]
 )
-def test_peak_is_checked_against_the_rise_and_the_whole_rss(peak_mib, is_marked):
+def test_peak_is_compared_with_both_rss_growth_and_total_rss(peak_mib, is_marked):
     node = replace(NODE, traced_peak_bytes=peak_mib * MIB, resident_bytes=12 * MIB)
     etcd = replace(ETCD, start_rss_bytes=100 * MIB, peak_rss_bytes=110 * MIB)
     assert ("*" in table(Stage("one", node, etcd))) == is_marked

@@ -56,7 +56,7 @@ def test_newest_batches_of_a_queue_get_no_row(seed):
     assert [*recorder.table()] == ["/queue/*"]
 
 
-def test_leak_that_begins_late_stands_out_from_older_siblings():
+def test_late_starting_leak_gets_a_row_separate_from_older_siblings():
     recorder = Recorder()
     for team in TEAMS[:7]:
         recorder.put_each(series(b"/app/%b/%%d" % team, 20))
@@ -81,7 +81,7 @@ def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
     ("large", "small", "count"),
     [(MIB, KIB, 1), (MIB, 20 * KIB, 2), (999 * MIB, 3 * MIB, 2)],
 )
-def test_only_a_tiny_column_promotes_nothing(large, small, count):
+def test_key_gets_no_row_from_a_column_with_a_tiny_total(large, small, count):
     columns = [((b"/read", Kind.KEY), large)], [((b"/written", Kind.KEY), small)]
     assert len(choose_names(columns)) == count
 
@@ -117,7 +117,7 @@ def test_equal_tenants_get_a_row_each_if_they_fit(count):
 
 
 @pytest.mark.parametrize("count", range(2, 9))
-def test_shared_prefix_that_is_listed_keeps_its_row(count):
+def test_shared_prefix_read_by_a_range_keeps_its_row(count):
     listed = b"/app/", Kind.PREFIX
     keys = [key for team in TEAMS[:count] for key in series(b"/app/%b/%%d" % team, 10)]
     written = [((key, Kind.KEY), 10 * KIB) for key in keys]

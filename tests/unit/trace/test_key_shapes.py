@@ -112,7 +112,7 @@ def errors_of(seed, key_count, has_older):
         *(pytest.param(n, 30_000, marks=pytest.mark.extended) for n in (6, 7)),
     ],
 )
-def test_shapes_have_the_true_counts(seed, key_count, has_older):
+def test_shape_points_match_the_true_new_key_counts(seed, key_count, has_older):
     assert [*errors_of(seed, key_count, has_older)] == []
 
 
@@ -125,7 +125,7 @@ def test_row_needs_five_new_keys(gained, labels):
 
 
 @pytest.mark.parametrize("older_count", [30, 3000])
-def test_net_count_tells_replaced_keys_from_added_ones(older_count):
+def test_net_count_distinguishes_replaced_keys_from_added_keys(older_count):
     pods = series(b"/pods/a%d;", older_count)
     recorder = Recorder().put_each(pods + series(b"/jobs/a%d", older_count))
     recorder.begin_trace()
@@ -163,7 +163,7 @@ def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
 
 
 @pytest.mark.parametrize("size_bytes", [10, 10_000])
-def test_memory_is_bounded(size_bytes):
+def test_key_count_tracking_uses_bounded_memory(size_bytes):
     rng, new, total = Random(0), NewKeys(), KeyCount()
     for n in range(30_000):
         new.advance(n * 100)
@@ -175,7 +175,7 @@ def test_memory_is_bounded(size_bytes):
 
 @pytest.mark.parametrize("filler", ["x", "用", "\x1b"])
 @pytest.mark.parametrize("length", [5, 17, 100])
-def test_long_names_differ_and_the_shapes_stay_in_their_columns(filler, length):
+def test_long_names_stay_distinct_and_shapes_stay_aligned(filler, length):
     recorder, part = Recorder(), (filler * length).encode()[:99]
     for word in (b"orders", b"users"):
         recorder.put_each(series(b"/%b/%b/%b/%%d" % (part, word, part), 20))
@@ -187,7 +187,7 @@ def test_long_names_differ_and_the_shapes_stay_in_their_columns(filler, length):
     assert first == second
 
 
-def test_wide_figures_shorten_the_shape():
+def test_wide_values_shorten_the_shape_to_fit_80_columns():
     (row,) = Recorder().put_each(series(b"/jobs/%d")).rows()
     row.figures.update(dict.fromkeys(row.figures, "~ 160 KiB"))
     row.figures["New keys"] = "~ +100,000 (net ~ -100,000)"

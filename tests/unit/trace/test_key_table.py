@@ -83,7 +83,7 @@ def errors_of(seed):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_each_cell_is_true(seed):
+def test_each_cell_matches_the_true_value(seed):
     errors, table = errors_of(seed)
     assert errors == [], table
 
@@ -126,7 +126,7 @@ def random_keys(prefix, count=300):
         ),
     ],
 )
-def test_names_of_the_rows(keys, names):
+def test_rows_are_named_after_their_keys_or_prefixes(keys, names):
     assert sorted(Recorder().put_each(keys).table()) == sorted(names)
 
 
@@ -172,7 +172,7 @@ def test_leak_of_one_among_many_busy_tenants_gets_a_row():
     assert row["Writes"] == "?" or is_close(row["Writes"], 30)
 
 
-def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
+def test_sampled_prefix_weight_never_exceeds_its_true_size():
     keys = random_keys(b"/a/", 2000)
     live = Recorder().put_each(keys, size=85).stored.split().live
     assert sum(weight for _, weight in live) == 100 * len(keys)
@@ -180,7 +180,7 @@ def test_sampled_put_does_not_count_for_a_longer_name_than_it_stands_for():
         assert weight <= 100 * sum(key.startswith(prefix) for key in keys)
 
 
-def test_large_live_key_stands_out_from_its_series():
+def test_large_live_key_gets_a_row_separate_from_its_siblings():
     recorder = Recorder().put_each(series(b"/nodes/%d", 30) * 20)
     assert "/nodes/7" in recorder.put_each([b"/nodes/7"], size=6000).table()
 
@@ -208,7 +208,7 @@ def test_long_names_keep_the_part_that_differs(place):
     assert max(map(len, text.splitlines())) <= 80
 
 
-def test_small_keys_are_counted_beside_large_ones_that_are_deleted_last():
+def test_small_keys_are_counted_after_large_siblings_are_deleted():
     recorder, jobs = Recorder(), random_keys(b"/jobs/", 1000)
     for job in jobs:
         recorder.put_together([(job + b"/input", bytes(9000)), (job + b"/done", b"")])
@@ -217,7 +217,7 @@ def test_small_keys_are_counted_beside_large_ones_that_are_deleted_last():
     assert is_close(recorder.table()["/jobs/*"]["Live keys"], 1000)
 
 
-def test_number_of_keys_earns_a_row_unless_it_is_tiny():
+def test_prefix_gets_a_row_for_its_key_count_unless_the_count_is_tiny():
     recorder = Recorder().put_each([b"/hot"] * 700, size=50_000)
     recorder.put_each([*series(b"/marks/%d", 12), b"/owner", b"/version"], size=0)
     assert [*recorder.table()] == ["/hot", "/marks/*", "other"]

@@ -15,7 +15,7 @@ LAYOUTS = (
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_each_amount_is_in_one_row_which_is_exact_or_marked(seed):
+def test_rows_add_up_and_each_is_exact_or_marked_uncertain(seed):
     rng, tally, added = random.Random(seed), KeyTally(), []
     layouts = rng.sample(LAYOUTS, 3)
     for _ in range(3):
@@ -48,5 +48,5 @@ def test_each_amount_is_in_one_row_which_is_exact_or_marked(seed):
         (b"\0", b"\0", (b"", Kind.PREFIX)),
     ],
 )
-def test_name_of_a_range(key, range_end, name):
+def test_range_name_is_derived_from_key_and_range_end(key, range_end, name):
     assert range_name(key, range_end) == name

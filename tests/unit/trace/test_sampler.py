@@ -82,45 +82,47 @@ def server(monkeypatch):
     return server
 
 
-def test_callers_memory_needs_no_sample(server):
+def test_allocation_by_the_caller_triggers_no_sample(server):
     server.step({"caller": 10 * MIB})
     assert (server.sample_count, server.most(SERVER)) == (0, 0)
 
 
-def test_arriving_data_belongs_to_no_row(server):
+def test_incoming_request_data_is_not_attributed_to_the_server(server):
     server.step(arriving=MIB, is_idle=False)
     assert (server.sample_count, server.most(SERVER)) == (1, 0)
 
 
-def test_callers_free_does_not_hide_the_next_rise(server):
+def test_memory_freed_by_the_caller_does_not_hide_server_growth(server):
     server.step({"caller": 2 * MIB})
     server.step({"caller": -2 * MIB}, is_idle=False, has_time=True)
     server.step(counts={"response_in_flight_bytes": MIB})
     assert server.most(SERVER) == MIB
 
 
-def test_caller_may_free_a_request_while_the_server_receives_it(server):
+def test_request_freed_by_the_caller_still_counts_for_the_server(server):
     server.step({"caller": MIB})
     server.step({"caller": -MIB, SERVER: MIB}, is_idle=False, overlapped_bytes=MIB)
     server.sampler.tick()
     assert server.most(SERVER) == MIB
 
 
-def test_freed_events_do_not_hide_the_views_of_a_scan(server):
+def test_freed_watch_events_do_not_hide_backend_growth_from_a_scan(server):
     server.step({WATCH: MIB}, is_idle=False, holding=[WATCH, SERVER, BACKEND])
     server.measure()
     server.step({WATCH: -MIB, BACKEND: 1200 * KIB})
     assert server.most(BACKEND) >= 1200 * KIB
 
 
-def test_lasting_rise_can_be_a_resized_hash_table(server):
+def test_component_upper_bound_covers_a_hash_table_resize(server):
     server.step(counts={"lease_count": 50_000}, has_time=True)
     server.step({Component.LEASE: MIB}, {"lease_count": 50_001}, has_time=False)
     assert server.most(Component.LEASE) >= server.sizes()[Component.LEASE]
 
 
 @pytest.mark.parametrize("has_own_process", [False, True])
-def test_uncounted_rise_is_the_servers_only_in_its_own_process(server, has_own_process):
+def test_unexplained_growth_is_the_servers_only_in_a_dedicated_process(
+    server, has_own_process
+):
     server.step({SERVER: MIB}, is_idle=False, has_own_process=has_own_process)
     assert (server.size(SERVER), server.most(SERVER)) == (MIB * has_own_process, MIB)
 
@@ -144,12 +146,12 @@ def test_idle_server_keeps_only_unsent_responses(server, unsent):
     "change",
     [{"streamed": 1}, {"counts": {"connection_count": 1}}, {"has_own_process": True}],
 )
-def test_rise_of_an_idle_server_can_be_in_its_connections(server, change):
+def test_idle_server_upper_bound_covers_growth_in_connections(server, change):
     server.step({SERVER: MIB}, **change)
     assert server.most(SERVER) >= MIB
 
 
-def test_tick_measures_a_rise_that_was_taken_for_the_callers(server):
+def test_tick_measures_growth_first_attributed_to_the_caller(server):
     server.step({Component.ENGINE: MIB}, {"put_total": 1}, has_time=True)
     assert server.size(Component.ENGINE) == MIB
 
@@ -162,7 +164,7 @@ def test_repeated_event_is_counted_without_a_sample_for_each(server):
     assert [mark.count for mark in server.sampler.marks.values()] == [100]
 
 
-def test_mapped_size_is_read_on_both_sides_of_a_defragmentation(server):
+def test_mapped_size_is_read_before_and_after_a_defragmentation(server):
     server.sampler.tick()
     server.step(mapped=9 * MIB, events=Counter({marks.DEFRAGMENTATION: 1}))
     server.step(mapped=MIB)

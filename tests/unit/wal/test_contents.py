@@ -51,7 +51,7 @@ def write_records(directory: Path, *records: tuple[RecordType, bytes]) -> Path:
         (WalSnapshot(21, 2), ConfState((1,)), "081510021a0408012800"),
     ],
 )
-def test_snapshot_record_is_etcds(
+def test_snapshot_record_encoding_matches_etcd(
     snapshot: WalSnapshot, conf_state: ConfState | None, expected: str
 ) -> None:
     encoded = encode_wal_snapshot(snapshot, conf_state)
@@ -118,7 +118,7 @@ def test_snapshot_record_is_etcds(
         ),
     ],
 )
-def test_record_that_contradicts_the_others_is_refused(
+def test_record_that_contradicts_earlier_records_is_rejected(
     tmp_path: Path, record: tuple[RecordType, bytes], reason: str
 ) -> None:
     before = [(RecordType.ENTRY, encode_entry(entry)) for entry in entries(1, 2)]
@@ -130,7 +130,7 @@ def test_record_that_contradicts_the_others_is_refused(
         read_log(damaged, WalSnapshot())
 
 
-def test_entries_do_not_hold_on_to_the_file(tmp_path: Path) -> None:
+def test_entries_are_copies_instead_of_views_of_the_file(tmp_path: Path) -> None:
     write_log(tmp_path / "wal", [entries(1, 2)])
     contents = read_log(tmp_path / "wal", WalSnapshot())
     assert all(type(entry.data) is bytes for entry in contents.entries)
@@ -158,7 +158,7 @@ def test_snapshots_above_the_commit_index_are_not_valid(tmp_path: Path) -> None:
     wal.close()
 
 
-def test_valid_snapshots_need_no_whole_end(tmp_path: Path) -> None:
+def test_valid_snapshots_tolerates_a_torn_tail(tmp_path: Path) -> None:
     wal = Wal.create(tmp_path / "wal", METADATA, sync=False, segment_bytes=4096)
     wal.append(state(5), entries(1, 5))
     wal.save_snapshot(4, 2)
@@ -169,12 +169,12 @@ def test_valid_snapshots_need_no_whole_end(tmp_path: Path) -> None:
     assert valid_snapshots(tmp_path / "wal") == [WalSnapshot(), WalSnapshot(4, 2)]
 
 
-def test_valid_snapshots_of_no_log_are_refused(tmp_path: Path) -> None:
+def test_valid_snapshots_raises_when_the_wal_is_missing(tmp_path: Path) -> None:
     with pytest.raises(WalMissingError):
         valid_snapshots(tmp_path)
 
 
-def test_gap_between_segments_is_refused(tmp_path: Path) -> None:
+def test_gap_between_segments_is_rejected(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     write_log(directory, [entries(1, 9), entries(10, 9)], segment_bytes=400)
     _, second, _ = sorted(directory.glob("*.wal"))
@@ -185,7 +185,9 @@ def test_gap_between_segments_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("first", [1, 2, 3])
-def test_entry_displaces_all_that_stood_behind_it(tmp_path: Path, first: int) -> None:
+def test_rewritten_entry_discards_all_entries_from_its_index_on(
+    tmp_path: Path, first: int
+) -> None:
     old, new = entries(1, 4), entries(first, 1, term=3)
     directory = write_records(
         tmp_path / "wal",
@@ -196,7 +198,9 @@ def test_entry_displaces_all_that_stood_behind_it(tmp_path: Path, first: int) ->
     assert contents.entries == [*old[: first - 1], *new]
 
 
-def test_committed_entries_are_handed_over_and_not_kept(tmp_path: Path) -> None:
+def test_committed_entries_go_to_the_callback_and_are_not_retained(
+    tmp_path: Path,
+) -> None:
     written = entries(1, 60)
     write_log(tmp_path / "log", [written[i : i + 3] for i in range(0, 60, 3)])
     taken: list[Entry] = []

@@ -20,7 +20,7 @@ from tests.unit.wal.logs import METADATA, entries, state
         (".snap.db", 1, ["1.snap.db"]),
     ],
 )
-def test_oldest_files_of_the_kind_go(
+def test_purge_deletes_the_oldest_files_with_the_suffix(
     tmp_path: Path, suffix: str, keep: int, deleted: list[str]
 ) -> None:
     names = {f"{number}.snap" for number in (4, 2, 3, 1)} | {"1.snap.db", "2.snap.db"}
@@ -30,7 +30,7 @@ def test_oldest_files_of_the_kind_go(
     assert set(os.listdir(tmp_path)) == names - set(deleted)
 
 
-def test_files_newer_than_a_locked_one_stay(tmp_path: Path) -> None:
+def test_purge_keeps_files_newer_than_a_locked_file(tmp_path: Path) -> None:
     for name in ("1.wal", "2.wal", "3.wal"):
         (tmp_path / name).touch()
     fd = open_locked(tmp_path / "1.wal")
@@ -41,7 +41,7 @@ def test_files_newer_than_a_locked_one_stay(tmp_path: Path) -> None:
     assert purge(tmp_path, ".wal", 1) == ["1.wal", "2.wal"]
 
 
-def test_segments_in_use_stop_it(tmp_path: Path) -> None:
+def test_purge_stops_at_segments_in_use(tmp_path: Path) -> None:
     wal = Wal.create(tmp_path / "wal", METADATA, sync=False, segment_bytes=400)
     for first in range(1, 41, 10):
         wal.append(state(first - 1), entries(first, 10))

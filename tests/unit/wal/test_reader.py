@@ -35,7 +35,7 @@ def record_ends(path: Path) -> list[int]:
     return [reader.offset for _ in reader]
 
 
-def test_reader_yields_every_record_with_its_place(tmp_path: Path) -> None:
+def test_reader_yields_every_record_at_an_aligned_offset(tmp_path: Path) -> None:
     write_log(tmp_path / "wal", [entries(1, 2)])
     reader = RecordReader([last_segment(tmp_path / "wal")])
     found = [(kind, bytes(data), reader.offset % 8) for kind, data in reader]
@@ -53,7 +53,9 @@ def test_reader_yields_every_record_with_its_place(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize("term", [1, 2, 7])
-def test_bit_flip_anywhere_in_the_records_is_refused(tmp_path: Path, term: int) -> None:
+def test_bit_flip_anywhere_in_the_records_is_rejected(
+    tmp_path: Path, term: int
+) -> None:
     # The last record is a state; with term 1 or 2 it could pass for an entry.
     directory = tmp_path / "wal"
     wal = Wal.create(directory, METADATA, sync=False, segment_bytes=256)
@@ -76,7 +78,7 @@ def test_bit_flip_anywhere_in_the_records_is_refused(tmp_path: Path, term: int) 
     assert len(read_log(directory, START).entries) == 6
 
 
-def test_damage_names_file_offset_and_remedy(tmp_path: Path) -> None:
+def test_corruption_error_reports_file_offset_and_remedy(tmp_path: Path) -> None:
     write_log(tmp_path / "wal", [entries(1, 3)])
     path = last_segment(tmp_path / "wal")
     ends = record_ends(path)
@@ -113,7 +115,7 @@ def test_write_with_any_of_its_sectors_lost_is_torn(tmp_path: Path) -> None:
         overwrite(path, 0, content)
 
 
-def test_damage_with_a_blank_sector_in_an_older_segment_is_refused(
+def test_blank_sector_in_an_older_segment_is_rejected(
     tmp_path: Path,
 ) -> None:
     directory = tmp_path / "wal"
@@ -125,7 +127,7 @@ def test_damage_with_a_blank_sector_in_an_older_segment_is_refused(
         read_log(directory, START)
 
 
-def test_older_segment_that_ends_too_soon_is_refused(tmp_path: Path) -> None:
+def test_truncated_older_segment_is_rejected(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     write_log(directory, [entries(1, 30), entries(31, 3)], segment_bytes=1024)
     first = min(directory.glob("*.wal"))
@@ -136,7 +138,7 @@ def test_older_segment_that_ends_too_soon_is_refused(tmp_path: Path) -> None:
             read_log(directory, START)
 
 
-def test_segments_in_the_wrong_order_are_refused(tmp_path: Path) -> None:
+def test_segments_in_the_wrong_order_are_rejected(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     write_log(
         directory, [entries(1, 9), entries(10, 9), entries(19, 9)], segment_bytes=400
@@ -150,7 +152,7 @@ def test_segments_in_the_wrong_order_are_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kept", [0, 5, 16, 40])
-def test_segment_without_its_first_records_is_refused(
+def test_segment_without_its_header_records_is_rejected(
     tmp_path: Path, kept: int
 ) -> None:
     write_log(tmp_path / "wal", [entries(1, 2)])
@@ -160,7 +162,7 @@ def test_segment_without_its_first_records_is_refused(
         read_log(tmp_path / "wal", START)
 
 
-def test_crc_record_inside_a_segment_is_refused(tmp_path: Path) -> None:
+def test_crc_record_inside_a_segment_is_rejected(tmp_path: Path) -> None:
     write_log(tmp_path / "wal", [entries(1, 2)])
     path = last_segment(tmp_path / "wal")
     reader = RecordReader([path])
@@ -172,7 +174,9 @@ def test_crc_record_inside_a_segment_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("distance", [8, 512, 3000])
-def test_data_behind_the_end_is_not_passed_over(tmp_path: Path, distance: int) -> None:
+def test_data_after_the_last_record_is_reported_as_torn_or_corrupt(
+    tmp_path: Path, distance: int
+) -> None:
     write_log(tmp_path / "wal", [entries(1, 2)])
     path = last_segment(tmp_path / "wal")
     end = record_ends(path)[-1]

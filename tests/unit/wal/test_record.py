@@ -51,13 +51,13 @@ def unframe(framed: bytes) -> tuple[int, int, memoryview | None]:
         ),
     ],
 )
-def test_frame_is_etcds(
+def test_frame_encoding_matches_etcd(
     kind: RecordType, crc: int, data: bytes | None, expected: str
 ) -> None:
     assert frame(kind, crc, data) == bytes.fromhex(expected)
 
 
-def test_length_field_of_13_bytes_is_the_documented_one() -> None:
+def test_length_field_of_a_13_byte_record_matches_the_documentation() -> None:
     framed = frame(RecordType.ENTRY, 0x0FFFFFFF, b"1234")
     assert framed[:8] == bytes.fromhex("0d00000000000083")
     assert len(framed) == 24
@@ -69,7 +69,7 @@ def test_length_field_of_13_bytes_is_the_documented_one() -> None:
     st.integers(0, 2**32 - 1),
     st.binary(max_size=20) | st.binary(min_size=120, max_size=140),
 )
-def test_record_comes_back_from_an_aligned_frame(
+def test_record_round_trips_through_an_aligned_frame(
     kind: RecordType, crc: int, data: bytes | None
 ) -> None:
     data = None if kind is RecordType.CRC else data
@@ -88,7 +88,7 @@ def test_record_comes_back_from_an_aligned_frame(
         pytest.param(0xC3_0000_0000_0000_0D, id="bit without meaning"),
     ],
 )
-def test_impossible_length_field_is_refused(field: int) -> None:
+def test_invalid_length_field_is_rejected(field: int) -> None:
     with pytest.raises(ValueError, match="invalid length field"):
         split_length(field)
 
@@ -108,7 +108,7 @@ def test_impossible_length_field_is_refused(field: int) -> None:
         pytest.param("080210ff ffffffff", 8, "ends inside", id="crc not ended"),
     ],
 )
-def test_record_in_another_form_is_refused(body: str, size: int, reason: str) -> None:
+def test_malformed_record_is_rejected(body: str, size: int, reason: str) -> None:
     with pytest.raises(ValueError, match=reason):
         parse(bytes.fromhex(body), size)
 
@@ -137,7 +137,7 @@ def test_intact_size_does_not_need_the_length_field() -> None:
         pytest.param(bytes(511) + b"x", 0, False, id="one byte in a sector"),
     ],
 )
-def test_blank_sector_is_found_between_boundaries_of_the_file(
+def test_blank_sector_detection_aligns_sectors_to_the_file_offset(
     body: bytes, offset: int, blank: bool
 ) -> None:
     assert record.has_blank_sector(body, offset) is blank

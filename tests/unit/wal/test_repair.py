@@ -30,7 +30,7 @@ def tear(directory: Path) -> Path:
     return path
 
 
-def test_repair_cuts_behind_the_last_good_record(directory: Path) -> None:
+def test_repair_truncates_after_the_last_good_record(directory: Path) -> None:
     path = tear(directory)
     torn_content = path.read_bytes()
     with pytest.raises(TornWriteError) as torn:
@@ -58,7 +58,9 @@ def test_repaired_log_needs_no_second_repair(directory: Path) -> None:
     assert repair(directory) is None
 
 
-def test_damage_is_not_repaired(directory: Path) -> None:
+def test_repair_rejects_corruption_and_leaves_the_file_unchanged(
+    directory: Path,
+) -> None:
     path = last_segment(directory)
     overwrite(path, 200, b"\xff")
     content = path.read_bytes()

@@ -41,7 +41,7 @@ def test_name_is_two_hexadecimal_numbers(
         "0-0.wal",
     ],
 )
-def test_other_names_are_no_segments(name: str) -> None:
+def test_parse_returns_none_for_non_segment_names(name: str) -> None:
     assert SegmentName.parse(name) is None
 
 
@@ -52,7 +52,9 @@ def test_listing_sorts_by_number_and_leaves_other_files_out(tmp_path: Path) -> N
     assert list_segments(tmp_path) == [names[1], names[0], names[2]]
 
 
-def test_listing_of_nothing_is_refused(tmp_path: Path) -> None:
+def test_listing_an_empty_or_missing_directory_raises_wal_missing(
+    tmp_path: Path,
+) -> None:
     with pytest.raises(WalMissingError, match="no WAL segments"):
         list_segments(tmp_path)
     with pytest.raises(WalMissingError, match="no WAL segments"):
@@ -71,12 +73,14 @@ def test_reading_begins_with_the_last_segment_at_or_before_the_index(
     assert segments_from(NAMES, index, tmp_path)[0].sequence == first
 
 
-def test_missing_first_segment_is_refused(tmp_path: Path) -> None:
+def test_missing_first_segment_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(WalMissingError, match="at or before raft index 9"):
         segments_from(NAMES, 9, tmp_path)
 
 
-def test_gap_between_segments_is_refused_only_where_it_is_read(tmp_path: Path) -> None:
+def test_segment_gap_is_rejected_only_within_the_range_being_read(
+    tmp_path: Path,
+) -> None:
     gapped = [NAMES[0], NAMES[2]]
     with pytest.raises(WalMissingError, match="between"):
         segments_from(gapped, 10, tmp_path)
@@ -130,7 +134,7 @@ def test_search_for_data_skips_a_hole_and_continues_after_it(tmp_path):
 
 
 @pytest.mark.parametrize("bytes_max", [1, 7, 1 << 20])
-def test_chunks_are_written_whole_however_little_the_system_takes_at_once(
+def test_write_completes_all_chunks_despite_short_writes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bytes_max: int
 ) -> None:
     pwritev = os.pwritev

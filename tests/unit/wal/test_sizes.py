@@ -10,7 +10,7 @@ from tests.unit.wal.logs import entries, last_segment, write_log
 
 
 @pytest.mark.extended
-def test_sizes_are_those_of_the_data_over_all_segments(tmp_path: Path) -> None:
+def test_entry_sizes_returns_data_sizes_across_all_segments(tmp_path: Path) -> None:
     log = tmp_path / "wal"
     batches = [entries(n, 1, size=n * 10) for n in range(1, 200)]
     write_log(log, batches)
@@ -19,21 +19,21 @@ def test_sizes_are_those_of_the_data_over_all_segments(tmp_path: Path) -> None:
     assert entry_sizes(log, 150) == [n * 10 for n in range(151, 200)]
 
 
-def test_entry_displaces_those_from_its_index_on(tmp_path: Path) -> None:
+def test_rewritten_entry_discards_all_entries_from_its_index_on(tmp_path: Path) -> None:
     log = tmp_path / "wal"
     write_log(log, [entries(1, 9), entries(4, 2, term=3, size=70)])
     assert entry_sizes(log, 0) == [30, 30, 30, 70, 70]
     assert entry_sizes(log, 4) == [70]
 
 
-def test_entry_without_data_is_empty(tmp_path: Path) -> None:
+def test_entry_without_data_has_size_zero(tmp_path: Path) -> None:
     log = tmp_path / "wal"
     write_log(log, [entries(1, 2, size=0), entries(3, 1)])
     assert entry_sizes(log, 0) == [0, 0, 30]
 
 
 @pytest.mark.parametrize("left", [8, 9, 20, 50])
-def test_record_that_is_being_written_is_left_out(tmp_path: Path, left: int) -> None:
+def test_partially_written_record_is_tolerated(tmp_path: Path, left: int) -> None:
     log = tmp_path / "wal"
     write_log(log, [entries(1, 1), entries(2, 1, size=600)])
     path = last_segment(log)
@@ -45,7 +45,7 @@ def test_record_that_is_being_written_is_left_out(tmp_path: Path, left: int) -> 
     assert len(entry_sizes(log, 0)) <= 2
 
 
-def test_log_that_begins_later_is_refused(tmp_path: Path) -> None:
+def test_wal_that_starts_after_the_requested_index_is_rejected(tmp_path: Path) -> None:
     log = tmp_path / "wal"
     write_log(log, [entries(n, 1, size=500) for n in range(1, 60)])
     min(log.glob("*.wal")).unlink()

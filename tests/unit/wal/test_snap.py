@@ -23,7 +23,7 @@ def files(tmp_path: Path) -> SnapshotFiles:
     return files
 
 
-def test_file_is_etcds_byte_for_byte(tmp_path: Path) -> None:
+def test_snapshot_file_matches_etcd_byte_for_byte(tmp_path: Path) -> None:
     path = SnapshotFiles(tmp_path, sync=False).save(OLD)
     assert path.name == "0000000000000002-0000000000000015.snap"
     data = b'\x0a\x0b{"Root":{}}\x12\x0a\x0a\x04\x08\x07\x28\x00\x10\x15\x18\x02'
@@ -47,7 +47,7 @@ def test_newest_snapshot_known_to_the_log_is_loaded(files: SnapshotFiles) -> Non
     assert files.load_newest(VALID[:1]) is None
 
 
-def test_term_counts_before_index(files: SnapshotFiles) -> None:
+def test_snapshots_are_ordered_by_term_before_index(files: SnapshotFiles) -> None:
     files.save(Snapshot(30, 3, ConfState(), b"x"))
     assert files.names()[0] == "0000000000000003-000000000000001e.snap"
 
@@ -56,7 +56,7 @@ def test_absent_directory_holds_no_snapshot(tmp_path: Path) -> None:
     assert SnapshotFiles(tmp_path / "absent").load_newest(VALID) is None
 
 
-def test_other_files_are_left_alone(files: SnapshotFiles, tmp_path: Path) -> None:
+def test_non_snapshot_files_are_ignored(files: SnapshotFiles, tmp_path: Path) -> None:
     for name in ("db", "db.tmp1", "0000000000000015.snap.db", "x.snap.tmp"):
         (tmp_path / "snap" / name).write_bytes(b"x")
     assert len(files.names()) == 2
@@ -74,7 +74,7 @@ def test_other_files_are_left_alone(files: SnapshotFiles, tmp_path: Path) -> Non
         pytest.param(lambda content: content[:-1], id="cut off"),
     ],
 )
-def test_damaged_file_is_refused(
+def test_corrupt_file_is_rejected(
     tmp_path: Path, damage: Callable[[bytes], bytes]
 ) -> None:
     path = SnapshotFiles(tmp_path, sync=False).save(NEW)
@@ -84,7 +84,7 @@ def test_damaged_file_is_refused(
     assert refused.value.path == str(path)
 
 
-def test_bit_flip_anywhere_in_a_file_is_refused(tmp_path: Path) -> None:
+def test_bit_flip_anywhere_in_a_file_is_rejected(tmp_path: Path) -> None:
     path = SnapshotFiles(tmp_path, sync=False).save(NEW)
     content = path.read_bytes()
     for position in range(len(content)):
@@ -96,7 +96,7 @@ def test_bit_flip_anywhere_in_a_file_is_refused(tmp_path: Path) -> None:
                 read_snapshot(path)
 
 
-def test_damaged_file_is_renamed_and_the_next_older_loaded(
+def test_corrupt_file_is_renamed_and_the_previous_snapshot_is_loaded(
     files: SnapshotFiles, tmp_path: Path
 ) -> None:
     newest = files.names()[0]

@@ -60,7 +60,7 @@ def reopen(
     return wal, contents
 
 
-def test_new_log_is_etcds_byte_for_byte(directory: Path) -> None:
+def test_new_wal_matches_etcd_byte_for_byte(directory: Path) -> None:
     create(directory, segment_bytes=64_000_000).close()
     segment = directory / "0000000000000000-0000000000000000.wal"
     content = segment.read_bytes()
@@ -93,7 +93,7 @@ def test_values_of_all_sizes_are_read_back_from_one_write(directory: Path) -> No
     wal.close()
 
 
-def test_killed_creation_can_be_repeated(directory: Path) -> None:
+def test_create_can_be_retried_after_a_crash_at_any_point(directory: Path) -> None:
     root = directory.parent
     root.mkdir(exist_ok=True)
     with KillPoints(root).recording() as points:
@@ -108,7 +108,7 @@ def test_killed_creation_can_be_repeated(directory: Path) -> None:
         assert os.listdir(root) == [directory.name], f"killed after it {point.change}"
 
 
-def test_new_log_replaces_one_that_etcd_left_unfinished(directory: Path) -> None:
+def test_create_replaces_an_unfinished_wal_tmp_directory(directory: Path) -> None:
     leftover = directory.with_name("wal.tmp")  # also the name in earlier releases
     leftover.mkdir(parents=True)
     (leftover / "0000000000000000-0000000000000000.wal").write_bytes(b"half")
@@ -118,13 +118,13 @@ def test_new_log_replaces_one_that_etcd_left_unfinished(directory: Path) -> None
     wal.close()
 
 
-def test_new_log_is_refused_where_files_are(directory: Path) -> None:
+def test_create_rejects_an_existing_wal(directory: Path) -> None:
     create(directory).close()
     with pytest.raises(WalExistsError):
         create(directory)
 
 
-def test_log_comes_back(directory: Path) -> None:
+def test_reopen_returns_metadata_hard_state_and_entries(directory: Path) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 3))
     wal.flush(sync=False)
@@ -137,7 +137,7 @@ def test_log_comes_back(directory: Path) -> None:
     wal.close()
 
 
-def test_reopened_log_goes_on_in_the_same_segment(directory: Path) -> None:
+def test_reopened_wal_appends_to_the_same_segment(directory: Path) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 3))
     wal, _ = reopen(wal)
@@ -148,7 +148,7 @@ def test_reopened_log_goes_on_in_the_same_segment(directory: Path) -> None:
     wal.close()
 
 
-def test_append_touches_no_file(directory: Path) -> None:
+def test_append_buffers_without_writing_to_the_file(directory: Path) -> None:
     wal = create(directory)
     before = last_segment(directory).read_bytes()
     wal.append(state(0), entries(1, 3))
@@ -160,7 +160,9 @@ def test_append_touches_no_file(directory: Path) -> None:
     wal.close()
 
 
-def test_later_entry_displaces_those_from_its_index_on(directory: Path) -> None:
+def test_rewritten_entry_discards_all_entries_from_its_index_on(
+    directory: Path,
+) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 5))
     wal.append(state(2, term=3), entries(3, 1, term=3))
@@ -170,7 +172,9 @@ def test_later_entry_displaces_those_from_its_index_on(directory: Path) -> None:
     wal.close()
 
 
-def test_entry_before_the_snapshot_displaces_those_after_it(directory: Path) -> None:
+def test_rewritten_entry_at_the_snapshot_index_discards_later_entries(
+    directory: Path,
+) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 3))
     wal.append(state(0, term=3), entries(2, 1, term=3))
@@ -189,7 +193,7 @@ def test_empty_hard_state_writes_no_record(directory: Path) -> None:
     wal.close()
 
 
-def test_full_segment_is_cut_after_the_flush_that_fills_it(directory: Path) -> None:
+def test_segment_is_rotated_after_the_flush_that_fills_it(directory: Path) -> None:
     wal = create(directory, segment_bytes=1000)
     wal.append(state(0), entries(1, 20))
     wal.flush(sync=False)
@@ -210,7 +214,7 @@ def test_full_segment_is_cut_after_the_flush_that_fills_it(directory: Path) -> N
     wal.close()
 
 
-def test_cut_gives_preallocated_space_back(directory: Path) -> None:
+def test_rotation_frees_preallocated_space(directory: Path) -> None:
     wal = create(directory, segment_bytes=8192)
     wal, _ = reopen(wal, segment_bytes=1000)
     wal.append(state(0), entries(1, 20))
@@ -219,7 +223,9 @@ def test_cut_gives_preallocated_space_back(directory: Path) -> None:
     wal.close()
 
 
-def test_cut_segment_can_be_read_alone(directory: Path) -> None:
+def test_segment_after_a_rotation_is_readable_without_earlier_segments(
+    directory: Path,
+) -> None:
     wal = create(directory, segment_bytes=1000)
     wal.append(state(0), entries(1, 20))
     wal.flush(sync=False)
@@ -261,7 +267,7 @@ def test_snapshot_of_the_newest_entry_is_valid(directory: Path) -> None:
     wal.close()
 
 
-def test_cut_after_reopening_repeats_the_state_read(directory: Path) -> None:
+def test_rotation_after_reopen_carries_over_the_hard_state(directory: Path) -> None:
     wal = create(directory, segment_bytes=1000)
     wal.append(state(0), entries(1, 2))
     wal, _ = reopen(wal, segment_bytes=1000)
@@ -285,7 +291,7 @@ def test_log_opens_at_a_snapshot(directory: Path) -> None:
     wal.close()
 
 
-def test_snapshot_of_a_leader_lets_the_log_jump(directory: Path) -> None:
+def test_leader_snapshot_allows_a_gap_in_entry_indexes(directory: Path) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 2))
     wal.save_snapshot(100, 3)
@@ -295,14 +301,14 @@ def test_snapshot_of_a_leader_lets_the_log_jump(directory: Path) -> None:
     wal.close()
 
 
-def test_unknown_snapshot_is_refused(directory: Path) -> None:
+def test_open_at_an_unknown_snapshot_is_rejected(directory: Path) -> None:
     write_log(directory, [entries(1, 3)])
     with pytest.raises(SnapshotNotFoundError, match="index 2 term 2"):
         Wal.open(directory, WalSnapshot(2, 2))
     Wal.open(directory, START)[0].close()
 
 
-def test_second_writer_is_refused(directory: Path) -> None:
+def test_second_writer_is_rejected(directory: Path) -> None:
     wal = create(directory)
     with pytest.raises(WalLockedError, match="stop the server"):
         Wal.open(directory, START)
@@ -310,12 +316,14 @@ def test_second_writer_is_refused(directory: Path) -> None:
     Wal.open(directory, START)[0].close()
 
 
-def test_absent_log_is_refused(directory: Path) -> None:
+def test_opening_a_missing_wal_raises_wal_missing_error(directory: Path) -> None:
     with pytest.raises(WalMissingError):
         Wal.open(directory, START)
 
 
-def test_opening_removes_the_segment_of_a_killed_cut(directory: Path) -> None:
+def test_open_removes_the_temporary_segment_of_a_crashed_rotation(
+    directory: Path,
+) -> None:
     wal, written = create(directory, segment_bytes=500), entries(1, 40)
     wal.append(state(0), written)
     with KillPoints(directory).recording() as points:
@@ -340,7 +348,9 @@ def test_opening_removes_the_spare_segments_of_etcd(directory: Path) -> None:
     wal.close()
 
 
-def test_release_keeps_what_a_start_at_the_snapshot_needs(directory: Path) -> None:
+def test_release_to_keeps_the_segments_needed_to_restart_at_the_index(
+    directory: Path,
+) -> None:
     wal = create(directory, segment_bytes=500)
     for first in range(1, 41, 10):
         wal.append(state(first - 1), entries(first, 10))
@@ -357,7 +367,7 @@ def test_release_keeps_what_a_start_at_the_snapshot_needs(directory: Path) -> No
     wal.close()
 
 
-def test_sync_waits_for_the_disk_and_tells_how_long(directory: Path) -> None:
+def test_sync_flush_calls_fsync_and_reports_its_duration(directory: Path) -> None:
     durations: list[float] = []
     wal = create(directory, sync=True, on_fsync=durations.append)
     assert wal.statistics().fsync_count == len(durations) == 1
@@ -395,7 +405,7 @@ def test_statistics_count_every_byte_written(directory: Path) -> None:
         pytest.param(HardState(0, 1, 1), [], id="term 0"),
     ],
 )
-def test_what_could_not_be_read_again_is_not_appended(
+def test_append_rejects_input_that_would_make_the_wal_unreadable(
     directory: Path, hard_state: HardState | None, batch: list[Entry]
 ) -> None:
     wal = create(directory)
@@ -408,7 +418,7 @@ def test_what_could_not_be_read_again_is_not_appended(
     wal.close()
 
 
-def test_closed_log_takes_nothing(directory: Path) -> None:
+def test_closed_wal_rejects_appends(directory: Path) -> None:
     wal = create(directory)
     wal.close()
     wal.close()
@@ -472,7 +482,7 @@ STEPS = st.lists(
 
 @settings(deadline=None, max_examples=60)
 @given(steps=STEPS, size=st.sampled_from([0, 1, 40, 300]))
-def test_any_sequence_of_saves_comes_back(
+def test_any_sequence_of_saves_round_trips(
     tmp_path_factory: pytest.TempPathFactory,
     steps: list[tuple[str, int, int]],
     size: int,
@@ -514,7 +524,7 @@ def test_any_sequence_of_saves_comes_back(
 
 
 @pytest.mark.parametrize("spare", [-1, 0, 1])
-def test_segment_is_cut_as_soon_as_its_size_is_reached(
+def test_segment_is_rotated_as_soon_as_its_size_is_reached(
     directory: Path, spare: int
 ) -> None:
     wal = create(directory)
@@ -531,7 +541,7 @@ def test_segment_is_cut_as_soon_as_its_size_is_reached(
     wal.close()
 
 
-def test_cut_waits_for_the_old_tail_and_for_the_new_head(directory: Path) -> None:
+def test_rotation_fsyncs_both_the_old_and_the_new_segment(directory: Path) -> None:
     wal = create(directory, sync=True, segment_bytes=1000)
     before = wal.statistics().fsync_count
     wal.append(state(0), entries(1, 20))

@@ -43,7 +43,7 @@ def revisions(catch_up: CatchUp, watcher: Watcher) -> list[int]:
     return [event.mod_revision for event in batch.events] if batch else []
 
 
-def test_reads_to_the_end_and_gives_each_what_it_watches() -> None:
+def test_pass_reads_all_history_and_batches_events_per_watcher() -> None:
     a, b, c = watchers_of(b"a", b"b", b"c")
     history = History(b"a", b"b", b"a")
     catch_up = a_pass([a, b, c])
@@ -51,7 +51,7 @@ def test_reads_to_the_end_and_gives_each_what_it_watches() -> None:
     assert [revisions(catch_up, w) for w in (a, b, c)] == [[2, 4], [3], []]
 
 
-def test_equal_watchers_share_the_batch() -> None:
+def test_identical_watchers_share_one_batch() -> None:
     first, second = watchers_of(b"a", b"a")
     catch_up = a_pass([first, second])
     finish(catch_up.read_steps(History(b"a"), 2))
@@ -60,7 +60,7 @@ def test_equal_watchers_share_the_batch() -> None:
     assert one is other
 
 
-def test_stops_when_every_batch_is_full() -> None:
+def test_pass_stops_when_every_batch_is_full() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 50)
     catch_up = a_pass([a], batch_revisions_max=3)
@@ -72,7 +72,7 @@ def test_stops_when_every_batch_is_full() -> None:
     assert history.read_count == 5
 
 
-def test_a_full_batch_does_not_stop_the_others() -> None:
+def test_full_batch_does_not_stop_the_pass_for_other_watchers() -> None:
     a, b = watchers_of(b"a", b"b")
     history = History(*[b"a"] * 5, b"b")
     catch_up = a_pass([a, b], batch_revisions_max=3)
@@ -80,7 +80,7 @@ def test_a_full_batch_does_not_stop_the_others() -> None:
     assert revisions(catch_up, b) == [7]
 
 
-def test_events_bound_ends_the_window_between_revisions() -> None:
+def test_event_limit_ends_the_pass_at_a_revision_boundary() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 10, each=3)
     catch_up = a_pass([a], events_max=4)
@@ -88,7 +88,7 @@ def test_events_bound_ends_the_window_between_revisions() -> None:
     assert revisions(catch_up, a) == [2, 2, 2, 3, 3, 3]
 
 
-def test_bytes_bound_counts_wanted_events_only() -> None:
+def test_byte_limit_counts_only_watched_events() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"x"] * 10, *[b"a"] * 10, size=100)
     catch_up = a_pass([a], bytes_max=250)
@@ -96,7 +96,7 @@ def test_bytes_bound_counts_wanted_events_only() -> None:
     assert revisions(catch_up, a) == [12, 13, 14]
 
 
-def test_earlier_revisions_than_the_watcher_wants_are_left_out() -> None:
+def test_events_before_the_start_revision_are_skipped() -> None:
     (a,) = watchers_of(b"a", start=4)
     catch_up = a_pass([a])
     finish(catch_up.read_steps(History(*[b"a"] * 4), 5))

@@ -5,7 +5,7 @@ from miniet.testing.api import DeleteRange, Put, Txn
 from tests.support.watch_rig import Change, Rig
 
 
-def test_only_the_last_change_of_a_key_survives_in_that_revision():
+def test_watch_at_the_compact_revision_sees_only_a_keys_last_change():
     rig = Rig(release=release_of("3.6"))
     rig.put(b"c")
     with rig.store.write() as txn:

@@ -26,7 +26,7 @@ def test_delete_is_encoded_with_its_type() -> None:
     assert WatchEvent(delete(b"a", 4)).encoded == b"\x08\x01\x12\x05\x0a\x01a\x18\x04"
 
 
-def test_previous_pair_is_field_three_and_the_shared_bytes_stay() -> None:
+def test_prev_kv_is_appended_without_changing_the_shared_encoding() -> None:
     event = WatchEvent(put(b"a", 3))
     plain = event.encoded
     previous = KeyValue(b"a", 2, 2, 1, b"old" * 100).encode()
@@ -40,12 +40,12 @@ def test_previous_pair_is_field_three_and_the_shared_bytes_stay() -> None:
 
 
 @pytest.mark.parametrize("key", [b"a", b"k" * 127, b"k" * 128, b"k" * 20_000])
-def test_key_is_read_back_from_the_encoded_pair(key: bytes) -> None:
+def test_key_is_read_back_from_the_encoded_key_value(key: bytes) -> None:
     assert WatchEvent(put(key, 3, value=b"x" * 300)).key == key
     assert WatchEvent(delete(key, 3)).key == key
 
 
-def test_batch_never_cuts_a_revision_and_notes_the_first_left_out() -> None:
+def test_batch_keeps_revisions_whole_and_records_the_first_omitted() -> None:
     batch = EventBatch()
     left_out = []
     for revision in (2, 2, 5, 5, 5, 9, 9, 11):
@@ -59,7 +59,7 @@ def test_batch_never_cuts_a_revision_and_notes_the_first_left_out() -> None:
     assert (batch.more_revision, batch.revision_count) == (9, 2)
 
 
-def test_check_sees_a_wrong_sum() -> None:
+def test_invariant_check_detects_a_wrong_byte_count() -> None:
     batch = EventBatch()
     batch.add(WatchEvent(put(b"a", 2)))
     batch.byte_count += 1

@@ -28,7 +28,9 @@ def tree_of(*ranges: tuple[bytes, bytes | None]) -> IntervalTree[str]:
         (b"", False),
     ],
 )
-def test_range_holds_its_begin_and_not_its_end(key: bytes, inside: bool) -> None:
+def test_range_includes_its_start_and_excludes_its_end(
+    key: bytes, inside: bool
+) -> None:
     assert bool(tree_of((b"b", b"d")).values_at(key)) is inside
 
 
@@ -38,7 +40,7 @@ def test_range_without_end_holds_every_later_key(key: bytes) -> None:
     assert "b'b'-None" in tree.values_at(key)
 
 
-def test_ranges_of_one_begin_are_kept_apart_by_their_ends() -> None:
+def test_ranges_with_the_same_start_are_distinguished_by_their_end() -> None:
     tree = tree_of((b"a", b"c"), (b"a", None), (b"a", b"b"))
     assert [(begin, end) for begin, end, _ in tree] == [
         (b"a", b"b"),
@@ -51,7 +53,7 @@ def test_ranges_of_one_begin_are_kept_apart_by_their_ends() -> None:
     assert tree.get(b"a", b"c") == "b'a'-b'c'"
 
 
-def test_remove_refuses_a_range_that_is_not_there() -> None:
+def test_remove_rejects_an_unknown_range() -> None:
     with pytest.raises(InvariantError):
         tree_of((b"a", b"c")).remove(b"a", b"b")
 
@@ -83,7 +85,7 @@ RANGES = st.tuples(KEYS, st.none() | KEYS).filter(lambda r: r[1] is None or r[0]
 
 @settings(max_examples=150, deadline=None)
 @given(st.lists(RANGES, max_size=40), st.integers(0, 99))
-def test_finds_what_a_plain_list_finds(
+def test_lookups_match_a_linear_search(
     ranges: list[tuple[bytes, bytes | None]], seed: int
 ) -> None:
     """Each range comes or, when it is there already, goes."""

@@ -17,7 +17,7 @@ def size_of(events: Sequence[bytes]) -> int:
     return _ENVELOPE_BYTES_MAX + sum(1 + len(varint(len(e))) + len(e) for e in events)
 
 
-def test_response_below_the_limit_stays_whole() -> None:
+def test_response_below_the_limit_is_not_fragmented() -> None:
     (only,) = pieces([100, 100], 1000)
     assert not only.fragment
     assert len(only.events) == 2
@@ -27,14 +27,14 @@ def test_one_event_above_the_limit_is_sent_alone() -> None:
     assert [len(piece.events) for piece in pieces([10, 5000, 10], 1000)] == [1, 1, 1]
 
 
-def test_last_piece_alone_is_not_marked() -> None:
+def test_all_fragments_but_the_last_have_the_fragment_flag() -> None:
     assert [piece.fragment for piece in pieces([400] * 5, 1000)] == [True, True, False]
 
 
 @given(st.lists(st.integers(0, 400), min_size=1, max_size=30), st.integers(100, 2000))
 @example([127, 128, 127, 127], _ENVELOPE_BYTES_MAX + 260)
 @example([2**14 - 1, 2**14, 2**14 - 1, 2**14 - 1], _ENVELOPE_BYTES_MAX + 2**15 + 6)
-def test_pieces_stay_below_the_limit_and_join_to_the_whole(
+def test_fragments_stay_below_the_limit_and_contain_all_events(
     sizes: list[int], limit: int
 ) -> None:
     """Covers the fragments of a response above 2 MiB, at a smaller limit."""

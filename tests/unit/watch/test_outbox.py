@@ -101,7 +101,9 @@ def test_progress_response_waits_while_a_watcher_is_behind(made: Made) -> None:
     assert list(outbox) == [WatchResponse(STREAM_WATCH_ID, 7)]
 
 
-def test_shared_events_are_held_once_and_pending_for_each(made: Made) -> None:
+def test_shared_events_count_once_as_held_and_per_watcher_as_pending(
+    made: Made,
+) -> None:
     account, outbox = made.account, made.outbox
     batch = a_batch(5, 7)
     for watch_id in range(2):

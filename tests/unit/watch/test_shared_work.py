@@ -47,7 +47,7 @@ def test_each_revision_gets_its_own_response():
     client.check_complete()
 
 
-def test_steps_end_from_half_full_until_the_watcher_is_a_victim():
+def test_write_costs_a_full_step_from_half_full_buffer_until_victim():
     rig = Rig(buffer_responses_max=6)
     client_of(rig)
     costs = []
@@ -59,7 +59,7 @@ def test_steps_end_from_half_full_until_the_watcher_is_a_victim():
 
 
 @pytest.mark.parametrize("method", ["collect", "flush"])
-def test_deprecated_collection_holds_nothing_back(method):
+def test_deprecated_collect_methods_warn_and_do_not_delay_events(method):
     rig = Rig()
     client = client_of(rig)
     with pytest.deprecated_call():
@@ -68,7 +68,7 @@ def test_deprecated_collection_holds_nothing_back(method):
     assert sizes(client) == [1]
 
 
-def test_batch_that_one_watcher_has_taken_does_not_grow_for_the_next():
+def test_shared_batch_does_not_grow_after_a_watcher_has_taken_it():
     rig = Rig()
     rig.put(b"a")
     clients = [client_of(rig, start_revision=2) for _ in range(6)]
@@ -91,7 +91,7 @@ def test_take_still_accepts_the_deprecated_argument():
         assert len(stream.take(5, shared={})) == 1
 
 
-def test_short_gap_does_not_wait_for_a_long_one():
+def test_nearly_synced_watcher_does_not_wait_for_a_far_behind_watcher():
     rig = Rig(pass_events_max=5)
     last = rig.put_many(b"a", 200)
     long, short = (client_of(rig, start_revision=start) for start in (2, last))
@@ -101,7 +101,7 @@ def test_short_gap_does_not_wait_for_a_long_one():
     assert 0 < sum(sizes(long)) < 200
 
 
-def test_oldest_watcher_finishes_while_new_ones_keep_coming():
+def test_oldest_watcher_catches_up_while_new_watchers_keep_arriving():
     rig = Rig(pass_events_max=5)
     rig.put_many(b"a", 100)
     first = client_of(rig, start_revision=10)

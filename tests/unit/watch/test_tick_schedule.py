@@ -15,7 +15,7 @@ def a_stream(interval_s: float) -> WatchStream:
     )
 
 
-def test_ticks_come_when_due_oldest_stream_first() -> None:
+def test_take_due_returns_due_streams_oldest_first() -> None:
     schedule = TickSchedule()
     slow, first, second = a_stream(20), a_stream(10), a_stream(10)
     for stream in (slow, first, second):
@@ -28,7 +28,7 @@ def test_ticks_come_when_due_oldest_stream_first() -> None:
     check_invariants(schedule)
 
 
-def test_missed_ticks_are_not_made_up_for() -> None:
+def test_missed_ticks_are_skipped() -> None:
     schedule = TickSchedule()
     stream = a_stream(10)
     schedule.add(stream, 0)
@@ -37,7 +37,7 @@ def test_missed_ticks_are_not_made_up_for() -> None:
     assert list(schedule.take_due(105)) == [stream]
 
 
-def test_a_removed_stream_leaves_nothing() -> None:
+def test_removed_stream_gets_no_more_ticks() -> None:
     schedule = TickSchedule()
     stream = a_stream(10)
     schedule.add(stream, 0)

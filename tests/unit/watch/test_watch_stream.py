@@ -26,7 +26,7 @@ def client(rig: Rig) -> Client:
 # Creating
 
 
-def test_created_answer_has_id_and_current_revision(rig: Rig, client: Client) -> None:
+def test_created_response_has_id_and_current_revision(rig: Rig, client: Client) -> None:
     rig.put_many(b"x", 3)
     client.create(b"a")
     (answer,) = client.read()
@@ -44,7 +44,7 @@ def test_created_answer_has_id_and_current_revision(rig: Rig, client: Client) ->
         ([1, 2, 0, 0], [1, 2, 0, 3]),
     ],
 )
-def test_ids_are_as_wanted_or_the_next_free(
+def test_watch_id_is_the_requested_id_or_the_next_free_id(
     client: Client, wanted: list[int], given: list[int]
 ) -> None:
     for watch_id in wanted:
@@ -52,14 +52,14 @@ def test_ids_are_as_wanted_or_the_next_free(
     assert [answer.watch_id for answer in client.read()] == given
 
 
-def test_automatic_ids_are_not_given_again(client: Client) -> None:
+def test_automatic_ids_are_not_reused(client: Client) -> None:
     client.create(b"a")
     client.cancel(0)
     client.create(b"a")
     assert [answer.watch_id for answer in client.read()] == [0, 0, 1]
 
 
-def test_duplicate_id_is_refused_and_the_stream_goes_on(
+def test_duplicate_id_is_rejected_and_the_stream_stays_usable(
     rig: Rig, client: Client
 ) -> None:
     client.create(b"a", watch_id=5)
@@ -72,7 +72,7 @@ def test_duplicate_id_is_refused_and_the_stream_goes_on(
     assert [change.key for change in client.changes(5)] == [b"a"]
 
 
-def test_empty_range_is_refused_before_its_id(client: Client) -> None:
+def test_empty_range_error_takes_precedence_over_duplicate_id(client: Client) -> None:
     client.create(b"a", watch_id=5)
     client.create(b"b", b"b", watch_id=5)
     client.read()
@@ -81,7 +81,7 @@ def test_empty_range_is_refused_before_its_id(client: Client) -> None:
     assert refused.watch_id == -1
 
 
-def test_a_refused_watcher_takes_no_id(client: Client) -> None:
+def test_rejected_watcher_consumes_no_id(client: Client) -> None:
     client.create(b"a", watch_id=1)
     client.create(b"a")
     client.create(b"b", b"b")
@@ -90,7 +90,7 @@ def test_a_refused_watcher_takes_no_id(client: Client) -> None:
     assert [answer.watch_id for answer in client.read()] == [1, 0, -1, 1, 1]
 
 
-def test_refusal_by_the_caller_comes_in_request_order(client: Client) -> None:
+def test_refuse_create_response_is_sent_in_request_order(client: Client) -> None:
     client.create(b"a")
     client.stream.refuse_create("etcdserver: permission denied")
     client.stream.create(client.asked[0][0])
@@ -110,7 +110,7 @@ def test_refusal_by_the_caller_comes_in_request_order(client: Client) -> None:
         (b"", b"", [b"\x00"]),
     ],
 )
-def test_watches_the_range_asked_for(
+def test_watcher_receives_only_events_in_its_range(
     rig: Rig, client: Client, key: bytes, range_end: bytes, heard: list[bytes]
 ) -> None:
     client.create(key, range_end)
@@ -122,7 +122,9 @@ def test_watches_the_range_asked_for(
     assert client.changes(0) == client.changes(1)
 
 
-def test_future_start_hears_nothing_before_it(rig: Rig, client: Client) -> None:
+def test_watcher_with_a_future_start_revision_skips_earlier_events(
+    rig: Rig, client: Client
+) -> None:
     client.create(b"a", start_revision=4)
     rig.put_many(b"a", 4)
     client.read()
@@ -131,7 +133,7 @@ def test_future_start_hears_nothing_before_it(rig: Rig, client: Client) -> None:
 
 @pytest.mark.parametrize("start", [-1, -5])
 @pytest.mark.parametrize("compacted_at", [-1, 3])
-def test_negative_start_is_created_and_then_told_it_is_compacted(
+def test_negative_start_revision_is_created_then_canceled_as_compacted(
     rig: Rig, client: Client, start: int, compacted_at: int
 ) -> None:
     rig.put_many(b"a", 5)
@@ -148,7 +150,7 @@ def test_negative_start_is_created_and_then_told_it_is_compacted(
 # Cancelling
 
 
-def test_cancel_answers_after_the_events_in_line_and_ends_them(
+def test_cancel_response_follows_queued_events_and_stops_new_events(
     rig: Rig, client: Client
 ) -> None:
     client.create(b"a")
@@ -162,12 +164,12 @@ def test_cancel_answers_after_the_events_in_line_and_ends_them(
     assert canceled.compact_revision == 0
 
 
-def test_cancel_of_an_unknown_id_has_no_answer(client: Client) -> None:
+def test_cancel_of_an_unknown_id_gets_no_response(client: Client) -> None:
     client.cancel(3)
     assert client.read() == []
 
 
-def test_a_cancelled_id_can_be_taken_again(rig: Rig, client: Client) -> None:
+def test_cancelled_id_can_be_reused(rig: Rig, client: Client) -> None:
     client.create(b"a", watch_id=5)
     rig.put(b"a")
     client.cancel(5)
@@ -178,7 +180,9 @@ def test_a_cancelled_id_can_be_taken_again(rig: Rig, client: Client) -> None:
     assert [change.key for change in client.over[0].changes] == [b"a"]
 
 
-def test_a_compacted_id_stays_taken_until_cancelled(rig: Rig, client: Client) -> None:
+def test_id_of_a_compacted_watcher_stays_in_use_until_cancelled(
+    rig: Rig, client: Client
+) -> None:
     rig.put_many(b"a", 5)
     rig.compact(4)
     client.create(b"a", start_revision=2, watch_id=5)
@@ -206,7 +210,7 @@ def test_a_compacted_id_stays_taken_until_cancelled(rig: Rig, client: Client) ->
         ({"no_put": True, "no_delete": True}, []),
     ],
 )
-def test_filtered_events_are_not_sent_nor_empty_responses(
+def test_filters_drop_events_without_sending_empty_responses(
     rig: Rig, client: Client, filters: dict[str, Any], heard: list[int]
 ) -> None:
     client.create(b"a", **filters)
@@ -220,9 +224,7 @@ def test_filtered_events_are_not_sent_nor_empty_responses(
     assert all(response.events for response in responses if not response.created)
 
 
-def test_previous_pairs_are_added_except_for_creations(
-    rig: Rig, client: Client
-) -> None:
+def test_prev_kv_is_included_except_for_key_creations(rig: Rig, client: Client) -> None:
     client.create(b"a", prev_kv=True)
     client.create(b"a", prev_kv=True, start_revision=1)
     client.create(b"a")
@@ -235,7 +237,9 @@ def test_previous_pairs_are_added_except_for_creations(
     assert [change.previous for change in client.changes(2)] == [None] * 4
 
 
-def test_creation_does_not_read_the_store(rig: Rig, client: Client) -> None:
+def test_prev_kv_of_a_created_key_does_not_read_the_store(
+    rig: Rig, client: Client
+) -> None:
     client.create(b"a", prev_kv=True)
     rig.put(b"a")
     before = rig.store.statistics().range_total
@@ -243,9 +247,7 @@ def test_creation_does_not_read_the_store(rig: Rig, client: Client) -> None:
     assert rig.store.statistics().range_total == before
 
 
-def test_previous_pair_is_left_out_when_it_is_compacted(
-    rig: Rig, client: Client
-) -> None:
+def test_prev_kv_is_omitted_when_compacted(rig: Rig, client: Client) -> None:
     client.create(b"a", prev_kv=True)
     rig.put_many(b"a", 3)
     rig.compact(3)
@@ -294,7 +296,7 @@ def test_shared_previous_values_are_bounded(rig):
     assert 3_000_000 < max(sizes) <= previous_pairs.BYTES_MAX
 
 
-def test_a_transaction_comes_as_one_response_in_its_order(
+def test_transaction_events_arrive_in_order_in_one_response(
     rig: Rig, client: Client
 ) -> None:
     client.create(b"a", b"z")
@@ -307,7 +309,7 @@ def test_a_transaction_comes_as_one_response_in_its_order(
     assert [c.key for c in client.changes(1)] == [b"b", b"b"]
 
 
-def test_big_responses_are_split_only_for_those_who_want_it() -> None:
+def test_large_responses_are_fragmented_only_when_requested() -> None:
     rig = Rig(fragment_bytes=1000)
     client = rig.client()
     client.create(b"a", b"b", fragment=True)
@@ -321,7 +323,9 @@ def test_big_responses_are_split_only_for_those_who_want_it() -> None:
     assert client.changes(0) == client.changes(1)
 
 
-def test_take_leaves_what_is_above_the_limit(rig: Rig, client: Client) -> None:
+def test_take_leaves_responses_beyond_the_limit_queued(
+    rig: Rig, client: Client
+) -> None:
     client.create(b"a")
     rig.put_many(b"a", 3)
     assert len(client.read(2)) == 2
@@ -330,7 +334,9 @@ def test_take_leaves_what_is_above_the_limit(rig: Rig, client: Client) -> None:
     assert not client.stream.has_output
 
 
-def test_output_is_announced_once_until_all_is_taken(rig: Rig, client: Client) -> None:
+def test_output_callback_fires_once_until_the_queue_is_drained(
+    rig: Rig, client: Client
+) -> None:
     client.create(b"a")
     rig.put_many(b"a", 3)
     assert client.call_count == 1
@@ -342,7 +348,7 @@ def test_output_is_announced_once_until_all_is_taken(rig: Rig, client: Client) -
     assert client.call_count == 2
 
 
-def test_unread_answers_stop_the_reading_of_requests(client: Client) -> None:
+def test_unread_responses_pause_request_processing(client: Client) -> None:
     accepted = 0
     while client.stream.accepts_requests:
         client.create(b"a")
@@ -355,7 +361,7 @@ def test_unread_answers_stop_the_reading_of_requests(client: Client) -> None:
 # Progress
 
 
-def test_manual_progress_is_answered_at_once_when_all_are_synced(
+def test_progress_request_responds_immediately_when_all_are_synced(
     rig: Rig, client: Client
 ) -> None:
     client.stream.request_progress()
@@ -371,7 +377,7 @@ def test_manual_progress_is_answered_at_once_when_all_are_synced(
     ]
 
 
-def test_manual_progress_waits_for_history(rig: Rig, client: Client) -> None:
+def test_progress_request_waits_for_unsynced_watchers(rig: Rig, client: Client) -> None:
     rig.put_many(b"a", 3)
     client.create(b"a", start_revision=2)
     client.create(b"b")
@@ -383,7 +389,7 @@ def test_manual_progress_waits_for_history(rig: Rig, client: Client) -> None:
     assert len(client.changes(0)) == 3
 
 
-def test_manual_progress_waits_for_victims() -> None:
+def test_progress_request_waits_for_victims() -> None:
     rig = Rig(buffer_responses_max=1)
     client = rig.client()
     client.create(b"a")
@@ -395,7 +401,7 @@ def test_manual_progress_waits_for_victims() -> None:
     assert [response.revision for response in client.progress] == [4]
 
 
-def test_owed_progress_comes_when_the_last_one_behind_is_cancelled(
+def test_progress_is_sent_when_the_last_unsynced_watcher_is_cancelled(
     rig: Rig, client: Client
 ) -> None:
     rig.put_many(b"a", 3)
@@ -425,7 +431,7 @@ def test_progress_ticks_go_to_synced_watchers_that_had_no_events(rig: Rig) -> No
     assert [r.watch_id for r in client.progress] == [0, 0, 1, 3]
 
 
-def test_progress_tick_comes_within_a_tenth_after_the_interval(rig: Rig) -> None:
+def test_progress_tick_jitter_is_at_most_a_tenth_of_the_interval(rig: Rig) -> None:
     clients = [rig.client() for _ in range(20)]
     for client in clients:
         client.create(b"a", progress_notify=True)
@@ -442,7 +448,7 @@ def test_progress_tick_comes_within_a_tenth_after_the_interval(rig: Rig) -> None
     assert early + sum(bool(client.read()) for client in clients) == 20
 
 
-def test_progress_tick_is_left_out_when_there_is_no_room() -> None:
+def test_progress_tick_is_skipped_when_the_buffer_is_full() -> None:
     rig = Rig(buffer_responses_max=1)
     client = rig.client()
     client.create(b"a")
@@ -454,7 +460,7 @@ def test_progress_tick_is_left_out_when_there_is_no_room() -> None:
     assert client.progress == []
 
 
-def test_take_stops_after_the_bytes_asked_for(rig: Rig) -> None:
+def test_take_stops_at_the_byte_limit(rig: Rig) -> None:
     client = rig.client()
     for _ in range(6):
         client.create(b"a")
@@ -468,7 +474,7 @@ def test_take_stops_after_the_bytes_asked_for(rig: Rig) -> None:
     rig.check()
 
 
-def test_take_reads_no_more_previous_pairs_than_the_bytes_asked_for(rig: Rig) -> None:
+def test_take_counts_prev_kv_against_the_byte_limit(rig: Rig) -> None:
     client = rig.client()
     for _ in range(3):
         client.create(b"a", prev_kv=True)
@@ -480,7 +486,7 @@ def test_take_reads_no_more_previous_pairs_than_the_bytes_asked_for(rig: Rig) ->
     assert [len(responses) for responses in taken] == [4, 1, 1, 1, 1, 1]
 
 
-def test_fragments_of_watchers_that_want_the_same_do_not_mix() -> None:
+def test_fragments_of_identical_watchers_are_not_interleaved() -> None:
     rig = Rig(fragment_bytes=1000)
     client = rig.client()
     for _ in range(2):
@@ -498,7 +504,7 @@ def test_fragments_of_watchers_that_want_the_same_do_not_mix() -> None:
 # Closing
 
 
-def test_close_leaves_nothing_behind() -> None:
+def test_close_releases_all_watchers_and_queued_responses() -> None:
     rig = Rig(buffer_responses_max=1)
     empty = rig.watch.statistics()
     client = rig.client()
@@ -517,7 +523,7 @@ def test_close_leaves_nothing_behind() -> None:
     assert client.call_count == 1
 
 
-def test_a_closed_stream_refuses_requests(client: Client) -> None:
+def test_closed_stream_rejects_requests(client: Client) -> None:
     client.stream.close()
     with pytest.raises(WatchStreamClosedError):
         client.create(b"a")

@@ -83,7 +83,7 @@ def test_pass_reads_a_bounded_window_and_still_misses_nothing() -> None:
     assert plain(client, 0) == client.expected(client.heard[0])
 
 
-def test_latecomers_from_the_beginning_do_not_hold_up_those_ahead() -> None:
+def test_new_far_behind_watchers_do_not_starve_nearly_synced_watchers() -> None:
     """Each pass a new watcher comes that is further behind than all others."""
     rig = Rig(pass_events_max=10, watchers_per_sync_max=3)
     rig.put_many(b"a", 500)
@@ -108,7 +108,7 @@ def test_one_pass_encodes_an_event_once_for_all_watchers() -> None:
     assert now.pending_event_bytes == 50 * now.held_event_bytes
 
 
-def test_nothing_to_do_is_not_called_again() -> None:
+def test_sync_steps_return_false_when_there_is_no_work() -> None:
     rig = a_busy_rig()
     assert rig.watch.step_unsynced() is False
     assert rig.watch.step_victims() is False
@@ -117,7 +117,7 @@ def test_nothing_to_do_is_not_called_again() -> None:
 # Compaction
 
 
-def test_start_below_the_compaction_is_told_its_revision() -> None:
+def test_watch_below_the_compaction_gets_the_compact_revision() -> None:
     rig = a_busy_rig()
     rig.compact(6)
     client = rig.client()
@@ -130,7 +130,7 @@ def test_start_below_the_compaction_is_told_its_revision() -> None:
     assert plain(client, 1) == client.expected(client.heard[1])
 
 
-def test_compaction_during_replay_ends_it_without_a_gap() -> None:
+def test_compaction_during_replay_cancels_the_watcher_without_a_gap() -> None:
     rig = Rig(watch_batch_revisions_max=3, buffer_responses_max=2)
     rig.put_many(b"a", 20)
     client = rig.client()
@@ -157,7 +157,7 @@ def test_compaction_at_the_next_revision_of_a_replay_hides_no_deletion() -> None
     assert client.heard[0].compact_revision == 5
 
 
-def test_synced_watchers_do_not_notice_compactions() -> None:
+def test_synced_watchers_are_unaffected_by_compaction() -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -168,7 +168,7 @@ def test_synced_watchers_do_not_notice_compactions() -> None:
     assert len(client.changes(0)) == 6
 
 
-def test_compaction_notice_waits_for_room_and_lets_others_pass() -> None:
+def test_blocked_compaction_notice_does_not_block_other_streams() -> None:
     rig = Rig(buffer_responses_max=1, watchers_per_sync_max=1)
     stuck, other = rig.client(), rig.client()
     stuck.create(b"a")
@@ -189,7 +189,7 @@ def test_compaction_notice_waits_for_room_and_lets_others_pass() -> None:
 # Slow streams
 
 
-def test_slow_stream_makes_a_victim_and_hears_everything_once() -> None:
+def test_slow_watcher_becomes_a_victim_and_gets_each_event_once() -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -222,7 +222,7 @@ def test_response_of_a_victim_has_the_revision_of_its_batch() -> None:
     assert counts(rig) == (1, 0, 0)
 
 
-def test_history_that_finds_no_room_makes_a_victim() -> None:
+def test_unsynced_watcher_becomes_a_victim_when_the_buffer_is_full() -> None:
     rig = Rig(buffer_responses_max=1, watch_batch_revisions_max=2)
     rig.put_many(b"a", 5)
     client = rig.client()
@@ -235,7 +235,7 @@ def test_history_that_finds_no_room_makes_a_victim() -> None:
     assert [change.revision for change in client.changes(0)] == [2, 3, 4, 5, 6]
 
 
-def test_victims_of_a_stream_go_on_in_their_order_as_far_as_there_is_room() -> None:
+def test_victims_resume_in_order_until_the_buffer_is_full() -> None:
     rig = Rig(buffer_responses_max=2)
     client = rig.client()
     for _ in range(5):
@@ -248,7 +248,7 @@ def test_victims_of_a_stream_go_on_in_their_order_as_far_as_there_is_room() -> N
     assert [response.watch_id for response in client.read()] == [2, 3]
 
 
-def test_one_slow_stream_does_not_touch_another() -> None:
+def test_slow_stream_does_not_affect_other_streams() -> None:
     rig = Rig(buffer_responses_max=1)
     slow, fast = rig.client(), rig.client()
     slow.create(b"a")
@@ -284,7 +284,7 @@ def jump(rig: Rig, key: bytes, count: int) -> None:
 
 
 @pytest.mark.parametrize("reset_first", [False, True])
-def test_synced_watchers_read_on_after_a_snapshot(reset_first: bool) -> None:
+def test_synced_watchers_miss_no_events_after_a_snapshot(reset_first: bool) -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -303,7 +303,7 @@ def test_synced_watchers_read_on_after_a_snapshot(reset_first: bool) -> None:
     assert [c.revision for c in client.changes(1)] == [9, 10]
 
 
-def test_snapshot_compacted_past_a_watcher_tells_it_so() -> None:
+def test_snapshot_compacted_past_a_watcher_sends_a_compaction_notice() -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -315,7 +315,7 @@ def test_snapshot_compacted_past_a_watcher_tells_it_so() -> None:
     assert client.heard[0].compact_revision == 6
 
 
-def test_snapshot_compacted_before_what_was_told_harms_nobody() -> None:
+def test_snapshot_compacted_within_seen_revisions_keeps_the_watcher() -> None:
     """The watcher asked for 2 and has seen up to 5: nothing it needs is gone."""
     rig = Rig()
     client = rig.client()
@@ -328,7 +328,7 @@ def test_snapshot_compacted_before_what_was_told_harms_nobody() -> None:
     assert [c.revision for c in client.changes(0)] == [6]
 
 
-def test_watchers_of_a_store_that_was_emptied_wait_for_what_they_miss() -> None:
+def test_watchers_of_an_emptied_store_resume_at_their_next_revision() -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -348,7 +348,7 @@ def test_watchers_of_a_store_that_was_emptied_wait_for_what_they_miss() -> None:
 # Accounts
 
 
-def test_statistics_name_what_is_held() -> None:
+def test_statistics_count_watchers_and_pending_events() -> None:
     rig = Rig(buffer_responses_max=2)
     client = rig.client()
     assert rig.watch.statistics().stream_count == 1
@@ -368,7 +368,7 @@ def test_statistics_name_what_is_held() -> None:
     assert (now.pending_control_count, now.pending_response_count) == (0, 0)
 
 
-def test_a_store_without_watchers_holds_nothing() -> None:
+def test_statistics_are_zero_without_watchers() -> None:
     rig = a_busy_rig()
     assert rig.watch.statistics() == NOTHING
 

@@ -26,7 +26,7 @@ def a_watcher(**options: object) -> Watcher:
 @pytest.mark.parametrize(
     ("state", "change"), list(product(WatcherState, WatcherChange))
 )
-def test_every_change_in_every_state_follows_the_table(
+def test_state_transitions_match_the_transition_table(
     state: WatcherState, change: WatcherChange
 ) -> None:
     watcher = a_watcher()
@@ -69,7 +69,7 @@ def test_only_unsynced_and_victims_are_behind() -> None:
         (False, False, 6, set()),
     ],
 )
-def test_wants_follows_filters_and_start(
+def test_wants_applies_filters_and_min_revision(
     no_put: bool, no_delete: bool, min_revision: int, wanted: set[EventType]
 ) -> None:
     watcher = a_watcher(no_put=no_put, no_delete=no_delete)
@@ -91,7 +91,7 @@ def test_wants_follows_filters_and_start(
         (-5, -5, -1, True),
     ],
 )
-def test_is_compacted(
+def test_is_compacted_compares_min_revision_with_the_compact_revision(
     start: int, min_revision: int, compact_revision: int, compacted: bool
 ) -> None:
     watcher = a_watcher(start_revision=start)
@@ -114,15 +114,17 @@ def test_is_compacted(
         (b"", b"\x00\x00", False),
     ],
 )
-def test_range_is_empty(key: bytes, range_end: bytes, empty: bool) -> None:
+def test_range_is_empty_detects_ranges_that_match_no_key(
+    key: bytes, range_end: bytes, empty: bool
+) -> None:
     assert a_watcher(key=key, range_end=range_end).range_is_empty is empty
 
 
-def test_empty_key_is_the_byte_zero() -> None:
+def test_empty_key_is_normalized_to_a_zero_byte() -> None:
     assert a_watcher(key=b"").key == b"\x00"
 
 
-def test_keeps_copies_of_key_and_end() -> None:
+def test_watcher_copies_its_key_and_range_end() -> None:
     key, end = bytes(bytearray(b"key-1")), bytes(bytearray(b"key-2"))
     watcher = a_watcher(key=key, range_end=memoryview(end))
     assert (watcher.key, watcher.range_end) == (key, end)

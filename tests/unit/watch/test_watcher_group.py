@@ -26,7 +26,7 @@ def a_group(*watchers: Watcher) -> WatcherGroup:
     return group
 
 
-def test_finds_watchers_of_key_and_of_ranges_that_hold_it() -> None:
+def test_watchers_of_returns_exact_key_and_range_watchers() -> None:
     exact, prefix, from_key, other = (
         a_watcher(b"b"),
         a_watcher(b"a", b"c"),
@@ -39,7 +39,7 @@ def test_finds_watchers_of_key_and_of_ranges_that_hold_it() -> None:
     assert set(group.watchers_of(b"zz")) == {from_key}
 
 
-def test_watchers_of_one_range_share_a_place() -> None:
+def test_watchers_of_the_same_range_share_one_entry() -> None:
     first, second = a_watcher(b"a", b"c"), a_watcher(b"a", b"c")
     group = a_group(first, second)
     group.remove(first)
@@ -52,7 +52,7 @@ def test_watchers_of_one_range_share_a_place() -> None:
 
 
 @pytest.mark.parametrize("range_end", [b"", b"c"])
-def test_remove_refuses_a_stranger(range_end: bytes) -> None:
+def test_remove_rejects_an_unknown_watcher(range_end: bytes) -> None:
     group = a_group(a_watcher(b"a", range_end))
     with pytest.raises(InvariantError):
         group.remove(a_watcher(b"a", range_end))
@@ -79,7 +79,7 @@ ENDS = st.sampled_from([b"", b"\x00", b"b", b"c", b"d"])
     ),
     st.data(),
 )
-def test_finds_what_a_plain_list_finds(
+def test_lookups_match_a_linear_search(
     ranges: list[tuple[bytes, bytes]], data: st.DataObject
 ) -> None:
     watchers = [a_watcher(*pair) for pair in ranges]

@@ -24,7 +24,7 @@ def span(batches):
     [(ROWS[:5], "synced"), (ROWS[:3] + ROWS[5:], "compacted")],
     ids=["reading", "compaction"],
 )
-def test_slow_client(rows, last_state):
+def test_slow_client_behaves_as_the_docstring_tables_show(rows, last_state):
     """Each event stands for 1 MiB."""
     rig = Rig()
     rig.put_many(b"k", 99)

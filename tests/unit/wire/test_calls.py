@@ -19,7 +19,7 @@ from tests.support.wire_clients import H2Client, RawClient, call
 MIB = 1 << 20
 
 
-def test_unary_call_is_answered() -> None:
+def test_unary_call_gets_headers_response_and_trailers() -> None:
     client = H2Client()
     stream_id = client.call(b"abc", ("client-api-version", "3.4.23"))
     started, received = client.events
@@ -37,7 +37,7 @@ def test_unary_call_is_answered() -> None:
     assert client.connection.stream_count == 0
 
 
-def test_received_messages_are_the_callers_alone() -> None:
+def test_connection_keeps_no_reference_to_received_messages() -> None:
     client = RawClient()
     data = frame(DATA, 0, 1, message(b"a request that is not kept"))
     [_, event] = client.connection.receive(call(1, None) + data, 0.0)
@@ -81,7 +81,7 @@ def test_messages_may_begin_and_end_anywhere_in_the_frames() -> None:
     ]
 
 
-def test_end_of_the_request_may_come_alone() -> None:
+def test_empty_end_stream_frame_ends_the_request() -> None:
     client = H2Client()
     stream_id = client.call()
     client.h2.end_stream(stream_id)
@@ -97,7 +97,7 @@ def test_trailers_of_the_client_end_its_request() -> None:
     assert client.events[1:] == [RequestEnded(stream_id)]
 
 
-def test_stream_of_messages_goes_both_ways() -> None:
+def test_bidirectional_stream_carries_messages_both_ways() -> None:
     client = H2Client()
     stream_id = client.call()
     for number in range(3):
@@ -129,7 +129,7 @@ def test_call_that_fails_has_its_status_and_text() -> None:
     assert response.headers[":status"] == "200"
 
 
-def test_call_that_fails_late_has_its_status_behind_its_messages() -> None:
+def test_late_error_status_is_sent_in_trailers_after_the_messages() -> None:
     client = H2Client()
     stream_id = client.call(b"")
     client.connection.send(stream_id, bytes(100_000))
@@ -143,7 +143,7 @@ def test_call_that_fails_late_has_its_status_behind_its_messages() -> None:
     }
 
 
-def test_reset_call_is_aborted_and_takes_nothing_more() -> None:
+def test_reset_call_is_aborted_and_later_sends_are_ignored() -> None:
     client = H2Client()
     stream_id = client.call()
     client.h2.reset_stream(stream_id, ErrorCode.CANCEL)
@@ -192,7 +192,7 @@ def test_message_may_be_compressed_by_gzip() -> None:
 
 
 @pytest.mark.parametrize("name", REFUSED_MESSAGES)
-def test_message_that_cannot_be_taken_ends_its_call(name: str) -> None:
+def test_invalid_message_ends_only_its_own_call(name: str) -> None:
     encoding, data, status, text = REFUSED_MESSAGES[name]
     client = H2Client(Limits(message_bytes_max=4096))
     stream_id = client.call(None, ("grpc-encoding", encoding))
@@ -209,7 +209,7 @@ def test_message_that_cannot_be_taken_ends_its_call(name: str) -> None:
     ("text", "seconds"),
     [("1H", 3600), ("5M", 300), ("7S", 7), ("250m", 0.25), ("9u", 9e-6), ("1n", 1e-9)],
 )
-def test_deadline_is_read(text: str, seconds: float) -> None:
+def test_grpc_timeout_header_is_parsed(text: str, seconds: float) -> None:
     client = H2Client()
     client.call(b"", ("grpc-timeout", text))
     started = client.events[0]

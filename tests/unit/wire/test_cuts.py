@@ -57,7 +57,7 @@ def outcome(parts: list[bytes]) -> tuple[list[Event], list[Answer]]:
 @settings(deadline=None)
 @given(data=BYTES, cuts=st.lists(st.integers(0, 2000), max_size=20))
 @example(data=GREETING + call(1) * 2, cuts=list(range(200)))
-def test_events_and_answers_are_the_same_for_all_cuts(
+def test_events_and_responses_do_not_depend_on_chunk_boundaries(
     data: bytes, cuts: list[int]
 ) -> None:
     places = sorted({min(cut, len(data)) for cut in cuts} | {0, len(data)})
@@ -67,5 +67,5 @@ def test_events_and_answers_are_the_same_for_all_cuts(
 
 @settings(deadline=None)
 @given(data=BYTES)
-def test_byte_by_byte_is_the_same_too(data: bytes) -> None:
+def test_byte_by_byte_input_gives_the_same_result_as_one_chunk(data: bytes) -> None:
     assert outcome([data[at : at + 1] for at in range(len(data))]) == outcome([data])

@@ -34,7 +34,7 @@ def test_response_waits_for_the_windows_of_the_client() -> None:
     assert data == message(bytes(100))
 
 
-def test_small_response_waits_for_the_connection_too() -> None:
+def test_small_response_waits_for_the_connection_window() -> None:
     client = RawClient()
     client.send(call(1) + call(3))
     client.connection.send(1, bytes(65_530))  # all that the connection admits
@@ -46,7 +46,7 @@ def test_small_response_waits_for_the_connection_too() -> None:
     assert client.of_kind(DATA)[-1].payload == message(b"small")
 
 
-def test_window_that_becomes_negative_holds_everything_back() -> None:
+def test_negative_window_blocks_data_until_it_is_positive() -> None:
     client = RawClient()
     client.send(frame(SETTINGS, 0, 0, setting(4, 50)) + call(1))
     client.connection.send(1, bytes(100))
@@ -77,7 +77,7 @@ def test_streams_share_the_window_of_the_connection_frame_by_frame() -> None:
     assert by_stream == dict.fromkeys((1, 3, 5), 100_005)
 
 
-def test_large_messages_leave_as_views_of_the_bytes_that_were_given() -> None:
+def test_large_messages_are_sent_as_zero_copy_views() -> None:
     client = RawClient()
     client.send(frame(SETTINGS, 0, 0, setting(4, 2**30)) + call(1))
     client.send(frame(WINDOW_UPDATE, 0, 0, uint32(2**24)))
@@ -88,7 +88,7 @@ def test_large_messages_leave_as_views_of_the_bytes_that_were_given() -> None:
     assert sum(len(view) for view in views if view.obj is body) == len(body)
 
 
-def test_output_is_made_no_faster_than_it_is_taken() -> None:
+def test_take_output_respects_its_byte_limit() -> None:
     client = RawClient()
     client.send(frame(SETTINGS, 0, 0, setting(4, 2**30)) + call(1))
     client.send(frame(WINDOW_UPDATE, 0, 0, uint32(2**24)))
@@ -99,7 +99,7 @@ def test_output_is_made_no_faster_than_it_is_taken() -> None:
     assert client.connection.has_output
 
 
-def test_drained_streams_are_named_once() -> None:
+def test_drained_streams_are_reported_once() -> None:
     client = H2Client()
     stream_id = client.call(b"")
     client.connection.send(stream_id, bytes(20_000))  # two frames: it waits
@@ -107,7 +107,7 @@ def test_drained_streams_are_named_once() -> None:
     assert client.connection.take_output()[1] == []
 
 
-def test_message_that_fits_waits_for_nobody() -> None:
+def test_message_that_fits_the_window_is_never_pending() -> None:
     client = H2Client()
     stream_id = client.call(b"")
     client.connection.send(stream_id, b"x")
@@ -115,7 +115,7 @@ def test_message_that_fits_waits_for_nobody() -> None:
     assert client.connection.take_output()[1] == []
 
 
-def test_messages_that_fit_into_a_frame_share_it() -> None:
+def test_small_messages_share_one_data_frame() -> None:
     client = RawClient()
     client.send(call(1))
     bodies = [b"one", b"", bytes(1000)]
@@ -125,7 +125,7 @@ def test_messages_that_fit_into_a_frame_share_it() -> None:
     assert data.payload == b"".join(map(message, bodies))
 
 
-def test_messages_sent_at_once_arrive_in_order_however_many() -> None:
+def test_many_messages_sent_in_one_call_arrive_in_order() -> None:
     client = H2Client()
     stream_id = client.call(b"")
     bodies = [b"%d" % number * (number % 100) for number in range(5_000)]
@@ -136,7 +136,7 @@ def test_messages_sent_at_once_arrive_in_order_however_many() -> None:
     assert client.responses[stream_id].data == data
 
 
-def test_messages_that_fit_wait_once_much_is_queued() -> None:
+def test_messages_stay_pending_once_the_output_queue_is_large() -> None:
     client = RawClient()
     client.send(frame(SETTINGS, 0, 0, setting(4, 2**30)) + call(1))
     client.send(frame(WINDOW_UPDATE, 0, 0, uint32(2**24)))
@@ -145,14 +145,14 @@ def test_messages_that_fit_wait_once_much_is_queued() -> None:
     assert client.connection.pending_bytes(1) > 900_000
 
 
-def test_client_beyond_its_room_on_a_stream_loses_it() -> None:
+def test_exceeding_the_stream_window_resets_the_stream() -> None:
     client = RawClient(Limits(window_bytes=100, connection_window_bytes=70_000))
     client.send(call(1, None) + frame(DATA, 0, 1, message(bytes(200))[:101]))
     [reset] = client.of_kind(RST_STREAM)
     assert reset.code == ErrorCode.FLOW_CONTROL_ERROR
 
 
-def test_client_beyond_its_room_loses_the_connection() -> None:
+def test_exceeding_the_connection_window_ends_the_connection() -> None:
     limits = Limits(connection_window_bytes=70_000, received_bytes_max=1_000)
     client = RawClient(limits)
     # Complete messages that no handler takes: no room is given back.
@@ -162,7 +162,7 @@ def test_client_beyond_its_room_loses_the_connection() -> None:
     assert client.answers[-1].code == ErrorCode.FLOW_CONTROL_ERROR
 
 
-def test_incomplete_messages_get_room_as_they_come() -> None:
+def test_incomplete_message_gets_window_updates_as_data_arrives() -> None:
     client = RawClient(Limits(window_bytes=10 * KIB))
     client.send(call(1, None))
     data = message(bytes(100 * KIB))
@@ -172,7 +172,7 @@ def test_incomplete_messages_get_room_as_they_come() -> None:
     assert sum(int.from_bytes(a.payload, "big") for a in given) >= 90 * KIB
 
 
-def test_complete_messages_get_room_when_their_handler_has_them() -> None:
+def test_complete_message_gets_a_window_update_only_when_taken() -> None:
     client = RawClient(Limits(window_bytes=10 * KIB))
     client.send(call(1, None) + frame(DATA, 0, 1, message(bytes(6 * KIB))))
     assert not [a for a in client.of_kind(WINDOW_UPDATE) if a.stream_id == 1]
@@ -182,7 +182,7 @@ def test_complete_messages_get_room_when_their_handler_has_them() -> None:
     assert given.payload == uint32(6 * KIB + 5)
 
 
-def test_padding_counts_and_is_given_back() -> None:
+def test_padding_is_included_in_window_updates() -> None:
     client = RawClient(Limits(window_bytes=1000))
     client.send(call(1, None))
     client.send(frame(DATA, 0x8, 1, b"\xc8" + b"\0" + bytes(200)) * 3)
@@ -190,7 +190,7 @@ def test_padding_counts_and_is_given_back() -> None:
     assert sum(int.from_bytes(a.payload, "big") for a in given) == 3 * 202
 
 
-def test_half_messages_are_bounded_over_all_streams() -> None:
+def test_partial_message_bytes_are_limited_across_all_streams() -> None:
     client = RawClient(Limits(received_bytes_max=100 * KIB))
     half = message(bytes(20 * KIB))[: 15 * KIB]
     for number in range(1, 21, 2):
@@ -201,7 +201,7 @@ def test_half_messages_are_bounded_over_all_streams() -> None:
     assert [answer.stream_id for answer in resets] == list(range(7, 21, 2))
 
 
-def test_streams_that_end_give_their_room_back() -> None:
+def test_reset_streams_release_their_receive_budget() -> None:
     limits = Limits(received_bytes_max=40 * KIB, connection_window_bytes=70_000)
     client = RawClient(limits)
     half = message(bytes(20 * KIB))[: 15 * KIB]
@@ -212,7 +212,7 @@ def test_streams_that_end_give_their_room_back() -> None:
     assert not client.of_kind(RST_STREAM)
 
 
-def test_refused_messages_give_their_room_back() -> None:
+def test_rejected_messages_release_their_receive_budget() -> None:
     client = RawClient(Limits(received_bytes_max=100 * KIB))
     refused = message(bytes(20 * KIB), compressed=True)
     for number in range(1, 21, 2):
@@ -223,7 +223,7 @@ def test_refused_messages_give_their_room_back() -> None:
     assert {answer.code for answer in resets} == {ErrorCode.NO_ERROR}
 
 
-def test_data_on_a_stream_that_we_have_ended_is_passed_over() -> None:
+def test_data_on_a_stream_ended_by_the_server_is_ignored() -> None:
     client = RawClient(Limits(connection_window_bytes=70_000))
     client.send(call(1, None))
     client.connection.end(1, 5, "not found")

@@ -33,7 +33,7 @@ VALUES = st.sampled_from(["1S", "20S", "1m", "y" * 50])
     ),
     table_bytes=st.sampled_from([0, 100, 250, 4096]),
 )
-def test_calls_are_read_as_without_a_memory(
+def test_header_cache_stays_correct_when_the_hpack_table_changes(
     calls: list[list[tuple[str, str]]], table_bytes: int
 ) -> None:
     """A small table makes entries come and go, so that equal bytes change meaning."""
@@ -51,7 +51,7 @@ def test_calls_are_read_as_without_a_memory(
         client.connection.end(stream_id)
 
 
-def test_block_that_was_seen_is_not_decoded_again() -> None:
+def test_repeated_header_block_is_not_decoded_again() -> None:
     encoder, reader = hpack.Encoder(), HeaderReader(65_536)
     first = reader.read_call(1, encoder.encode(CALL))
     again = encoder.encode(CALL)
@@ -65,7 +65,7 @@ def test_block_that_was_seen_is_not_decoded_again() -> None:
 
 
 @pytest.mark.parametrize("first", ["behind the end", "trailers", "too many calls"])
-def test_headers_that_nobody_wants_still_count_for_the_table(first: str) -> None:
+def test_discarded_headers_still_update_the_hpack_table(first: str) -> None:
     encoder, client = hpack.Encoder(), RawClient(Limits(concurrent_streams_max=1))
     ended = END_HEADERS | (0 if first == "trailers" else END_STREAM)
     client.send(frame(HEADERS, ended, 1, encoder.encode(CALL)))
@@ -80,7 +80,7 @@ def test_headers_that_nobody_wants_still_count_for_the_table(first: str) -> None
     assert started.call.metadata["x-new"] == "entry"
 
 
-def test_blocks_are_remembered_up_to_a_bound() -> None:
+def test_header_block_cache_is_bounded() -> None:
     reader = HeaderReader(65_536)
     encoder = hpack.Encoder()
     reader.read_call(1, encoder.encode(CALL))
@@ -95,14 +95,14 @@ def test_blocks_are_remembered_up_to_a_bound() -> None:
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_any_block_is_decoded_or_refused(data: bytes) -> None:
+def test_reader_decodes_or_rejects_any_header_block(data: bytes) -> None:
     reader = HeaderReader(4096)
     with suppress(PeerError, StreamError, CallRefusedError):
         reader.read_call(1, data)
 
 
 @pytest.mark.parametrize("size", [0, 126, 127, 128, 254, 255, 70_000])
-def test_trailers_of_any_length_are_hpack(size: int) -> None:
+def test_trailers_of_any_length_are_valid_hpack(size: int) -> None:
     block = trailers(13, "x" * size)
     headers: Any = hpack.Decoder(max_header_list_size=1 << 20).decode(block)
     found = dict(headers)
@@ -111,7 +111,7 @@ def test_trailers_of_any_length_are_hpack(size: int) -> None:
 
 
 @pytest.mark.parametrize("table_bytes", [0, 100])
-def test_smaller_table_is_confirmed_by_the_next_response(table_bytes):
+def test_smaller_hpack_table_size_is_confirmed_in_the_next_response(table_bytes):
     client, decoder = RawClient(), hpack.Decoder()
     decoder.max_allowed_table_size = table_bytes  # makes it require the update
     client.send(frame(SETTINGS, payload=setting(1, table_bytes)))
@@ -123,7 +123,7 @@ def test_smaller_table_is_confirmed_by_the_next_response(table_bytes):
     assert decoder.decode(tail.payload) == [("grpc-status", "0"), ("grpc-message", "")]
 
 
-def test_blocks_of_a_reset_stream_update_the_table():
+def test_headers_of_a_reset_stream_update_the_hpack_table():
     client, encoder = RawClient(), hpack.Encoder()
     last = END_HEADERS | END_STREAM
     self_dependent = b"\0\0\0\1\0" + encoder.encode(CALL)

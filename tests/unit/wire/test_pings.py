@@ -21,7 +21,7 @@ def pings(client: RawClient, count: int, interval_s: float) -> bool:
     ("interval_s", "has_call", "lives"),
     [(5.0, True, True), (4.9, True, False), (5.0, False, False), (7200, False, True)],
 )
-def test_pings_may_come_every_five_seconds_during_a_call(
+def test_pings_are_allowed_every_five_seconds_during_a_call(
     interval_s: float, has_call: bool, lives: bool
 ) -> None:
     client = RawClient()
@@ -34,14 +34,14 @@ def test_pings_may_come_every_five_seconds_during_a_call(
         assert farewell.payload[8:] == b"too_many_pings"
 
 
-def test_two_strikes_are_forgiven() -> None:
+def test_third_ping_strike_ends_the_connection() -> None:
     client = RawClient()
     client.send(call(1, None))
     assert pings(client, 3, 0.1)  # the first of all is no strike
     assert not pings(client, 1, 0.1)
 
 
-def test_pings_are_welcome_while_responses_go_out() -> None:
+def test_frequent_pings_are_allowed_while_responses_are_sent() -> None:
     client = RawClient(Limits())
     client.send(call(1, None))
     for _ in range(20):
@@ -50,7 +50,7 @@ def test_pings_are_welcome_while_responses_go_out() -> None:
     assert not client.connection.is_ended
 
 
-def test_pings_are_welcome_while_a_long_response_goes_out() -> None:
+def test_frequent_pings_are_allowed_during_a_long_response() -> None:
     client = RawClient()
     client.send(call(1))
     client.connection.respond(1, bytes(1 << 20))
@@ -60,7 +60,7 @@ def test_pings_are_welcome_while_a_long_response_goes_out() -> None:
     assert not client.connection.is_ended
 
 
-def test_own_ping_goes_out_and_its_answer_is_a_sign_of_life() -> None:
+def test_server_ping_is_sent_and_its_ack_updates_last_received() -> None:
     client = RawClient()
     client.connection.ping(b"areyouup")
     [ping] = client.read()
@@ -70,7 +70,7 @@ def test_own_ping_goes_out_and_its_answer_is_a_sign_of_life() -> None:
     assert client.connection.last_received_s == 7.0
 
 
-def test_drain_takes_up_what_was_on_its_way_and_nothing_after_it() -> None:
+def test_drain_accepts_in_flight_calls_and_ignores_later_calls() -> None:
     client = RawClient()
     client.send(call(1, None))
     client.connection.drain()

@@ -184,7 +184,7 @@ STREAM_ROWS += [
 
 
 @pytest.mark.parametrize("row", CONNECTION_ROWS, ids=lambda row: row.name)
-def test_breach_ends_the_connection(row: Row) -> None:
+def test_connection_error_sends_goaway_and_ends_the_connection(row: Row) -> None:
     client = RawClient()
     client.send(row.data)
     assert client.connection.is_ended
@@ -200,7 +200,7 @@ def test_breach_ends_the_connection(row: Row) -> None:
 
 
 @pytest.mark.parametrize("row", STREAM_ROWS, ids=lambda row: row.name)
-def test_breach_ends_its_stream_and_no_other(row: Row) -> None:
+def test_stream_error_resets_only_its_own_stream(row: Row) -> None:
     client = RawClient()
     client.send(row.data)
     [reset] = client.of_kind(RST_STREAM)
@@ -221,7 +221,7 @@ def test_breach_ends_its_stream_and_no_other(row: Row) -> None:
     [b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01", b"PRI * HTTP/2.0\r\n\r\nXM\r\n\r\n"],
     ids=["HTTP/1.1", "TLS", "almost"],
 )
-def test_other_preface_ends_the_connection(data: bytes) -> None:
+def test_invalid_preface_ends_the_connection(data: bytes) -> None:
     client = RawClient(greets=False)
     client.send(data)
     [farewell] = client.of_kind(GOAWAY)
@@ -238,7 +238,7 @@ def test_first_frame_must_be_settings(first: bytes) -> None:
     assert farewell.code == PROTOCOL
 
 
-def test_greeting_is_answered_by_settings_and_their_acknowledgement() -> None:
+def test_server_responds_to_the_preface_with_settings_and_an_ack() -> None:
     client = RawClient(Limits(concurrent_streams_max=7), greets=False)
     client.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS))
     ours, acknowledgement = client.of_kind(SETTINGS)
@@ -247,7 +247,7 @@ def test_greeting_is_answered_by_settings_and_their_acknowledgement() -> None:
     assert client.answers[0] is ours
 
 
-def test_ping_is_answered_with_its_payload() -> None:
+def test_ping_is_acknowledged_with_the_same_payload() -> None:
     client = RawClient()
     client.send(frame(PING, 0, 0, b"12345678") + frame(PING, ACK, 0, b"unasked!"))
     [answer] = client.answers
@@ -284,7 +284,7 @@ WELCOME: dict[str, bytes] = {
 
 
 @pytest.mark.parametrize("name", WELCOME)
-def test_what_is_allowed_reaches_the_handler(name: str) -> None:
+def test_valid_frame_sequences_deliver_the_request(name: str) -> None:
     client = RawClient()
     events = client.send(WELCOME[name])
     last = events[-1]
@@ -300,7 +300,7 @@ def test_what_is_allowed_reaches_the_handler(name: str) -> None:
         (with_headers(content_type=None), "415"),
     ],
 )
-def test_request_that_is_no_call_gets_an_http_status(
+def test_non_grpc_request_gets_an_http_error_status(
     headers: list[tuple[str, str]], status: str
 ) -> None:
     client = RawClient()
@@ -311,7 +311,7 @@ def test_request_that_is_no_call_gets_an_http_status(
     assert not client.of_kind(GOAWAY)
 
 
-def test_stream_over_the_limit_is_refused_and_may_come_again() -> None:
+def test_stream_over_the_limit_is_refused_until_another_ends() -> None:
     client = RawClient(Limits(concurrent_streams_max=2))
     client.send(opened(1) + opened(3) + opened(5))
     [reset] = client.of_kind(RST_STREAM)
@@ -356,7 +356,7 @@ def test_flood_ends_the_connection(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [name for name in FLOODS if name != "PING"])
-def test_as_much_over_time_is_no_flood(name: str) -> None:
+def test_frames_within_the_rate_limit_are_not_a_flood(name: str) -> None:
     flood = FLOODS[name]
     limits = Limits(
         idle_frames_burst=50, idle_frames_per_s=10, resets_burst=50, resets_per_s=10
@@ -369,7 +369,7 @@ def test_as_much_over_time_is_no_flood(name: str) -> None:
     assert not client.of_kind(GOAWAY)
 
 
-def test_what_a_client_sends_for_what_it_was_sent_is_no_flood() -> None:
+def test_window_updates_and_pings_in_reply_to_data_are_not_a_flood() -> None:
     limits = Limits(idle_frames_burst=50, idle_frames_per_s=0)
     client = RawClient(limits)
     client.send(opened(1))
@@ -381,7 +381,7 @@ def test_what_a_client_sends_for_what_it_was_sent_is_no_flood() -> None:
     assert not client.of_kind(GOAWAY)
 
 
-def test_calls_that_time_out_are_no_flood():
+def test_resets_of_timed_out_calls_are_not_a_flood():
     """The frames are grpcio's; the server ends half of the calls first."""
     limits = Limits(
         idle_frames_burst=5, idle_frames_per_s=0, resets_burst=5, resets_per_s=0

@@ -84,7 +84,7 @@ def label(**labels: str) -> frozenset[tuple[str, str]]:
     return frozenset(labels.items())
 
 
-def test_every_row_is_shown_under_its_name() -> None:
+def test_every_metric_is_exported_under_its_etcd_name() -> None:
     samples = Scene().samples()
     for name, _, path, _ in ROWS:
         if not path.startswith("member."):
@@ -97,7 +97,7 @@ def test_every_row_is_shown_under_its_name() -> None:
 
 
 @pytest.mark.parametrize("component", RECORDS)
-def test_rows_name_fields_that_exist(component: str) -> None:
+def test_metric_table_refers_only_to_existing_fields(component: str) -> None:
     module, record = RECORDS[component]
     if find_spec(module) is None or not hasattr(import_module(module), record):
         pytest.skip(f"{module} is not there yet")
@@ -114,7 +114,7 @@ def test_no_name_is_used_twice() -> None:
     assert len(names) == len(set(names))
 
 
-def test_kinds_are_etcds_even_where_names_say_otherwise() -> None:
+def test_metric_types_match_etcd_regardless_of_the_name_suffix() -> None:
     lines = Scene().metrics.render().decode().splitlines()
     assert "# TYPE etcd_server_proposals_committed_total gauge" in lines
     assert "# TYPE etcd_disk_wal_write_bytes_total gauge" in lines
@@ -122,14 +122,14 @@ def test_kinds_are_etcds_even_where_names_say_otherwise() -> None:
     assert "# TYPE etcd_server_health_success counter" in lines
 
 
-def test_identity_stands_in_labels() -> None:
+def test_server_id_and_versions_are_exported_as_labels() -> None:
     samples = Scene().samples()
     assert samples["etcd_server_id", label(server_id="8e9e05c52164694d")] == 1
     assert samples["etcd_server_version", label(server_version="3.4.23")] == 1
     assert samples["etcd_cluster_version", label(cluster_version="3.4")] == 1
 
 
-def test_buckets_hold_everything_below_their_bound() -> None:
+def test_histogram_buckets_are_cumulative() -> None:
     scene = Scene()
     for seconds in (0.0005, 0.001, 0.003, 100.0):
         scene.durations.wal_fsync_s.observe(seconds)
@@ -165,7 +165,7 @@ def test_numbers_are_written_as_go_writes_them(text: str) -> None:
     assert go_number(float(text)) == text
 
 
-def test_whole_numbers_of_the_page_can_be_read_as_such() -> None:
+def test_integers_are_written_without_a_decimal_point() -> None:
     page = Scene().metrics.render().decode()
     assert re.search(r"^etcd_server_has_leader 1$", page, re.MULTILINE)
     assert not re.search(r"\.0$", page, re.MULTILINE)
@@ -195,7 +195,7 @@ def test_calls_are_shown_by_method_and_code() -> None:
     assert {code: n for code, n in handled.items() if n} == {"Canceled": 1}
 
 
-def test_how_long_calls_took_is_shown_only_when_extensive() -> None:
+def test_handling_time_histogram_requires_extensive_metrics() -> None:
     for extensive in (False, True):
         scene = Scene(extensive=extensive)
         scene.call_metrics.methods.append(
@@ -217,14 +217,14 @@ def test_traffic_is_shown_in_bytes_and_by_client_version() -> None:
     assert samples["etcd_server_client_requests_total", row] == 2
 
 
-def test_one_scrape_asks_for_the_statistics_once() -> None:
+def test_scrape_collects_statistics_exactly_once() -> None:
     scene = Scene()
     assert scene.scrape_count == 0
     scene.metrics.render()
     assert scene.scrape_count == 1
 
 
-def test_two_members_in_one_process_stay_apart() -> None:
+def test_two_members_in_one_process_have_separate_metrics() -> None:
     one, other = Scene(), Scene()
     one.call_metrics.sent_bytes_total = 1
     name = ("etcd_network_client_grpc_sent_bytes_total", label())

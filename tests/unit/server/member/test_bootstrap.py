@@ -31,7 +31,7 @@ def build(data_dir: Path, joined: etcdserver_pb2.Metadata | None = None) -> Buil
     )
 
 
-def test_log_is_closed_even_if_the_backend_cannot_be(tmp_path: Path) -> None:
+def test_log_is_closed_even_if_closing_the_backend_fails(tmp_path: Path) -> None:
     member = build(tmp_path)
     with member.backend.read_tx(), pytest.raises(BackendBusyError):
         member.close()
@@ -65,7 +65,7 @@ def hear(data_dir: Path, *changes: ConfChange) -> None:
     built.close()
 
 
-def test_new_member_may_stop_before_it_hears_of_its_own_addition(
+def test_new_member_can_restart_before_applying_its_own_addition(
     tmp_path: Path,
 ) -> None:
     hear(tmp_path, addition_of_member(1, LEADER))
@@ -74,7 +74,7 @@ def test_new_member_may_stop_before_it_hears_of_its_own_addition(
     again.close()
 
 
-def test_removed_member_starts_again_to_say_so(tmp_path: Path) -> None:
+def test_removed_member_restarts_and_knows_it_was_removed(tmp_path: Path) -> None:
     hear(
         tmp_path,
         addition_of_member(1, LEADER),

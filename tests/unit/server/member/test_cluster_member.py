@@ -107,7 +107,7 @@ def run(claim: Callable[[Follower], Awaitable[None]], directory: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_database_that_comes_several_times_at_once_is_installed(
+def test_snapshot_received_several_times_concurrently_is_installed(
     tmp_path: Path, database: bytes
 ) -> None:
     async def claim(follower: Follower) -> None:
@@ -118,7 +118,7 @@ def test_a_database_that_comes_several_times_at_once_is_installed(
     run(claim, tmp_path)
 
 
-def test_a_damaged_database_is_refused_and_spares_the_one_that_waits(
+def test_corrupt_snapshot_is_rejected_and_the_pending_snapshot_installs(
     tmp_path: Path, database: bytes
 ) -> None:
     async def claim(follower: Follower) -> None:
@@ -172,7 +172,7 @@ def test_a_stalled_backup_does_not_delay_the_leaders_snapshot(tmp_path, database
     run(claim, tmp_path)
 
 
-def test_a_database_that_raft_does_not_need_is_removed(
+def test_snapshot_database_that_raft_does_not_need_is_removed(
     tmp_path: Path, database: bytes
 ) -> None:
     async def claim(follower: Follower) -> None:
@@ -196,7 +196,7 @@ def test_a_snapshot_without_a_database_is_ignored(
     run(claim, tmp_path)
 
 
-def test_a_member_starts_again_on_a_database_with_an_index_below_its_snapshot(
+def test_member_restarts_with_a_consistent_index_below_its_snapshot(
     tmp_path: Path, database: bytes
 ) -> None:
     """etcd 3.4 does not count membership changes in the index of its database."""
@@ -210,7 +210,7 @@ def test_a_member_starts_again_on_a_database_with_an_index_below_its_snapshot(
 
 
 @pytest.mark.parametrize("stops_first", [False, True])
-def test_a_member_that_stops_leaves_no_database_open_for_sending(
+def test_stop_closes_read_transactions_of_outgoing_snapshots(
     tmp_path: Path, stops_first: bool
 ) -> None:
     async def claim(follower: Follower) -> None:

@@ -36,14 +36,14 @@ def told(hash: int, current: int = 9, compacted: int = -1) -> KvHash:
         pytest.param([told(7, current=11), told(7)], [2], id="ahead_of_the_leader"),
     ],
 )
-def test_leader_finds_members_with_other_data_or_ahead_of_it(
+def test_leader_flags_members_with_a_different_hash_or_later_revision(
     others: list[KvHash | None], wrong: list[int]
 ) -> None:
     later = KvHash(12, 10, -1, 10)
     assert wrong_now(told(7), later, dict(enumerate(others, 2)), OWN) == wrong
 
 
-def test_leader_whose_own_hash_changes_is_wrong_itself() -> None:
+def test_leader_flags_itself_when_its_own_hash_changes() -> None:
     assert wrong_now(told(7), told(8), {2: told(7)}, OWN) == [OWN]
 
 
@@ -61,14 +61,14 @@ def test_leader_whose_own_hash_changes_is_wrong_itself() -> None:
         ),
     ],
 )
-def test_minority_at_a_compaction_is_wrong(
+def test_compaction_hash_check_flags_the_minority(
     others: list[KvHash | None], wrong: list[int]
 ) -> None:
     assert wrong_at_compaction(told(7), dict(enumerate(others, 2)), OWN) == wrong
 
 
 @pytest.mark.parametrize(("compacting_count", "accused"), [(2, 2), (99, WHOLE_CLUSTER)])
-def test_tie_waits_a_while_for_a_member_that_is_still_compacting(
+def test_hash_tie_waits_for_a_member_that_is_still_compacting(
     monkeypatch, compacting_count, accused
 ):
     monkeypatch.setattr(data_checks, "_MAJORITY_PAUSES_S", (0, 0, 0))

@@ -124,7 +124,7 @@ def run(
 # ---- turns
 
 
-def test_requests_that_come_together_share_a_flush() -> None:
+def test_concurrent_requests_share_a_flush() -> None:
     async def claim(rig: Rig) -> None:
         flushes = len(rig.log.flushed)
         revisions = await asyncio.gather(*(rig.put() for _ in range(100)))
@@ -135,7 +135,9 @@ def test_requests_that_come_together_share_a_flush() -> None:
 
 
 @pytest.mark.parametrize("last_sync_s", [0.0005, 0.005])
-def test_only_a_fast_disk_is_waited_for_on_the_loop(last_sync_s: float) -> None:
+def test_log_is_flushed_on_the_event_loop_only_when_the_disk_is_fast(
+    last_sync_s: float,
+) -> None:
     log = Log(last_sync_s)
 
     async def claim(rig: Rig) -> None:
@@ -147,7 +149,7 @@ def test_only_a_fast_disk_is_waited_for_on_the_loop(last_sync_s: float) -> None:
     assert is_here == (last_sync_s < 0.001)
 
 
-def test_requests_that_share_a_flush_leave_the_loop_free() -> None:
+def test_batched_requests_are_flushed_off_the_event_loop() -> None:
     log = Log(last_sync_s=0.0005)
 
     async def claim(rig: Rig) -> None:
@@ -157,7 +159,7 @@ def test_requests_that_share_a_flush_leave_the_loop_free() -> None:
     assert log.threads[-2] != threading.current_thread().name
 
 
-def test_a_request_after_many_that_were_answered_is_alone_again() -> None:
+def test_single_request_after_a_batch_is_flushed_on_the_event_loop() -> None:
     log = Log(last_sync_s=0.0005)
 
     async def claim(rig: Rig) -> None:
@@ -170,7 +172,7 @@ def test_a_request_after_many_that_were_answered_is_alone_again() -> None:
     assert log.threads[-2] == threading.current_thread().name
 
 
-def test_clients_that_wait_for_their_answers_are_not_waited_for() -> None:
+def test_batching_does_not_wait_for_clients_with_pending_requests() -> None:
     log = Log()
     log.is_durable = False  # so that all happens on the event loop
 
@@ -186,7 +188,7 @@ def test_clients_that_wait_for_their_answers_are_not_waited_for() -> None:
     run(claim, log)
 
 
-def test_nothing_is_answered_before_it_is_durable() -> None:
+def test_put_is_not_acknowledged_before_it_is_durable() -> None:
     async def claim(rig: Rig) -> None:
         rig.log.may_go_on.clear()
         put = asyncio.ensure_future(rig.put())
@@ -199,7 +201,7 @@ def test_nothing_is_answered_before_it_is_durable() -> None:
     run(claim)
 
 
-def test_reads_and_clockwork_go_on_while_the_disk_is_slow() -> None:
+def test_request_timeout_fires_while_the_disk_is_stalled() -> None:
     clock = ManualClock()
 
     async def claim(rig: Rig) -> None:
@@ -261,7 +263,7 @@ def test_long_work_continues_while_the_log_syncs():
     run(claim)
 
 
-def test_caller_who_left_does_not_disturb_the_others() -> None:
+def test_cancelled_request_does_not_affect_other_requests() -> None:
     async def claim(rig: Rig) -> None:
         rig.log.may_go_on.clear()
         gone = asyncio.ensure_future(rig.put(b"gone"))
@@ -278,7 +280,7 @@ def test_caller_who_left_does_not_disturb_the_others() -> None:
 # ---- the end
 
 
-def test_stop_answers_those_who_wait_and_flushes_the_log() -> None:
+def test_stop_completes_pending_requests_and_flushes_the_log() -> None:
     async def main() -> None:
         log = Log()
         async with running(log) as rig:
@@ -318,7 +320,7 @@ def test_log_that_fails_stops_the_member(caplog: pytest.LogCaptureFixture) -> No
     assert record.message.startswith("stopping after a fatal error")
 
 
-def test_removed_member_whose_log_fails_tells_of_its_end_once(
+def test_removed_member_reports_a_log_failure_only_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def claim(rig: Rig) -> None:
@@ -353,7 +355,7 @@ class NobodyElse:
     def end_turn(self) -> None: ...
 
 
-def test_full_disk_in_the_way_of_a_leaders_snapshot_is_named() -> None:
+def test_full_disk_during_snapshot_install_is_reported() -> None:
     async def claim(rig: Rig) -> None:
         rig.driver.link = NobodyElse()
         own_id = rig.driver.engine.config.member.member_id
@@ -387,7 +389,7 @@ def test_log_that_failed_is_not_flushed_again() -> None:
     assert log.flushed == []
 
 
-def test_log_that_fails_before_it_serves_ends_the_wait() -> None:
+def test_log_failure_during_startup_is_raised_by_wait_serving() -> None:
     async def main() -> None:
         log = Log()
         log.error = OSError("Read-only file system")
@@ -399,7 +401,7 @@ def test_log_that_fails_before_it_serves_ends_the_wait() -> None:
     asyncio.run(asyncio.wait_for(main(), WAIT_S))
 
 
-def test_clockwork_that_fails_stops_the_member() -> None:
+def test_failed_periodic_commit_stops_the_member() -> None:
     async def claim(rig: Rig) -> None:
         def fail() -> None:
             raise OSError("commit failed")
@@ -418,7 +420,7 @@ def test_clockwork_that_fails_stops_the_member() -> None:
 # ---- settle
 
 
-def test_settle_hands_out_results_and_raises_refusals() -> None:
+def test_settle_sets_a_result_or_an_exception_on_the_future() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         good, bad = loop.create_future(), loop.create_future()
@@ -432,7 +434,7 @@ def test_settle_hands_out_results_and_raises_refusals() -> None:
     asyncio.run(main())
 
 
-def test_settle_leaves_what_is_settled_or_cancelled() -> None:
+def test_settle_ignores_done_and_cancelled_futures() -> None:
     async def main() -> None:
         loop = asyncio.get_running_loop()
         done, cancelled = loop.create_future(), loop.create_future()

@@ -47,7 +47,7 @@ def leader(monkeypatch):
 
 
 @pytest.mark.parametrize(("election_s", "stop_s"), [(0.8, 0.8), (100, 1)])
-def test_election_is_awaited_for_one_election_timeout(leader, election_s, stop_s):
+def test_stopping_leader_waits_at_most_one_election_timeout(leader, election_s, stop_s):
     def elect():
         winner = 2 if leader.now_s >= election_s else 0
         leader.engine.configure_mock(term=2, is_leader=False, leader_id=winner)

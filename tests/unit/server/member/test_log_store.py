@@ -55,7 +55,7 @@ def test_what_was_flushed_can_be_read_again(tmp_path: Path) -> None:
     assert contents.hard_state == HardState(1, 1, 30)
 
 
-def test_saved_snapshot_is_in_both_places(tmp_path: Path) -> None:
+def test_snapshot_is_saved_to_both_the_wal_and_a_snap_file(tmp_path: Path) -> None:
     log = open_log(tmp_path)
     write(log, 1, 10)
     log.save_snapshot(snapshot(8))
@@ -108,7 +108,7 @@ def test_purge_keeps_the_newest_snapshots(tmp_path: Path) -> None:
     log.close()
 
 
-def test_zero_means_keep_all_files(tmp_path: Path) -> None:
+def test_purge_keeps_all_files_when_the_limits_are_zero(tmp_path: Path) -> None:
     log = open_log(tmp_path, snapshots_max=0, wals_max=0)
     write(log, 1, 40)
     for index in (10, 20, 30):
@@ -119,7 +119,7 @@ def test_zero_means_keep_all_files(tmp_path: Path) -> None:
     log.close()
 
 
-def test_statistics_are_those_of_the_files(tmp_path: Path) -> None:
+def test_statistics_report_pending_and_written_bytes(tmp_path: Path) -> None:
     log = open_log(tmp_path)
     log.append(None, [entry(1), entry(2)])
     waiting = log.statistics()
@@ -131,7 +131,7 @@ def test_statistics_are_those_of_the_files(tmp_path: Path) -> None:
     log.close()
 
 
-def test_memory_log_takes_everything_and_holds_nothing() -> None:
+def test_memory_log_accepts_writes_and_stores_nothing() -> None:
     log = MemoryLog()
     write(log, 1, 10)
     log.save_snapshot(snapshot(8))
@@ -142,5 +142,5 @@ def test_memory_log_takes_everything_and_holds_nothing() -> None:
 
 
 @pytest.mark.parametrize("kind", [DiskLog, MemoryLog])
-def test_only_files_are_durable(kind: type[LogStore]) -> None:
+def test_only_the_disk_log_is_durable(kind: type[LogStore]) -> None:
     assert kind.is_durable is (kind is DiskLog)

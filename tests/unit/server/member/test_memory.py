@@ -3,7 +3,7 @@ from miniet.server.settings.command_line import read_config
 from miniet.server.settings.config import Config
 
 
-def test_flags_can_be_given_to_a_server_as_they_are_told() -> None:
+def test_reported_flags_round_trip_through_read_config() -> None:
     config = Config(
         emulate="3.6",
         quota_backend_bytes=-1,
@@ -17,7 +17,7 @@ def test_flags_can_be_given_to_a_server_as_they_are_told() -> None:
     assert warnings == []
 
 
-def test_flags_are_those_in_force_under_their_newest_names() -> None:
+def test_reported_flags_use_effective_values_and_the_newest_names() -> None:
     told = flags_in_force(Config(emulate="3.6"), is_durable=False)
     assert told["snapshot-count"] == "10000"
     assert told["snapshot-catchup-entries"] == "5000"

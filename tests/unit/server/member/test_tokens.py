@@ -59,7 +59,7 @@ def tokens(keys: Path, text: str, clock: ManualClock | None = None) -> Tokens:
         "sign-method=HS256,priv-key=KEYS/hmac",
     ],
 )
-def test_a_signed_token_says_whose_it_is_and_as_of_when(
+def test_signed_token_carries_the_user_and_auth_revision(
     keys: Path, options: str
 ) -> None:
     signed = tokens(keys, f"jwt,{options}")
@@ -79,7 +79,7 @@ def test_a_signed_token_expires(keys: Path) -> None:
     assert signed.identity(token, 7) is None
 
 
-def test_a_public_key_alone_checks_tokens_of_others(keys: Path) -> None:
+def test_public_key_alone_verifies_tokens_but_cannot_sign(keys: Path) -> None:
     signed = tokens(keys, "jwt,sign-method=ES256,priv-key=KEYS/ec")
     checked = tokens(keys, "jwt,sign-method=ES256,pub-key=KEYS/ec.pub")
     assert checked.identity(signed.assign("ann", 7, "", 1), 7) == Identity("ann", 7)
@@ -98,14 +98,14 @@ def test_a_public_key_alone_checks_tokens_of_others(keys: Path) -> None:
         {"username": "root", "revision": 7, "nbf": 99999999999},
     ],
 )
-def test_a_token_with_other_claims_is_nobodys(
+def test_token_with_invalid_claims_is_rejected(
     keys: Path, claims: dict[str, Any]
 ) -> None:
     signed = tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
     assert signed.identity(jwt.encode(claims, HMAC_KEY, "HS256"), 7) is None
 
 
-def test_a_token_signed_by_another_method_is_nobodys(keys: Path) -> None:
+def test_token_signed_with_another_algorithm_is_rejected(keys: Path) -> None:
     signed = tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
     claims = {"username": "root", "revision": 7}
     assert signed.identity(jwt.encode(claims, HMAC_KEY, "HS384"), 7) is None
@@ -137,12 +137,14 @@ def test_a_token_signed_by_another_method_is_nobodys(keys: Path) -> None:
         ),
     ],
 )
-def test_wrong_options_stop_the_start(keys: Path, text: str, error: str) -> None:
+def test_invalid_token_options_raise_config_error(
+    keys: Path, text: str, error: str
+) -> None:
     with pytest.raises(ConfigError, match=error):
         tokens(keys, text)
 
 
-def test_other_kinds_of_tokens_need_no_options(keys: Path) -> None:
+def test_simple_and_empty_token_providers_need_no_options(keys: Path) -> None:
     assert isinstance(tokens(keys, "simple"), SimpleTokens)
     assert isinstance(tokens(keys, ""), NoTokens)
 
@@ -157,13 +159,13 @@ def test_public_key_may_be_a_certificate(tmp_path):
 
 
 @pytest.mark.parametrize("module", [None, ModuleType("jwt")])
-def test_missing_pyjwt_names_the_extra(keys, monkeypatch, module):
+def test_missing_pyjwt_error_names_the_package_to_install(keys, monkeypatch, module):
     monkeypatch.setitem(sys.modules, "jwt", module)
     with pytest.raises(ConfigError, match=r"PyJWT: pip install .* 'pyjwt\[crypto\]'"):
         tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
 
 
-def test_missing_cryptography_names_the_extra(keys, monkeypatch):
+def test_missing_cryptography_error_names_the_package_to_install(keys, monkeypatch):
     monkeypatch.setattr(jwt.algorithms, "has_crypto", False)
     monkeypatch.setattr(jwt, "get_algorithm_by_name", jwt.PyJWS().get_algorithm_by_name)
     with pytest.raises(ConfigError, match=r"cryptography .* 'pyjwt\[crypto\]'"):

@@ -14,7 +14,7 @@ BODY = b"removed member\n"
 @pytest.mark.parametrize(
     "arrived_bytes", [0, 10, len(HEAD)], ids=["nothing", "part of the head", "head"]
 )
-def test_an_answer_that_nobody_waits_for_is_dropped(arrived_bytes: int) -> None:
+def test_response_to_a_cancelled_request_is_dropped(arrived_bytes: int) -> None:
     taken: list[bytes] = []
 
     async def main() -> None:

@@ -90,7 +90,7 @@ REQUESTS: dict[str, tuple[bytes, bytes]] = {
 }
 
 
-def test_each_nonsense_costs_its_own_connection(tmp_path: Path) -> None:
+def test_malformed_request_affects_only_its_own_connection(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, two):
             two._removed.add(0x99)
@@ -119,7 +119,7 @@ def test_each_nonsense_costs_its_own_connection(tmp_path: Path) -> None:
     ],
     ids=["no HTTP", "endless headers", "no stream", "no messages", "nothing"],
 )
-def test_a_member_that_answers_nonsense_is_asked_again(
+def test_peer_with_a_malformed_response_is_redialed(
     tmp_path: Path, answer: bytes
 ) -> None:
     asked: list[bytes] = []
@@ -141,7 +141,7 @@ def test_a_member_that_answers_nonsense_is_asked_again(
     asyncio.run(main())
 
 
-def test_a_member_cannot_speak_for_another(tmp_path: Path) -> None:
+def test_message_with_a_forged_sender_is_dropped(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, two):
             forged = Message(MessageType.HEARTBEAT, to=2, sender=7, term=9)
@@ -153,7 +153,7 @@ def test_a_member_cannot_speak_for_another(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_urls_of_strangers_are_kept_for_the_last_ones_only(tmp_path: Path) -> None:
+def test_number_of_remembered_unknown_peers_is_bounded(tmp_path: Path) -> None:
     async def main() -> None:
         async with Listener(tmp_path) as one:
             one.join(1, CLUSTER_ID, {})
@@ -168,7 +168,7 @@ def test_urls_of_strangers_are_kept_for_the_last_ones_only(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     "url", ["http://a:99999", "ftp://a:1", "http://[", "http://" + 70 * "ä" + ":1"]
 )
-def test_a_url_that_cannot_be_dialled_is_an_unreachable_member(
+def test_peer_with_an_undialable_url_is_reported_unreachable(
     tmp_path: Path, url: str
 ) -> None:
     async def main() -> None:

@@ -9,7 +9,7 @@ from miniet.server.peers.joining import ask_members
 from tests.support.api_client import ApiClient
 
 
-def test_list_with_the_new_member_counts() -> None:
+def test_joining_member_prefers_a_member_list_that_includes_itself() -> None:
     # Two clusters of one voter stand for two members, of which one is behind.
     urls = [f"http://127.0.0.1:{port}" for port in free_ports(2)]
     learners = ["http://127.0.0.1:1", "http://127.0.0.1:2"]

@@ -58,7 +58,7 @@ def test_messages_arrive_in_order_on_streams(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_stranger_is_answered_at_the_url_that_it_names(tmp_path: Path) -> None:
+def test_reply_to_an_unknown_peer_goes_to_its_advertised_url(tmp_path: Path) -> None:
     async def main() -> None:
         async with Listener(tmp_path) as leader, Listener(tmp_path) as joining:
             joining.join(2, CLUSTER_ID, {})  # nobody has told it of the leader
@@ -73,7 +73,7 @@ def test_a_stranger_is_answered_at_the_url_that_it_names(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_a_full_queue_drops_messages_and_says_so(tmp_path: Path) -> None:
+def test_full_send_queue_drops_messages_and_reports_the_drop(tmp_path: Path) -> None:
     async def main() -> None:
         async with Listener(tmp_path) as one:
             one.join(1, CLUSTER_ID, {2: ("http://127.0.0.1:1",)})
@@ -103,7 +103,7 @@ def test_a_member_is_active_while_it_is_connected(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_database_arrives_whole(tmp_path: Path) -> None:
+def test_snapshot_database_arrives_intact(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, two):
             source = Database([bytes((number,)) * 70_000 for number in range(50)])
@@ -119,7 +119,7 @@ def test_a_database_arrives_whole(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_nothing_is_left_of_a_database_that_does_not_arrive(tmp_path: Path) -> None:
+def test_failed_snapshot_transfer_leaves_no_files(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, two):
             broken = Database([bytes(3 * MIB)], OSError("disk error"))
@@ -137,7 +137,7 @@ def test_nothing_is_left_of_a_database_that_does_not_arrive(tmp_path: Path) -> N
     asyncio.run(main())
 
 
-def test_a_member_that_stops_does_not_keep_a_database_on_its_way(
+def test_snapshot_transfer_to_a_stalled_peer_fails_and_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("miniet.server.peers.snapshots.SILENCE_S_MAX", 0.01)
@@ -160,7 +160,7 @@ def test_a_member_that_stops_does_not_keep_a_database_on_its_way(
     asyncio.run(main())
 
 
-def test_a_member_answers_single_requests(tmp_path: Path) -> None:
+def test_peer_responds_to_probe_and_lease_requests(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, _):
             status, body = await one.network.fetch(2, "GET", "/raft/probing")

@@ -61,7 +61,7 @@ def test_a_new_connection_that_fails_is_not_retried():
     asyncio.run(main())
 
 
-def test_connections_are_limited_and_unused_ones_are_closed():
+def test_connection_count_is_limited_and_idle_connections_are_closed():
     async def main():
         async with echo_server() as (pool, ask, accepted):
             await asyncio.gather(*map(ask, range(3 * CONNECTIONS_MAX)))

@@ -50,7 +50,7 @@ async def connects(directory: Path, tls: PeerTls) -> bool:
         return two.messages == [HEARTBEAT]
 
 
-def test_members_show_each_other_their_certificates(
+def test_peers_authenticate_each_other_with_certificates(
     files: Files, tmp_path: Path
 ) -> None:
     tls = tls_of(files, peer_client_cert_auth=True)
@@ -75,14 +75,14 @@ def test_members_show_each_other_their_certificates(
         ({"peer_cert_allowed_hostname": "a.example"}, False),
     ],
 )
-def test_names_in_a_certificate_decide_who_connects(
+def test_peer_is_accepted_only_if_its_certificate_name_is_allowed(
     files: Files, tmp_path: Path, settings: dict[str, str], may_connect: bool
 ) -> None:
     tls = tls_of(files, **settings)
     assert asyncio.run(connects(tmp_path, tls)) is may_connect
 
 
-def test_members_can_make_their_certificates(tmp_path: Path) -> None:
+def test_peer_auto_tls_generates_working_certificates(tmp_path: Path) -> None:
     tls = peer_tls_of(Config(peer_auto_tls=True), tmp_path)
     assert tls is not None
     assert tmp_path.joinpath("fixtures/peer/key.pem").exists()

@@ -6,7 +6,7 @@ from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.services.health import HealthService
 
 
-def test_versions_that_a_client_makes_up_do_not_fill_the_memory() -> None:
+def test_client_api_version_labels_are_bounded() -> None:
     call_metrics = CallMetrics()
     calls = MethodCalls(
         HealthService().methods()[0], call_metrics, 1, release_of("3.6")

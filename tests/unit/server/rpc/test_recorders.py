@@ -22,7 +22,7 @@ from miniet.server.rpc.rpc_errors import Code
         (2.5, [0, 0, 1]),
     ],
 )
-def test_value_falls_below_the_first_bound_that_holds_it(
+def test_histogram_counts_a_value_in_the_first_matching_bucket(
     value: float, counts: list[int]
 ) -> None:
     histogram = Histogram("name", "help", (1.0, 2.0))
@@ -30,11 +30,11 @@ def test_value_falls_below_the_first_bound_that_holds_it(
     assert (histogram.counts, histogram.sum) == (counts, value)
 
 
-def test_bounds_double_from_a_start() -> None:
+def test_doubling_returns_exponential_bucket_bounds() -> None:
     assert doubling(0.5, 4) == (0.5, 1.0, 2.0, 4.0)
 
 
-def test_members_do_not_share_their_durations() -> None:
+def test_members_do_not_share_duration_histograms() -> None:
     one, other = Durations(), Durations()
     one.wal_fsync_s.observe(1.0)
     assert sum(other.wal_fsync_s.counts) == 0
@@ -49,7 +49,7 @@ def test_call_is_counted_by_its_code_when_it_ends() -> None:
     assert repr(calls) == "<CallCounters etcdserverpb.KV/Put started=2 handled=1>"
 
 
-def test_versions_that_clients_invent_take_no_memory() -> None:
+def test_client_version_labels_are_bounded_in_length_and_number() -> None:
     metrics = CallMetrics()
     metrics.count_request("unary", "x" * 1000)
     assert metrics.requests == {("unary", "unknown"): 1}

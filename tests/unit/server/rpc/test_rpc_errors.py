@@ -164,7 +164,7 @@ def test_error_has_the_code_and_text_of_etcd(
     assert status_of(error, OLD) == Status(Code(code), message)
 
 
-def test_every_row_of_the_table_is_checked_here() -> None:
+def test_every_engine_error_status_has_a_test_case() -> None:
     assert {type(error) for error, _, _ in ROWS} >= {
         kind for kind in STATUSES if kind.__module__.startswith("miniet.engine")
     }
@@ -180,14 +180,14 @@ def test_subclass_takes_the_status_of_its_parent() -> None:
     )
 
 
-def test_error_without_a_row_arrives_as_unknown_with_its_own_text() -> None:
+def test_unmapped_error_becomes_unknown_with_its_own_message() -> None:
     assert status_of(InvariantError("why"), OLD) == Status(Code.UNKNOWN, "why")
 
 
 @pytest.mark.parametrize(
     "kind", [engine.NotCapableError, engine.NotSupportedForLearnerError]
 )
-def test_clients_of_3_6_do_not_retry_what_only_others_answer(
+def test_not_capable_and_learner_errors_are_failed_precondition_in_3_6(
     kind: type[RequestError],
 ) -> None:
     old, new = (status_of(kind(), release_of(name)) for name in ("3.5", "3.6"))
@@ -195,7 +195,7 @@ def test_clients_of_3_6_do_not_retry_what_only_others_answer(
     assert old.message == new.message
 
 
-def test_code_titles_are_those_of_the_metrics() -> None:
+def test_code_titles_match_the_grpc_metric_labels() -> None:
     assert [code.title for code in Code] == [
         "OK",
         "Canceled",

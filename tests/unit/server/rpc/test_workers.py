@@ -11,7 +11,7 @@ from miniet.server.rpc.workers import Workers, in_thread
 from tests.simulation.loop import VirtualLoop
 
 
-def test_work_waits_while_enough_is_being_done() -> None:
+def test_work_is_queued_while_the_concurrency_limit_is_reached() -> None:
     handed_over_s: list[float] = []
 
     def take_a_second(owner: object) -> tuple[float, float]:

@@ -139,17 +139,17 @@ def head_of(result: OpResult) -> bytes:
 
 @given(puts)
 @example(PutResult(2, kv_pb2.KeyValue(value=bytes(20_000)).SerializeToString()))
-def test_put_response_is_protobuf_s(result: PutResult) -> None:
+def test_put_response_matches_protobuf(result: PutResult) -> None:
     assert convert.put_response(head_of(result), result) == expected(result)
 
 
 @given(ranges)
-def test_range_response_is_protobuf_s(result: RangeResult) -> None:
+def test_range_response_matches_protobuf(result: RangeResult) -> None:
     assert convert.range_response(head_of(result), result) == expected(result)
 
 
 @given(deletes)
-def test_delete_range_response_is_protobuf_s(result: DeleteRangeResult) -> None:
+def test_delete_range_response_matches_protobuf(result: DeleteRangeResult) -> None:
     assert convert.delete_range_response(head_of(result), result) == expected(result)
 
 
@@ -157,7 +157,7 @@ def test_delete_range_response_is_protobuf_s(result: DeleteRangeResult) -> None:
 @example(TxnResult(2, True, []))
 @example(TxnResult(2, True, [TxnResult(2, False, [TxnResult(2, True, [])])]))
 @example(TxnResult(2, True, [RangeResult([], 0, False, 2), PutResult(2)]))
-def test_txn_response_is_protobuf_s_however_deep(result: TxnResult) -> None:
+def test_txn_response_matches_protobuf_at_any_depth(result: TxnResult) -> None:
     assert convert.txn_response(head_of(result), result) == expected(result)
 
 
@@ -188,14 +188,14 @@ def watch_response(answer: WatchResponse) -> rpc_pb2.WatchResponse:
 
 
 @given(answers)
-def test_watch_response_is_protobuf_s(answer: WatchResponse) -> None:
+def test_watch_response_matches_protobuf(answer: WatchResponse) -> None:
     head = HEADERS.encode(answer.revision, TERM)
     expected = watch_response(answer).SerializeToString()
     assert convert.watch_response(head, answer) == expected
 
 
 @given(ids, ids, st.integers(0, 2**63 - 1), ids)
-def test_header_is_protobuf_s(
+def test_header_matches_protobuf(
     cluster_id: int, member_id: int, revision: int, term: int
 ) -> None:
     same = rpc_pb2.PutResponse(

@@ -13,7 +13,7 @@ from miniet.server.services.kv import KvService
 from tests.support.small_steps import small_steps
 
 
-def test_others_are_served_while_a_large_txn_is_read() -> None:
+def test_decoding_a_large_txn_yields_to_the_event_loop() -> None:
     txn = rpc_pb2.TxnRequest(compare=100 * [rpc_pb2.Compare()])
     for count in (100, 30):
         txn = rpc_pb2.TxnRequest(success=count * [{"request_txn": txn}])

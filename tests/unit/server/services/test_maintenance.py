@@ -55,7 +55,9 @@ async def overwritten(**settings):
 @pytest.mark.parametrize(
     ("limit", "deleted"), [(1, 1), (20, 20), (PUTS, PUTS - 1), (1000, PUTS - 1)]
 )
-def test_defragmentation_waits_for_a_batch_but_not_for_a_pause(release, limit, deleted):
+def test_defragmentation_waits_for_a_compaction_batch_but_not_a_pause(
+    release, limit, deleted
+):
     async def main():
         async with overwritten(emulate=release, compaction_batch_limit=limit) as rig:
             await rig.compact()
@@ -65,7 +67,7 @@ def test_defragmentation_waits_for_a_batch_but_not_for_a_pause(release, limit, d
     asyncio.run(main())
 
 
-def test_no_pause_separates_two_compactions():
+def test_consecutive_compactions_run_without_a_pause():
     async def main():
         async with overwritten() as rig:
             await asyncio.gather(rig.compact(20), rig.compact())
@@ -91,7 +93,7 @@ def test_defragmentation_waits_for_a_committed_compaction():
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply", "commit"])
-def test_hold_does_not_block_a_defragmentation(stage):
+def test_held_request_does_not_block_a_defragmentation(stage):
     async def main():
         async with overwritten() as rig:
             await rig.compact()
@@ -115,7 +117,7 @@ def test_later_compactions_do_not_starve_a_defragmentation():
 
 
 @pytest.mark.parametrize("end", ["read", "stop"])
-def test_wait_behind_a_long_read_ends(end):
+def test_defragmentation_behind_a_long_read_completes_or_fails_on_stop(end):
     async def main():
         async with overwritten() as rig:
             with rig.store.pin():
@@ -134,7 +136,7 @@ def test_wait_behind_a_long_read_ends(end):
     asyncio.run(main())
 
 
-def test_defragmentation_outlasts_its_client():
+def test_defragmentation_continues_after_its_client_cancels():
     async def main():
         async with overwritten() as rig:
             with rig.store.pin():
@@ -147,7 +149,7 @@ def test_defragmentation_outlasts_its_client():
     asyncio.run(main())
 
 
-def test_defragmentation_behind_a_backup_outlasts_its_client():
+def test_defragmentation_behind_a_backup_survives_client_cancellation():
     async def main():
         async with overwritten() as rig:
             await rig.compact()
@@ -162,7 +164,7 @@ def test_defragmentation_behind_a_backup_outlasts_its_client():
     asyncio.run(main())
 
 
-def test_backup_waits_for_a_batch():
+def test_backup_waits_for_a_compaction_batch():
     async def main():
         async with overwritten() as rig:
             await rig.compact()

@@ -5,7 +5,7 @@ from miniet.server.services.passwords import hash_password, is_password
 
 
 @pytest.mark.parametrize("password", ["", "secret", "ü", "a\0b", "p" * 72])
-def test_only_the_password_fits_its_hash(password: str) -> None:
+def test_hash_matches_only_the_correct_password(password: str) -> None:
     hashed = hash_password(password, 4)
     assert hashed.startswith(b"$2a$04$")
     assert is_password(password, hashed, 4)
@@ -13,11 +13,11 @@ def test_only_the_password_fits_its_hash(password: str) -> None:
     assert hash_password(password, 4) != hashed  # each has salt of its own
 
 
-def test_a_password_that_bcrypt_would_cut_is_refused() -> None:
+def test_password_longer_than_72_bytes_is_rejected() -> None:
     with pytest.raises(CallError, match="bcrypt: password length exceeds 72 bytes"):
         hash_password("ü" * 37, 4)
 
 
 @pytest.mark.parametrize("stored", [b"", b"no hash"])
-def test_no_password_fits_what_is_no_hash(stored: bytes) -> None:
+def test_password_check_fails_for_an_invalid_hash(stored: bytes) -> None:
     assert not is_password("", stored, 4)

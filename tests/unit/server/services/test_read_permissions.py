@@ -53,7 +53,7 @@ async def prepare(server):
 
 
 @pytest.mark.parametrize("path", RESTARTED)
-def test_read_that_starts_over_is_checked_again(path):
+def test_restarted_read_rechecks_permissions(path):
     async def main():
         async with AsyncServer(emulate="3.7") as server:
             engine, token = server._driver.engine, await prepare(server)
@@ -73,7 +73,7 @@ def test_read_that_starts_over_is_checked_again(path):
 
 
 @pytest.mark.parametrize("path", DELAYED)
-def test_read_that_waits_for_the_store_is_checked_after_the_wait(path):
+def test_read_checks_permissions_after_waiting_for_the_store(path):
     async def main():
         async with AsyncServer(emulate="3.7") as server:
             engine, token = server._driver.engine, await prepare(server)

@@ -63,7 +63,7 @@ def test_leases_and_their_keys_are_listed_in_steps():
     asyncio.run(main())
 
 
-def test_the_keys_of_a_lease_are_those_at_the_revision_in_the_header():
+def test_time_to_live_keys_match_the_header_revision():
     async def main():
         async with AsyncServer() as server:
             grant = rpc_pb2.LeaseGrantRequest(ID=1, TTL=600)
@@ -125,7 +125,7 @@ class WatchCall:
             self.response_count += sum(map(len, responses))
 
 
-def test_the_responses_of_many_streams_are_spread_over_many_turns():
+def test_many_watch_streams_are_served_over_many_loop_iterations():
     async def main():
         async with AsyncServer() as server:
             await put_keys(server, STEP)

@@ -54,7 +54,7 @@ def takes(streams):
     st.lists(st.lists(options, min_size=1, max_size=3), min_size=2, max_size=3),
     st.lists(writes, min_size=1, max_size=4),
 )
-def test_shared_encodings_equal_separate_ones(watchers, history):
+def test_shared_encoding_matches_per_response_encoding(watchers, history):
     rig, streams = filled(watchers, history)
     found = [[each for take in own for each in take] for own in takes(streams)]
     rig.check()
@@ -69,13 +69,13 @@ def test_shared_encodings_equal_separate_ones(watchers, history):
     ]
 
 
-def test_streams_share_the_previous_values_that_one_has_read():
+def test_prev_kv_is_read_once_for_all_streams():
     rig, streams = filled([[{"prev_kv": True}] * 2] * 3, [{b"a": b"2"}])
     reads = rig.store.range_total
     takes(streams)
     assert rig.store.range_total == reads + 1
 
 
-def test_one_take_leaves_most_large_responses_in_the_outbox():
+def test_large_responses_are_taken_from_the_outbox_in_small_batches():
     _, streams = filled([[{}]], [{b"a": bytes(9000)}] * 5)
     assert [len(take) for take in takes(streams)[0]] == [3, 2, 1]

@@ -107,7 +107,7 @@ def test_burst_gives_one_response_per_revision(
     run(scenario)
 
 
-def test_one_revision_with_more_responses_than_fit_makes_victims_of_a_fast_client():
+def test_outbox_overflow_in_one_revision_makes_temporary_victims():
     async def scenario(server, protocols):
         watch, most = server._driver.engine.watch, []
         protocols.append(connect(server, 130))
@@ -125,7 +125,7 @@ def test_one_revision_with_more_responses_than_fit_makes_victims_of_a_fast_clien
     run(scenario)
 
 
-def test_client_without_room_delays_no_write():
+def test_client_with_a_full_window_does_not_delay_writes():
     async def scenario(server, protocols):
         watch = server._driver.engine.watch
         protocols.append(connect(server, 1, window=100))
@@ -198,7 +198,7 @@ def test_one_iteration_sends_a_bounded_number_of_responses():
 
 @pytest.mark.extended
 @pytest.mark.parametrize("starts", [[2], [60, 2, 30, 90]])
-def test_resumed_watchers_overtake_heavy_txns(starts):
+def test_unsynced_watchers_catch_up_under_heavy_txn_load(starts):
     async def keep_writing(server):
         while True:
             await write(server, 128)

@@ -53,7 +53,7 @@ def read(*words: str, **environment: str) -> Config:
         (["--help"], [("help", "true")]),
     ],
 )
-def test_words_are_split_as_go_splits_them(
+def test_arguments_are_split_as_go_splits_them(
     words: list[str], pairs: list[tuple[str, str]]
 ) -> None:
     assert split_arguments(words) == pairs
@@ -71,7 +71,7 @@ def test_words_are_split_as_go_splits_them(
         (["--cert-file"], "flag needs an argument: -cert-file"),
     ],
 )
-def test_line_that_go_cannot_read_is_a_usage_error(words: list[str], text: str) -> None:
+def test_malformed_command_line_is_a_usage_error(words: list[str], text: str) -> None:
     with pytest.raises(UsageError) as caught:
         split_arguments(words)
     assert str(caught.value) == text
@@ -87,7 +87,7 @@ def test_line_that_go_cannot_read_is_a_usage_error(words: list[str], text: str) 
         (["--unsafe-no-fsync", "false"], "false"),
     ],
 )
-def test_argument_that_is_no_flag_is_refused(words: list[str], positional: str) -> None:
+def test_positional_argument_is_rejected(words: list[str], positional: str) -> None:
     with pytest.raises(ConfigError) as caught:
         split_arguments(words)
     assert str(caught.value) == f"'{positional}' is not a valid flag"
@@ -117,14 +117,14 @@ def test_flags_and_variables_set_fields() -> None:
     )
 
 
-def test_last_of_repeated_flags_counts() -> None:
+def test_repeated_flag_uses_the_last_value() -> None:
     assert read("--name", "x", "--name", "y").name == "y"
 
 
 @pytest.mark.parametrize(
     "name", ["experimental-compaction-batch-limit", "compaction-batch-limit"]
 )
-def test_setting_goes_by_its_old_and_its_new_name(name: str) -> None:
+def test_flag_is_accepted_under_its_old_and_new_names(name: str) -> None:
     config, warnings = read_config([(name, "7")], {})
     assert config.compaction_batch_limit == 7
     assert len(warnings) == name.startswith("experimental-")
@@ -157,7 +157,7 @@ def test_setting_goes_by_its_old_and_its_new_name(name: str) -> None:
         ),
     ],
 )
-def test_value_of_another_kind_is_a_usage_error(words: list[str], text: str) -> None:
+def test_value_of_the_wrong_type_is_a_usage_error(words: list[str], text: str) -> None:
     with pytest.raises(UsageError) as caught:
         read(*words)
     assert str(caught.value) == text
@@ -208,7 +208,7 @@ def test_value_of_another_kind_is_a_usage_error(words: list[str], text: str) -> 
         ),
     ],
 )
-def test_setting_that_cannot_be_is_refused(
+def test_invalid_setting_is_a_config_error(
     words: list[str], environment: dict[str, str], text: str
 ) -> None:
     with pytest.raises(ConfigError) as caught:
@@ -229,7 +229,7 @@ OTHER_VALUES = {bool: "true", str: "x", int: "7", float: "7s", tuple: "http://a:
         if flag.reason and not flag.is_diagnostic
     ),
 )
-def test_flag_that_asks_too_much_is_refused_with_the_reason(name: str) -> None:
+def test_unsupported_flag_value_is_rejected_with_the_reason(name: str) -> None:
     # The newest release that has the flag: others do not know it.
     release = next(each for each in CURRENT[::-1] if release_of(each).has_flag(name))
     flag = OTHER_FLAGS[name]
@@ -290,7 +290,7 @@ def test_flag_of_etcd_2_is_ignored_with_a_warning() -> None:
         ),
     ],
 )
-def test_flag_is_refused_in_the_words_of_the_release(
+def test_flag_is_rejected_with_the_error_of_the_emulated_release(
     words: str, error: ConfigError
 ) -> None:
     with pytest.raises(ConfigError) as caught:
@@ -298,14 +298,14 @@ def test_flag_is_refused_in_the_words_of_the_release(
     assert (type(caught.value), str(caught.value)) == (type(error), str(error))
 
 
-def test_variable_of_a_flag_that_is_gone_is_only_a_warning() -> None:
+def test_variable_for_a_removed_flag_only_warns() -> None:
     name = "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES"
     config, warnings = read_config([("emulate", "3.7")], {name: "9"})
     assert config == Config(emulate="3.7")
     assert warnings == [f"unrecognized environment variable {name}=9"]
 
 
-def test_gate_opens_what_a_flag_opened_before() -> None:
+def test_feature_gate_and_experimental_flag_enable_the_same_feature() -> None:
     assert read("--feature-gates=LeaseCheckpoint=true").gates["LeaseCheckpoint"]
     assert read("--experimental-enable-lease-checkpoint").gates["LeaseCheckpoint"]
     assert not Config().gates["LeaseCheckpoint"]
@@ -320,7 +320,7 @@ def test_feature_is_on_by_its_gate_or_in_older_releases_by_its_flag() -> None:
     assert not Config().has_feature("InitialCorruptCheck")
 
 
-def test_flag_about_other_members_sets_nothing() -> None:
+def test_ignored_cluster_flags_leave_the_config_unchanged() -> None:
     words = ["--downgrade-check-time=5m"]
     assert read(*words, ETCD_RAFT_READ_TIMEOUT="9s") == Config()
 
@@ -332,7 +332,7 @@ def test_unknown_variable_is_only_a_warning() -> None:
 
 
 @pytest.mark.etcd
-def test_every_flag_of_the_etcd_here_is_taken_or_refused_by_name() -> None:
+def test_every_flag_of_the_installed_etcd_is_recognized() -> None:
     etcd = shutil.which("etcd")
     if etcd is None:
         pytest.skip("no etcd on this machine")

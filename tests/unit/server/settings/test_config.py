@@ -33,25 +33,25 @@ def test_flag_has_help_an_environment_name_and_a_field_named_after_it(
     assert FIELD_OF_FLAG[flag] in {stem + unit for unit in units}
 
 
-def test_names_are_used_once() -> None:
+def test_flag_names_are_unique() -> None:
     names = [name for flag in FIELD_OF_FLAG for name in flag.names]
     assert len(names) == len(set(names))
     assert not OTHER_FLAGS.keys() & names
 
 
-def test_sections_are_not_interrupted() -> None:
+def test_flags_of_each_section_are_contiguous() -> None:
     sections = [flag.section for flag in FIELD_OF_FLAG]
     in_order = list(dict.fromkeys(sections))
     assert sections == sorted(sections, key=in_order.index)
 
 
 @pytest.mark.parametrize("flag", FIELD_OF_FLAG, ids=lambda flag: flag.name)
-def test_default_is_what_the_help_says(flag: Flag) -> None:
+def test_default_matches_the_help_text(flag: Flag) -> None:
     value = getattr(Config(), FIELD_OF_FLAG[flag])
     assert value is None or value == flag.kind.parse(flag.default_text)
 
 
-def test_defaults_derived_from_others_are_what_the_help_says() -> None:
+def test_derived_defaults_match_the_help_text() -> None:
     config = Config()
     assert config.data_path == flag_of("data_dir").default_text.replace(
         "<name>", "default"
@@ -79,7 +79,7 @@ def test_defaults_are_those_of_etcd() -> None:
     assert config.auto_compaction_revisions == 0
 
 
-def test_config_cannot_be_changed_but_replaced() -> None:
+def test_config_is_frozen_and_supports_replace() -> None:
     config = Config()
     with pytest.raises(FrozenInstanceError):
         config.name = "x"  # type: ignore[misc]
@@ -94,7 +94,9 @@ def test_config_cannot_be_changed_but_replaced() -> None:
         ({"data_dir": "/d"}, "/d"),
     ],
 )
-def test_data_directory(settings: dict[str, Any], data_path: str) -> None:
+def test_data_path_is_derived_from_the_settings(
+    settings: dict[str, Any], data_path: str
+) -> None:
     assert Config(**settings).data_path == data_path
 
 
@@ -110,7 +112,7 @@ def test_data_directory(settings: dict[str, Any], data_path: str) -> None:
         (125, 1375, 11, 2),  # 16 heartbeats, not 16.5
     ],
 )
-def test_shortest_lease_is_one_and_a_half_elections_rounded_up(
+def test_min_lease_ttl_is_one_and_a_half_election_timeouts_rounded_up(
     heartbeat_ms: int, election_ms: int, ticks: int, ttl_s: int
 ) -> None:
     config = Config(heartbeat_interval_ms=heartbeat_ms, election_timeout_ms=election_ms)
@@ -145,7 +147,9 @@ def test_zero_means_the_default(field_name: str) -> None:
         ("compaction_sleep_interval_s", 0, 0),
     ],
 )
-def test_interval_is_fit_for_a_timer(field_name, given, used):
+def test_interval_setting_is_normalized_to_a_usable_timer_value(
+    field_name, given, used
+):
     assert getattr(Config(**{field_name: given}), field_name) == used
 
 
@@ -158,7 +162,7 @@ def test_interval_is_fit_for_a_timer(field_name, given, used):
         ((-1, 2), (7200, 20)),
     ],
 )
-def test_keepalive_needs_both_settings(given, used):
+def test_keepalive_needs_both_interval_and_timeout(given, used):
     interval_s, timeout_s = given
     config = Config(
         grpc_keepalive_interval_s=interval_s, grpc_keepalive_timeout_s=timeout_s
@@ -167,7 +171,7 @@ def test_keepalive_needs_both_settings(given, used):
 
 
 @pytest.mark.parametrize(("given", "used"), [(1, 1), (0, 300), (-1, 300)])
-def test_ping_interval_falls_back_to_that_of_grpc(given, used):
+def test_min_ping_interval_falls_back_to_the_grpc_default(given, used):
     assert Config(grpc_keepalive_min_time_s=given).ping_interval_min_s == used
 
 
@@ -175,7 +179,7 @@ def test_ping_interval_falls_back_to_that_of_grpc(given, used):
     ("release", "snapshot_count", "memory_snapshot_count"),
     [("3.4", 100_000, 0), ("3.5", 100_000, 0), ("3.6", 10_000, 100)],
 )
-def test_release_says_when_the_log_is_cut(
+def test_default_snapshot_count_depends_on_the_emulated_release(
     release: str, snapshot_count: int, memory_snapshot_count: int
 ) -> None:
     config = replace(Config(), emulate=release)
@@ -185,13 +189,15 @@ def test_release_says_when_the_log_is_cut(
     assert replace(config, snapshot_count=7).raft_snapshot_count == 7
 
 
-def test_unknown_release_is_refused() -> None:
+def test_unknown_release_is_rejected() -> None:
     with pytest.raises(ConfigError, match=r"emulate: expected 3\.4 or"):
         Config(emulate="3.3")
 
 
 @pytest.mark.parametrize(("set_bytes", "quota_bytes"), [(-1, None), (5, 5), (0, 2**31)])
-def test_negative_quota_is_none(set_bytes: int, quota_bytes: int | None) -> None:
+def test_negative_quota_disables_the_quota(
+    set_bytes: int, quota_bytes: int | None
+) -> None:
     assert Config(quota_backend_bytes=set_bytes).quota_bytes == quota_bytes
 
 
@@ -205,7 +211,7 @@ def test_negative_quota_is_none(set_bytes: int, quota_bytes: int | None) -> None
         ("revision", "0", 0, 0),
     ],
 )
-def test_auto_compaction_counts_time_or_revisions(
+def test_auto_compaction_mode_selects_a_period_or_revision_count(
     mode: str, retention: str, period_s: float, revisions: int
 ) -> None:
     config = Config(auto_compaction_mode=mode, auto_compaction_retention=retention)
@@ -213,7 +219,7 @@ def test_auto_compaction_counts_time_or_revisions(
     assert config.auto_compaction_revisions == revisions
 
 
-def test_client_urls_are_those_listened_on_unless_told_otherwise() -> None:
+def test_advertised_client_urls_default_to_the_listen_urls() -> None:
     listen = ("http://127.0.0.1:1",)
     assert Config(listen_client_urls=listen).client_urls == listen
     advertised = Config(
@@ -239,7 +245,7 @@ def test_client_urls_are_those_listened_on_unless_told_otherwise() -> None:
         {"initial_cluster_state": "existing"},
     ],
 )
-def test_cluster_of_this_member_alone_is_taken(settings: dict[str, Any]) -> None:
+def test_single_member_initial_cluster_is_accepted(settings: dict[str, Any]) -> None:
     Config(**settings)
 
 
@@ -361,7 +367,7 @@ REFUSALS: list[tuple[dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("settings", "text"), REFUSALS)
-def test_setting_that_cannot_be_is_refused(settings: dict[str, Any], text: str) -> None:
+def test_invalid_setting_is_rejected(settings: dict[str, Any], text: str) -> None:
     with pytest.raises(ConfigError) as caught:
         Config(**settings).check_initial_cluster()
     assert str(caught.value) == text
@@ -395,7 +401,7 @@ def test_setting_that_cannot_be_is_refused(settings: dict[str, Any], text: str) 
         ("metrics", ["basic"]),
     ],
 )
-def test_value_of_another_kind_is_refused_by_field_name(
+def test_value_of_the_wrong_type_is_rejected_with_the_field_name(
     field_name: str, value: object
 ) -> None:
     values: dict[str, Any] = {field_name: value}
@@ -403,7 +409,7 @@ def test_value_of_another_kind_is_refused_by_field_name(
         Config(**values)
 
 
-def test_every_kind_refuses_a_value_that_no_text_means() -> None:
+def test_every_field_rejects_an_arbitrary_object() -> None:
     for spec in fields(Config):
         values: dict[str, Any] = {spec.name: object()}
         with pytest.raises(ConfigError, match=f"^{spec.name}: "):
@@ -416,12 +422,12 @@ def test_every_kind_refuses_a_value_that_no_text_means() -> None:
 @pytest.mark.parametrize(
     ("text", "value"), [("1", True), ("T", True), ("True", True), ("f", False)]
 )
-def test_switch_reads_what_go_reads(text: str, value: bool) -> None:
+def test_bool_flag_accepts_the_same_values_as_go(text: str, value: bool) -> None:
     assert BOOL.parse(text) is value
 
 
 @pytest.mark.parametrize("text", ["", "yes", "tRUE", "2"])
-def test_switch_refuses_what_go_refuses(text: str) -> None:
+def test_bool_flag_rejects_the_same_values_as_go(text: str) -> None:
     with pytest.raises(ValueError, match="parse error"):
         BOOL.parse(text)
 
@@ -438,7 +444,9 @@ def test_switch_refuses_what_go_refuses(text: str) -> None:
         ("listen_metrics_urls", "http://b:1,http://a:1", ("http://a:1", "http://b:1")),
     ],
 )
-def test_text_is_read(field_name: str, text: str, value: object) -> None:
+def test_flag_text_is_parsed_to_the_field_type(
+    field_name: str, text: str, value: object
+) -> None:
     assert flag_of(field_name).kind.parse(text) == value
 
 
@@ -454,12 +462,12 @@ def test_text_is_read(field_name: str, text: str, value: object) -> None:
         ("initial_cluster_state", "foo", "invalid value"),
     ],
 )
-def test_text_of_another_kind_is_refused(
+def test_flag_text_of_the_wrong_type_is_rejected(
     field_name: str, text: str, reason: str
 ) -> None:
     with pytest.raises(ValueError, match=f"^{reason}$"):
         flag_of(field_name).kind.parse(text)
 
 
-def test_text_stays_as_it_is() -> None:
+def test_string_flag_keeps_its_whitespace() -> None:
     assert TEXT.parse(" a b ") == " a b "

@@ -41,7 +41,7 @@ def read(directory: Path, text: str, *words: str) -> tuple[Config, list[str]]:
     return read_config([("config-file", str(path)), *pairs], {"ETCD_NAME": "x"})
 
 
-def test_file_sets_what_the_flags_of_its_keys_set(tmp_path: Path) -> None:
+def test_file_keys_set_the_same_fields_as_flags(tmp_path: Path) -> None:
     config, warnings = read(tmp_path, WHOLE)
     assert warnings == []
     assert config == Config(
@@ -65,20 +65,20 @@ def test_file_sets_what_the_flags_of_its_keys_set(tmp_path: Path) -> None:
     )
 
 
-def test_file_replaces_flags_except_those_of_miniet(tmp_path: Path) -> None:
+def test_file_overrides_etcd_flags_but_not_miniet_flags(tmp_path: Path) -> None:
     config, warnings = read(tmp_path, "name: y", "memory-only", "unsafe-no-fsync")
     assert config == Config(name="y", memory_only=True)
     path = tmp_path / "etcd.yaml"
     assert warnings == [f"using {path}; etcd flags on the command line are ignored"]
 
 
-def test_flag_of_miniet_in_the_file_is_sent_to_the_command_line(tmp_path):
+def test_miniet_flag_in_the_file_is_ignored_with_a_warning(tmp_path):
     config, [warning] = read(tmp_path, "max-raft-log-bytes: 67108864")
     assert config == Config()
     assert "pass --max-raft-log-bytes on the command line" in warning
 
 
-def test_variable_names_the_file(tmp_path: Path) -> None:
+def test_etcd_config_file_variable_selects_the_file(tmp_path: Path) -> None:
     path = tmp_path / "etcd.yaml"
     path.write_text("name: y")
     variables = {"ETCD_CONFIG_FILE": str(path), "ETCD_EMULATE": "3.5"}
@@ -130,13 +130,13 @@ def test_unknown_keys_are_ignored_with_a_warning(tmp_path: Path) -> None:
         ("- a", "must be a YAML mapping, with one `name: value` line per setting"),
     ],
 )
-def test_mistake_in_a_file_is_refused(tmp_path: Path, text: str, reason: str) -> None:
+def test_invalid_file_is_rejected(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(tmp_path, text)
     assert reason in str(caught.value)
 
 
-def test_missing_file_is_refused() -> None:
+def test_missing_file_is_rejected() -> None:
     with pytest.raises(
         ConfigError, match=r"^open /no/file: no such file or directory$"
     ):
@@ -144,7 +144,7 @@ def test_missing_file_is_refused() -> None:
 
 
 @pytest.mark.parametrize("quota", ["8e9", "8.0e+09", "8E+9", "8000000000.0"])
-def test_generated_values_are_accepted(tmp_path, quota):
+def test_values_as_written_by_config_generators_are_accepted(tmp_path, quota):
     text = f"quota-backend-bytes: {quota}\nlog-level: WARN\nenable-pprof: true\n"
     config, [warning] = read(tmp_path, text)
     assert (config.quota_bytes, config.log_level) == (8 * 10**9, "warn")

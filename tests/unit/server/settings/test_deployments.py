@@ -43,7 +43,7 @@ def test_deployment_of_one_member_is_accepted(name: str) -> None:
     assert all(warning.startswith(expected) for warning in warnings), warnings
 
 
-def test_there_are_twenty_deployments() -> None:
+def test_at_least_twenty_deployments_are_tested() -> None:
     assert len(DEPLOYMENTS) >= 20
 
 

@@ -52,7 +52,7 @@ def test_duration_is_read_as_go_reads_it(text: str, length_ns: int) -> None:
         ("٣s", 'invalid duration "٣s"'),
     ],
 )
-def test_what_is_no_duration_is_refused(text: str, reason: str) -> None:
+def test_invalid_duration_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(ValueError) as caught:  # noqa: PT011 (its text is the claim)
         parse_duration_ns(text)
     assert str(caught.value) == reason
@@ -70,7 +70,7 @@ def test_whole_numbers_scale_by_their_unit(count: int, unit: tuple[str, int]) ->
 
 @settings(max_examples=200, deadline=None)
 @given(st.text("0159.+-hmsnuµ ", max_size=12))
-def test_any_text_is_read_or_refused(text: str) -> None:
+def test_duration_parser_parses_or_rejects_any_text(text: str) -> None:
     try:
         length_ns = parse_duration_ns(text)
     except ValueError:
@@ -94,7 +94,7 @@ def test_any_text_is_read_or_refused(text: str) -> None:
         ("periodic", "-1h", 1),
     ],
 )
-def test_retention_counts_what_its_mode_says(
+def test_retention_is_parsed_according_to_the_compaction_mode(
     mode: str, text: str, retention: int
 ) -> None:
     assert parse_retention(mode, text) == retention
@@ -102,6 +102,6 @@ def test_retention_counts_what_its_mode_says(
 
 @pytest.mark.parametrize("text", ["foo", "-1", "1.5"])
 @pytest.mark.parametrize("mode", ["periodic", "revision"])
-def test_what_is_no_retention_is_refused(mode: str, text: str) -> None:
+def test_invalid_retention_is_rejected(mode: str, text: str) -> None:
     with pytest.raises(ValueError, match="duration"):
         parse_retention(mode, text)

@@ -25,7 +25,7 @@ from miniet.server.settings.urls import (
         "http://127.0.0.1:",
     ],
 )
-def test_url_of_scheme_host_and_port_is_taken(url: str) -> None:
+def test_url_with_scheme_host_and_port_is_accepted(url: str) -> None:
     assert parse_url(f"  {url} ") == url
 
 
@@ -52,31 +52,31 @@ def test_url_of_scheme_host_and_port_is_taken(url: str) -> None:
         ("http://a:٣", 'invalid port ":٣": http://a:٣'),
     ],
 )
-def test_other_url_is_refused_with_the_reason(url: str, reason: str) -> None:
+def test_invalid_url_is_rejected_with_the_reason(url: str, reason: str) -> None:
     with pytest.raises(ValueError) as caught:  # noqa: PT011 (its text is the claim)
         parse_url(url)
     assert str(caught.value) == reason
 
 
-def test_list_of_urls_is_sorted_and_without_repetition() -> None:
+def test_url_list_is_sorted_and_deduplicated() -> None:
     text = "http://b:2, http://a:1,http://b:2"
     assert parse_urls(text) == ("http://a:1", "http://b:2")
     assert parse_urls("") == ()
 
 
-def test_list_with_an_empty_url_is_refused() -> None:
+def test_list_with_an_empty_url_is_rejected() -> None:
     with pytest.raises(ValueError, match="scheme"):
         parse_urls("http://a:1,")
 
 
-def test_initial_cluster_gathers_the_urls_of_a_member() -> None:
+def test_initial_cluster_groups_urls_by_member() -> None:
     members = parse_initial_cluster("a=http://a:2,,b=http://b:1,a=http://a:1")
     assert members == {"a": ("http://a:1", "http://a:2"), "b": ("http://b:1",)}
     assert parse_initial_cluster("") == {}
 
 
 @pytest.mark.parametrize("text", ["a", "a=", "a=b", "a=http://x"])
-def test_initial_cluster_without_urls_is_refused(text: str) -> None:
+def test_initial_cluster_without_urls_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="URL"):
         parse_initial_cluster(text)
 
@@ -84,7 +84,7 @@ def test_initial_cluster_without_urls_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     "url", ["http://localhost:1", "http://0.0.0.0:0", "http://[::1]:65535"]
 )
-def test_server_can_listen_on_an_address(url: str) -> None:
+def test_check_binding_accepts_a_bindable_address(url: str) -> None:
     check_binding(url)
 
 
@@ -96,7 +96,7 @@ def test_server_can_listen_on_an_address(url: str) -> None:
         ("http://127.0.0.1:99999", "invalid port: http://127.0.0.1:99999"),
     ],
 )
-def test_server_cannot_listen_on_anything_else(url: str, reason: str) -> None:
+def test_check_binding_rejects_an_unbindable_url(url: str, reason: str) -> None:
     with pytest.raises(ValueError) as caught:  # noqa: PT011 (its text is the claim)
         check_binding(url)
     assert str(caught.value) == reason
@@ -104,7 +104,7 @@ def test_server_cannot_listen_on_anything_else(url: str, reason: str) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.text("htp:/[]@?#%1٣.,a\x00\t ", max_size=16))
-def test_any_text_is_a_url_or_a_value_error(text: str) -> None:
+def test_url_parser_parses_or_rejects_any_text(text: str) -> None:
     for url in (text, f"http://{text}:1", f"http://{text}"):
         with suppress(ValueError):
             check_binding(parse_url(url))

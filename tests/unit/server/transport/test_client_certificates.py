@@ -29,5 +29,7 @@ NAMES = (
         ("", False),
     ],
 )
-def test_certificate_is_for_its_names_as_in_go(hostname: str, expected: bool) -> None:
+def test_certificate_hostname_matching_follows_go(
+    hostname: str, expected: bool
+) -> None:
     assert is_for(NAMES, hostname) is expected

@@ -176,7 +176,7 @@ def test_closures_are_logged_at_a_bounded_rate(caplog):
     assert caplog.messages[-1].endswith("'400 Bad Request' unlogged-closures=480")
 
 
-def test_slow_request_is_not_given_more_time_by_each_byte() -> None:
+def test_trickled_bytes_do_not_extend_the_request_timeout() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         for byte in get("/page"):
@@ -189,7 +189,7 @@ def test_slow_request_is_not_given_more_time_by_each_byte() -> None:
     run(scene)
 
 
-def test_each_answer_gives_time_for_the_next_request() -> None:
+def test_each_response_resets_the_request_timeout() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         for _ in range(5):
@@ -216,7 +216,7 @@ def test_last_response_may_be_read_slowly() -> None:
     run(scene)
 
 
-def test_nothing_is_read_while_a_request_is_answered() -> None:
+def test_reading_pauses_while_a_pipelined_request_is_pending() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.protocol.data_received(get("/slow") + get("/page"))
@@ -229,7 +229,7 @@ def test_nothing_is_read_while_a_request_is_answered() -> None:
     run(scene)
 
 
-def test_reading_pauses_when_more_comes_during_an_answer() -> None:
+def test_reading_pauses_when_data_arrives_during_a_response() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.protocol.data_received(get("/slow"))
@@ -241,7 +241,7 @@ def test_reading_pauses_when_more_comes_during_an_answer() -> None:
     run(scene)
 
 
-def test_reading_pauses_when_a_single_answer_is_not_taken() -> None:
+def test_reading_pauses_when_the_client_does_not_read_its_response() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.is_full = True
@@ -252,7 +252,7 @@ def test_reading_pauses_when_a_single_answer_is_not_taken() -> None:
     run(scene)
 
 
-def test_client_that_sends_no_more_still_gets_its_answer() -> None:
+def test_half_closed_client_still_gets_its_response() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.protocol.data_received(get("/slow"))
@@ -263,7 +263,7 @@ def test_client_that_sends_no_more_still_gets_its_answer() -> None:
     run(scene)
 
 
-def test_next_request_waits_until_the_client_has_taken_the_answer() -> None:
+def test_next_request_waits_until_the_client_reads_the_response() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.is_full = True
@@ -282,7 +282,7 @@ def test_next_request_waits_until_the_client_has_taken_the_answer() -> None:
 @pytest.mark.parametrize(
     ("path", "status"), [("/endless", b"503"), ("/failing", b"500")]
 )
-def test_page_that_cannot_be_made_says_so(
+def test_failed_or_timed_out_page_returns_an_error_status(
     path: str, status: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scene() -> None:
@@ -348,7 +348,7 @@ ECHO = Route(handler=echo, methods=("POST",), body_bytes_max=10)
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
-def test_a_handler_gets_the_whole_request_however_it_comes(size: int) -> None:
+def test_handler_gets_the_whole_request_in_any_chunk_size(size: int) -> None:
     async def scene() -> None:
         line = connect_to(echo=ECHO)
         text = 2 * post(b"0123456789")
@@ -363,7 +363,7 @@ def test_a_handler_gets_the_whole_request_however_it_comes(size: int) -> None:
     run(scene)
 
 
-def test_a_body_beyond_the_bound_is_refused() -> None:
+def test_body_over_the_limit_is_rejected_with_413() -> None:
     async def scene() -> None:
         line = connect_to(echo=ECHO)
         line.protocol.data_received(post(b"0123456789a"))
@@ -372,7 +372,7 @@ def test_a_body_beyond_the_bound_is_refused() -> None:
     run(scene)
 
 
-def test_a_client_that_asks_first_is_told_to_send_its_body() -> None:
+def test_expect_100_continue_gets_an_interim_response() -> None:
     async def scene() -> None:
         line = connect_to(echo=ECHO)
         text = post(b"body", "Expect: 100-continue")
@@ -385,7 +385,7 @@ def test_a_client_that_asks_first_is_told_to_send_its_body() -> None:
     run(scene)
 
 
-def test_a_streamed_response_may_take_long_to_make() -> None:
+def test_streamed_response_is_exempt_from_the_request_timeout() -> None:
     async def scene() -> None:
         line = connect_to(count=Route(handler=Counting()))
         line.protocol.data_received(2 * get("/count"))
@@ -398,7 +398,7 @@ def test_a_streamed_response_may_take_long_to_make() -> None:
     run(scene)
 
 
-def test_a_streamed_response_is_made_no_faster_than_it_is_taken() -> None:
+def test_streamed_response_respects_client_backpressure() -> None:
     async def scene() -> None:
         handler = Counting()
         line = connect_to(count=Route(handler=handler))
@@ -450,7 +450,7 @@ def test_paused_client_does_not_delay_a_stop(is_endless):
     run(scene)
 
 
-def test_a_streamed_response_that_fails_does_not_look_whole(
+def test_failed_streamed_response_is_aborted_without_a_final_chunk(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scene() -> None:
@@ -464,7 +464,7 @@ def test_a_streamed_response_that_fails_does_not_look_whole(
     assert [record.levelno for record in caplog.records] == [logging.ERROR]
 
 
-def test_draining_answers_what_was_asked_and_nothing_more() -> None:
+def test_drain_completes_only_the_request_in_progress() -> None:
     async def scene() -> None:
         clients = Clients(2)
         idle, busy = connect(clients), connect(clients)
@@ -481,7 +481,7 @@ def test_draining_answers_what_was_asked_and_nothing_more() -> None:
     run(scene)
 
 
-def test_client_that_leaves_is_answered_no_more() -> None:
+def test_client_disconnect_cancels_its_handler() -> None:
     async def scene() -> None:
         clients = Clients(1)
         line = connect(clients)
@@ -495,7 +495,7 @@ def test_client_that_leaves_is_answered_no_more() -> None:
     run(scene)
 
 
-def test_client_that_floods_an_endless_response_is_cut_off() -> None:
+def test_client_that_floods_an_endless_response_is_aborted() -> None:
     async def scene() -> None:
         clients = Clients(1)
         line = connect(clients)
@@ -511,7 +511,7 @@ def test_client_that_floods_an_endless_response_is_cut_off() -> None:
     run(scene)
 
 
-def test_one_client_too_many_is_refused_until_another_leaves() -> None:
+def test_connection_over_the_limit_is_rejected_until_another_closes() -> None:
     async def scene() -> None:
         clients = Clients(1)
         first, second = connect(clients), connect(clients)
@@ -537,7 +537,7 @@ def serve_http(clients: Clients) -> HttpProtocol:
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 13, 14, 15, 24])
-def test_all_that_came_reaches_the_protocol_that_was_chosen(size: int) -> None:
+def test_detected_protocol_receives_all_bytes_read_so_far(size: int) -> None:
     """However it comes: in pieces of `size` bytes."""
 
     async def scene() -> None:

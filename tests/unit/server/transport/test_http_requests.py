@@ -32,7 +32,7 @@ def refusal(client: RequestReader, data: bytes) -> HTTPStatus:
     return caught.value.status
 
 
-def test_offer_of_another_protocol_is_ignored_and_the_body_read() -> None:
+def test_upgrade_header_is_ignored_and_the_body_is_read() -> None:
     upgrade = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n"
     client = reader()
     client.receive(POST + upgrade + b"Content-Length: 4\r\n\r\nbodyGET")
@@ -46,7 +46,7 @@ def test_offer_of_another_protocol_is_ignored_and_the_body_read() -> None:
     assert (received.request.method, received.request.path) == ("GET", "/v3/x")
 
 
-def test_body_may_come_in_chunks() -> None:
+def test_chunked_body_is_reassembled() -> None:
     client = reader()
     client.receive(CHUNKED + b"2\r\nab\r\n1\r\nc\r\n0\r\n\r\n")
     received = client.next_request()
@@ -54,7 +54,7 @@ def test_body_may_come_in_chunks() -> None:
     assert received.request.body == b"abc"
 
 
-def test_trailers_are_no_headers() -> None:
+def test_trailers_are_not_merged_into_headers() -> None:
     client = reader()
     trailers = b"Authorization: other\r\nGrpc-Metadata-Token: other\r\n\r\n"
     client.receive(CHUNKED + b"0\r\n" + trailers)
@@ -70,7 +70,7 @@ def test_trailers_are_no_headers() -> None:
         b"GET /v3/ HTTP/1.1\r\nHost: " + HEADERS_BYTES_MAX // 4 * 3 * b"x" + b"\r\n",
     ],
 )
-def test_offer_of_another_protocol_changes_no_other_rule(text: bytes) -> None:
+def test_upgrade_header_does_not_affect_http_version_handling(text: bytes) -> None:
     client = reader()
     client.receive(text + b"Connection: Upgrade\r\nUpgrade: h2c\r\n\r\n")
     received = client.next_request()
@@ -88,7 +88,9 @@ def test_offer_of_another_protocol_changes_no_other_rule(text: bytes) -> None:
         CHUNKED + b"x\r\n",
     ],
 )
-def test_nonsense_is_refused_after_the_requests_before_it(text: bytes) -> None:
+def test_malformed_request_is_rejected_after_earlier_valid_requests(
+    text: bytes,
+) -> None:
     client = reader()
     client.receive(b"GET /v3/ HTTP/1.1\r\nHost: x\r\n\r\n" + text)
     assert client.next_request() is not None
@@ -98,13 +100,13 @@ def test_nonsense_is_refused_after_the_requests_before_it(text: bytes) -> None:
 @pytest.mark.parametrize(
     "begin", [POST + b"a: ", CHUNKED + b"0\r\na: ", CHUNKED + b"1;", b"\r\n" * 16384]
 )
-def test_headers_and_trailers_have_an_end(begin: bytes) -> None:
+def test_oversized_headers_and_trailers_are_rejected(begin: bytes) -> None:
     text = begin + HEADERS_BYTES_MAX * b"a"
     status = refusal(reader(), text)
     assert status is HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
 
 
-def test_requests_sent_together_take_little_more_than_their_bytes() -> None:
+def test_pipelined_requests_use_memory_proportional_to_their_size() -> None:
     text = 10_000 * b"GET /v3/ HTTP/1.1\r\nHost:\r\n\r\n"
     client = reader()
     tracemalloc.start()

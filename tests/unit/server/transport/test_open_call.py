@@ -148,7 +148,7 @@ class Driven:
     ],
     ids=lambda each: each.name,
 )
-def test_each_event_in_each_state_does_what_the_table_says(
+def test_call_state_transitions_match_the_transition_table(
     kind: Kind, state: CallState, event: CallEvent
 ) -> None:
     async def test() -> None:
@@ -191,7 +191,7 @@ async def rounds(count: int = 5) -> None:
         await asyncio.sleep(0)
 
 
-def test_a_handler_that_never_waits_is_answered_with_the_read_that_brought_it() -> None:
+def test_handler_that_never_awaits_responds_synchronously() -> None:
     async def handler(call: Call, request: object) -> bytes:
         return b"at once"
 
@@ -205,7 +205,7 @@ def test_a_handler_that_never_waits_is_answered_with_the_read_that_brought_it() 
     on_loop(test)
 
 
-def test_a_handler_goes_on_after_each_of_its_waits() -> None:
+def test_handler_resumes_after_each_await() -> None:
     async def test() -> None:
         waits = [asyncio.get_running_loop().create_future() for _ in range(3)]
 
@@ -229,7 +229,7 @@ def test_a_handler_goes_on_after_each_of_its_waits() -> None:
     on_loop(test)
 
 
-def test_what_a_wait_raises_is_raised_in_the_handler() -> None:
+def test_exception_of_an_awaited_future_is_raised_in_the_handler() -> None:
     async def test() -> None:
         wait = asyncio.get_running_loop().create_future()
 
@@ -249,7 +249,7 @@ def test_what_a_wait_raises_is_raised_in_the_handler() -> None:
     on_loop(test)
 
 
-def test_a_request_that_is_none_ends_its_call_once() -> None:
+def test_malformed_request_ends_the_call_once_with_internal() -> None:
     async def handler(call: Call, request: object) -> bytes:
         raise AssertionError("called")
 
@@ -264,7 +264,7 @@ def test_a_request_that_is_none_ends_its_call_once() -> None:
     on_loop(test)
 
 
-def test_a_call_without_a_request_is_refused() -> None:
+def test_unary_call_without_a_request_is_rejected() -> None:
     async def handler(call: Call, request: object) -> bytes:
         raise AssertionError("called")
 
@@ -280,7 +280,7 @@ def test_a_call_without_a_request_is_refused() -> None:
 
 
 @pytest.mark.parametrize("waits", [False, True], ids=["at once", "later"])
-def test_a_second_request_is_not_looked_at(waits: bool) -> None:
+def test_second_request_of_a_unary_call_is_ignored(waits: bool) -> None:
     async def handler(call: Call, request: rpc_pb2.PutRequest) -> bytes:
         if waits:
             await asyncio.sleep(0)
@@ -334,7 +334,7 @@ def test_a_deadline_ends_a_call_and_its_handler(wait_s: float) -> None:
     on_loop(test)
 
 
-def test_a_client_that_leaves_after_the_deadline_changes_nothing() -> None:
+def test_client_reset_after_the_deadline_keeps_deadline_exceeded() -> None:
     async def handler(call: Call, request: object) -> bytes:
         try:
             await asyncio.sleep(3.0)
@@ -354,7 +354,7 @@ def test_a_client_that_leaves_after_the_deadline_changes_nothing() -> None:
     on_loop(test)
 
 
-def test_an_answer_that_cannot_be_sent_ends_its_call() -> None:
+def test_unserializable_response_ends_the_call_with_unknown() -> None:
     async def handler(call: Call, request: object) -> bytes:
         return None  # type: ignore[return-value]
 
@@ -368,7 +368,7 @@ def test_an_answer_that_cannot_be_sent_ends_its_call() -> None:
     on_loop(test)
 
 
-def test_a_stream_that_is_reset_with_the_read_that_began_it_is_over() -> None:
+def test_stream_reset_before_its_handler_starts_is_cancelled() -> None:
     async def handler(*arguments: object) -> bytes:
         raise AssertionError("called")
 
@@ -383,7 +383,7 @@ def test_a_stream_that_is_reset_with_the_read_that_began_it_is_over() -> None:
     on_loop(test)
 
 
-def test_a_stream_that_the_server_stops_before_it_began_hears_of_it() -> None:
+def test_stream_stopped_before_its_handler_starts_gets_unavailable() -> None:
     async def handler(*arguments: object) -> bytes:
         raise AssertionError("called")
 
@@ -399,7 +399,7 @@ def test_a_stream_that_the_server_stops_before_it_began_hears_of_it() -> None:
     on_loop(test)
 
 
-def test_a_handler_is_told_of_its_call() -> None:
+def test_handler_receives_peer_metadata_and_deadline() -> None:
     seen: list[object] = []
 
     async def handler(call: Call, request: object) -> bytes:
@@ -420,7 +420,7 @@ def test_a_handler_is_told_of_its_call() -> None:
 
 
 @pytest.mark.parametrize("waits", [False, True], ids=["at once", "later"])
-def test_a_handler_with_a_bug_ends_its_call_alone(
+def test_handler_exception_fails_only_its_own_call(
     waits: bool,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -463,7 +463,7 @@ def test_a_handler_with_a_bug_ends_its_call_alone(
         pytest.param(lambda wait: wait.cancel(), id="is cancelled"),
     ],
 )
-def test_a_client_that_leaves_cancels_the_handler_once(
+def test_client_disconnect_cancels_the_handler_once(
     settle: Callable[["asyncio.Future[bytes]"], None],
 ) -> None:
     async def test() -> None:
@@ -499,7 +499,7 @@ def test_a_client_that_leaves_cancels_the_handler_once(
     on_loop(test)
 
 
-def test_a_call_that_is_reset_while_others_go_first_is_cancelled() -> None:
+def test_call_reset_while_its_handler_yields_is_cancelled() -> None:
     async def test() -> None:
         seen: list[str] = []
 
@@ -520,7 +520,7 @@ def test_a_call_that_is_reset_while_others_go_first_is_cancelled() -> None:
     on_loop(test)
 
 
-def test_the_end_of_the_process_is_passed_on() -> None:
+def test_system_exit_in_a_handler_propagates() -> None:
     async def handler(call: Call, request: object) -> bytes:
         raise SystemExit(3)
 
@@ -534,7 +534,7 @@ def test_the_end_of_the_process_is_passed_on() -> None:
 
 
 @pytest.mark.parametrize("refused", [False, True], ids=["answered", "refused"])
-def test_a_call_that_is_over_leaves_nothing_to_the_collector(refused: bool) -> None:
+def test_finished_call_leaves_no_reference_cycles(refused: bool) -> None:
     async def test() -> None:
         loop = asyncio.get_running_loop()
 

@@ -35,7 +35,7 @@ def drawn(seed):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_graph_is_complete_and_only_unreclaimable_memory_kills(seed):
+def test_graph_is_complete_and_only_unreclaimable_memory_causes_oom(seed):
     settings = drawn(seed)
     free = replace(settings, limit_bytes=0)
     for row in project(free)["history"]:
@@ -51,7 +51,7 @@ def test_graph_is_complete_and_only_unreclaimable_memory_kills(seed):
     assert project(settings)["is_killed"] == (needed > limit)
 
 
-def test_killed_member_ends_at_the_limit_without_mapped_pages():
+def test_oom_killed_member_ends_at_the_limit_without_mapped_pages():
     graph = project(Settings(limit_bytes=512 * MIB))
     puts, *later = (row["points"] for row in graph["history"])
     assert later == [[], []]
@@ -79,7 +79,7 @@ def test_kernel_reclaims_mapped_pages_at_the_limit():
         (1_000, 100, 0, "Without the reclaimable .* also for a restart"),
     ],
 )
-def test_verdict_includes_the_restart(puts, gogc, limit_mib, verdict):
+def test_outcome_accounts_for_memory_needed_at_restart(puts, gogc, limit_mib, verdict):
     load = Settings(value_bytes=16 * KIB, puts=puts, gogc=gogc)
     graph = project(replace(load, limit_bytes=limit_mib * MIB), has_restart=True)
     assert re.match(verdict, graph["outcome"])
@@ -88,14 +88,14 @@ def test_verdict_includes_the_restart(puts, gogc, limit_mib, verdict):
     assert bool(graph["history"][-1]["points"]) == ("near put" not in verdict)
 
 
-def test_long_wal_kills_a_member_that_survived_its_load():
+def test_long_wal_causes_oom_at_restart_after_a_successful_load():
     advised = Settings(catch_up=100, limit_bytes=1024 * MIB)
     assert not project(advised, has_restart=True)["is_killed"]
     graph = project(replace(advised, snapshot_count=10_000), has_restart=True)
     assert graph["outcome"].startswith("OOM-killed at every restart: ")
 
 
-def test_each_setting_shrinks_its_own_layer():
+def test_each_setting_shrinks_its_own_memory_component():
     default = Settings()
     for part, changed in {
         "raft_log": Settings(catch_up=100),
@@ -125,7 +125,7 @@ def test_command_has_the_flags_and_the_quota_that_the_load_needs():
 
 
 @pytest.mark.extended
-def test_child_process_returns_the_same_graph_until_it_ends():
+def test_projector_returns_the_same_graph_and_reports_a_dead_child():
     projector = Projector()
     try:
         graph = project(drawn(1), has_restart=True)

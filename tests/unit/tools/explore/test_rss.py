@@ -50,7 +50,7 @@ def test_page_inspection_and_prediction_agree(explorer, seed):
 
 
 @pytest.mark.extended
-def test_they_agree_on_the_backlog_that_only_etcd_would_read(explorer):
+def test_page_inspection_and_prediction_agree_with_a_watch_backlog(explorer):
     act(explorer, "lesson", lesson="watchers", step=5)
     act(explorer, "put", key="job/c", size="64KiB", count=200)
     state = act(explorer, "resume", count=1)
@@ -58,7 +58,7 @@ def test_they_agree_on_the_backlog_that_only_etcd_would_read(explorer):
     assert state["inspection"]["watchers"]["victim_count"] == 1
 
 
-def test_commands_print_the_pages_mapped_backend(explorer):
+def test_predict_command_reports_the_same_mapped_size_as_the_page(explorer):
     mapped = act(explorer, "put", key="foo", size="1MiB", count=16)["rss"]["parts"]
     endpoint = explorer.sandbox.endpoints
     result = CliRunner().invoke(main, ["predict", "--server", endpoint, "--json"])
@@ -66,7 +66,7 @@ def test_commands_print_the_pages_mapped_backend(explorer):
     assert stage["prediction"]["mapped"]["likely"] == mapped["backend"] > 4 * MIB
 
 
-def test_simulated_size_expires_with_a_write_that_the_page_has_not_seen(explorer):
+def test_external_write_invalidates_the_simulated_mapped_size(explorer):
     server = explorer.sandbox.server
     assert server.capture().past.simulated_mapped_bytes is not None
     server.client().put("foo", "bar")
@@ -83,7 +83,7 @@ def test_compaction_and_a_second_range_do_not_lower_rss(explorer):
 
 
 @pytest.mark.extended
-def test_simultaneous_ranges_need_more_than_consecutive_ones(explorer):
+def test_concurrent_ranges_need_more_rss_than_sequential_ranges(explorer):
     """After the slow ranges, etcd 3.6.14 had 164 to 176 MiB in six runs."""
     sizes = []
     for action, times in (("range", 4), ("slow-range", 1)):

@@ -65,7 +65,7 @@ def position(server):
     ],
     ids=str,
 )
-def test_only_the_page_itself_can_act(server, request_, status):
+def test_actions_are_accepted_only_from_the_explorer_page(server, request_, status):
     before = position(server)
     assert send(server, PUT, **request_)[0] == status
     assert (position(server) != before) == (status == 200)
@@ -125,7 +125,7 @@ def test_invalid_action_is_explained_and_changes_nothing(server, body, message):
         ({"puts": 100}, "puts must be a string"),
     ],
 )
-def test_graph_takes_only_the_values_of_its_sliders(server, change, message):
+def test_graph_rejects_values_outside_its_sliders(server, change, message):
     lowest = {name: next(iter(each.values)) for name, each in CONTROLS.items()}
     status, response = send(server, lowest | change, path="{root}/graph")
     assert status == 400
@@ -174,9 +174,7 @@ def test_full_database_is_explained(server, explorer):
         assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
 
 
-def test_puts_that_fail_midway_report_which_were_not_done(
-    server, explorer, monkeypatch
-):
+def test_partly_failed_put_batch_reports_the_failed_puts(server, explorer, monkeypatch):
     client = explorer.sandbox.client
     put = type(client).put
 
@@ -253,7 +251,9 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
 
 
-def test_action_waits_for_a_commit_that_is_later_than_the_quiet(explorer, monkeypatch):
+def test_action_waits_for_the_backend_commit_beyond_the_quiet_timeout(
+    explorer, monkeypatch
+):
     monkeypatch.setattr(sandbox, "_QUIET_S_MAX", 0)
     for _ in range(5):
         records = explorer.act(PUT)["inspection"]["backend"]["records"]
@@ -343,7 +343,7 @@ def test_graph_after_a_crash_begins_with_the_new_process(server, explorer):
     assert row["points"][0]["parts"]["raft_log"] == 0
 
 
-def test_lesson_that_cannot_start_leaves_the_earlier_one(server, explorer, monkeypatch):
+def test_failed_lesson_start_keeps_the_previous_lesson(server, explorer, monkeypatch):
     monkeypatch.setattr(
         "miniet.embedded.cluster.cluster.unsupported", lambda _: "needs Unix"
     )

@@ -32,7 +32,7 @@ def show(explorer, lesson, step):
         ("crash", 1, "raft", 64 * KIB, "raft"),
     ],
 )
-def test_one_source_line_holds_the_values(
+def test_stored_values_are_attributed_to_a_single_source_line(
     explorer, lesson, step, component, size, package
 ):
     traced = show(explorer, lesson, step)[component]
@@ -44,18 +44,18 @@ def test_one_source_line_holds_the_values(
     assert line["source"] == text[line["line"] - 1].strip()
 
 
-def test_small_index_lists_its_keys_and_not_the_empty_server(explorer):
+def test_index_lines_exclude_allocations_of_the_empty_server(explorer):
     lines = show(explorer, "index", 1)["mvcc"]["lines"]
     assert "TreeIndex._insert" in {each["function"] for each in lines}
     assert "Store.clear" not in {each["function"] for each in lines}
 
 
-def test_back_shows_steps_that_the_page_did_not_ask_to_measure(explorer):
+def test_earlier_steps_have_traced_sizes_without_an_explicit_measure(explorer):
     sizes = [show(explorer, "raft-log", step)["raft"]["bytes"] for step in (5, 4, 1, 0)]
     assert [round(each / MIB) for each in sizes] == [0, 4, 4, 0]
 
 
-def test_another_clients_write_is_not_taken_for_the_empty_server(explorer):
+def test_external_write_is_not_counted_as_the_empty_server_baseline(explorer):
     explorer.act({"action": "lesson", "lesson": "index"})
     explorer.sandbox.client.put("foo", bytes(MIB))
     assert explorer.measure()["raft"] > MIB

@@ -50,7 +50,7 @@ def verdict(found: Variant) -> str:
     return "\n".join(backend.explain([found]).verdict)
 
 
-def test_answer_gives_the_measured_resident_shares():
+def test_verdict_reports_the_measured_resident_percentages():
     assert "2% of the file resident, and reading them 100% (measured)" in verdict(run())
     assert "leaves 100% of the file resident" in verdict(run(loaded=118))
 
@@ -61,11 +61,11 @@ def test_preloading_is_claimed_only_if_it_was_measured():
     assert "restart" not in verdict(without(run(), "restarted", "restarted again"))
 
 
-def test_answer_gives_the_peak_of_the_defragmentation():
+def test_verdict_reports_the_defragmentation_peak():
     assert "raised RSS by up to 104.0 MiB (measured)" in verdict(run())
 
 
-def test_table_has_the_measurement_before_the_prediction():
+def test_measured_column_precedes_the_predicted_column():
     (table,) = backend.explain([run(defragmented=1)]).tables
     assert table.columns[3:] == ("resident, measured", "resident, predicted")
     assert table.rows[4:6] == (
@@ -74,7 +74,7 @@ def test_table_has_the_measurement_before_the_prediction():
     )
 
 
-def test_process_that_is_not_known_is_a_gap() -> None:
+def test_unknown_process_is_reported_as_not_measured() -> None:
     found = run()
     blind = replace(
         found,

@@ -70,14 +70,14 @@ def verdict(*variants: Variant) -> str:
     return "\n".join(case_study.explain(variants).verdict)
 
 
-def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
+def test_verdict_blames_a_full_raft_log_and_reports_its_size() -> None:
     text = verdict(study())
     assert "The raft log is the cause" in text
     assert "the backend is 1.0 MiB" in text
     assert "1,000 entries (1000.0 MiB)" in text
 
 
-def test_log_that_is_empty_is_not_blamed() -> None:
+def test_verdict_does_not_blame_a_nearly_empty_raft_log() -> None:
     text = verdict(study(entries=10))
     assert "The raft log is not the cause" in text
     assert "is the cause" not in text
@@ -91,7 +91,7 @@ def test_log_that_is_empty_is_not_blamed() -> None:
         ({"experimental_snapshot_catchup_entries": "44"}, "100,001", "44"),
     ],
 )
-def test_reason_names_the_flags_in_force(
+def test_verdict_uses_the_effective_snapshot_flags(
     flags: dict[str, Any], count: str, catchup: str
 ) -> None:
     text = verdict(study(**flags))
@@ -121,7 +121,7 @@ def test_summary_is_short_and_compares_the_stages():
     assert backend == [24, 24, 0, 0, 0]
 
 
-def test_size_of_the_run_decides_what_it_needs() -> None:
+def test_required_memory_depends_on_the_scale() -> None:
     assert case_study.need(1.0).memory_bytes < 4 << 30
     assert case_study.need(0.1).memory_bytes < case_study.need(1.0).memory_bytes / 3
 
@@ -167,14 +167,14 @@ def test_real_etcd_has_a_measured_rss_and_a_derived_log():
 
 
 @pytest.mark.parametrize(("go", "shrinks"), [("1.13.11", False), ("1.19.8", True)])
-def test_idle_prediction_is_for_the_go_of_the_binary(go, shrinks):
+def test_idle_prediction_uses_the_go_version_of_the_binary(go, shrinks):
     etcd = changed(profile="3.4.9", go=replace(live_heap(1500), version=go))
     (_, first), *_, (_, last) = case_study.explain([etcd]).tables[1].rows
     assert (last < 0.75 * first) == shrinks
 
 
 @pytest.mark.parametrize(("release", "most"), [("3.4", "100 GiB"), ("3.6", "5 GiB")])
-def test_largest_log_follows_the_release(release, most):
+def test_predicted_maximum_log_size_depends_on_the_release(release, most):
     note = case_study.explain([changed(profile=release)]).tables[0].note
     assert f"can keep about {most} of such values (predicted)" in note
 

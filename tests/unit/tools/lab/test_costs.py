@@ -36,7 +36,7 @@ def index(**fields: object) -> dict[str, object]:
     }
 
 
-def test_prediction_is_that_of_the_component_alone() -> None:
+def test_predicted_cost_covers_only_the_given_component() -> None:
     log = {"raft_entry_count": 5, "raft_payload_bytes": 5 * MIB}
     grown = variant("v", {"started": capture(), "loaded": capture(**index(), **log)})
     cost = cost_of(grown, "loaded", [Component.MVCC]).per(KEYS)
@@ -44,7 +44,7 @@ def test_prediction_is_that_of_the_component_alone() -> None:
     assert cost.measured is None
 
 
-def test_traced_is_the_growth_of_the_component() -> None:
+def test_measured_cost_is_the_traced_growth_of_the_component() -> None:
     stages = {
         "started": capture(traced=traced(500)),
         "loaded": capture(traced=traced(2_500)),
@@ -52,12 +52,12 @@ def test_traced_is_the_growth_of_the_component() -> None:
     assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured == 2_000
 
 
-def test_traced_needs_tracing_at_both_ends() -> None:
+def test_measured_cost_requires_tracing_in_both_stages() -> None:
     stages = {"started": capture(), "loaded": capture(traced=traced(2_500))}
     assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured is None
 
 
-def test_measured_leaves_out_what_is_predicted_for_the_rest() -> None:
+def test_measured_cost_subtracts_the_prediction_for_other_components() -> None:
     log = {"raft_entry_count": 8, "raft_payload_bytes": 8 * MIB}
     stages = {
         "started": capture(go=live_heap(4)),
@@ -71,7 +71,7 @@ def test_measured_leaves_out_what_is_predicted_for_the_rest() -> None:
     assert measured == 10 * MIB - log_bytes
 
 
-def test_cost_of_each_is_a_share_and_what_is_unknown_stays_so() -> None:
+def test_per_divides_the_cost_and_keeps_unknown_values_unknown() -> None:
     assert Cost(1_000, 501).per(10) == Cost(100, 50)
     assert Cost(7).per(0) == Cost(7)
 
@@ -89,7 +89,7 @@ def test_cost_of_each_is_a_share_and_what_is_unknown_stays_so() -> None:
         ),
     ],
 )
-def test_cost_says_whether_it_was_measured(cost, text, cell):
+def test_cost_is_labelled_as_measured_or_predicted(cost, text, cell):
     assert str(cost) == text
     assert [*cost_columns([cost]).items()] == [
         (f"{cost.server}, measured", [cell]),

@@ -12,14 +12,14 @@ def sums(costs: tuple[int, ...] = COSTS) -> list[float]:
     return [sum(n * cost for n, cost in zip(row, costs, strict=True)) for row in ROWS]
 
 
-def test_costs_that_fit_exactly_are_found() -> None:
+def test_fit_recovers_exact_costs() -> None:
     found = fit(ROWS, sums())
     assert found is not None
     assert found.weights == pytest.approx(COSTS)
     assert found.worst == pytest.approx(0, abs=1e-9)
 
 
-def test_small_sum_weighs_as_much_as_a_large_one() -> None:
+def test_fit_weights_small_and_large_sums_equally() -> None:
     """Two loads, a hundred times apart, disagree by a factor of two."""
     found = fit([(1,), (100,)], [2, 100])
     assert found is not None
@@ -27,7 +27,7 @@ def test_small_sum_weighs_as_much_as_a_large_one() -> None:
     assert found.worst == pytest.approx(0.4)
 
 
-def test_step_that_took_nothing_is_left_out() -> None:
+def test_fit_ignores_a_row_with_negative_growth() -> None:
     found = fit([*ROWS, (1, 1, 1)], [*sums(), -4096])
     assert found is not None
     assert found.weights == pytest.approx(COSTS)
@@ -38,7 +38,7 @@ def test_step_that_took_nothing_is_left_out() -> None:
     [[], [(1, 0, 0), (0, 1, 0)], [(1, 2, 3), (2, 4, 6), (3, 6, 9)]],
     ids=["nothing", "one of them never comes", "always in the same proportion"],
 )
-def test_costs_that_rows_do_not_tell_apart_are_none(
+def test_fit_returns_none_when_the_costs_are_underdetermined(
     rows: list[tuple[float, ...]],
 ) -> None:
     assert fit(rows, [5.0] * len(rows)) is None

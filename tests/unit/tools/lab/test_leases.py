@@ -52,7 +52,7 @@ def predicted(found: Variant, name: str, since: str = "started") -> int | None:
     return cost.per(LEASES).predicted
 
 
-def test_answer_leads_with_the_measurement():
+def test_verdict_starts_with_the_measured_cost():
     found = run(traced_bytes=(3_180_000, 6_210_000, 890_000))
     findings = leases.explain([found])
     assert findings.verdict[0].startswith("A lease takes 318 B (measured on miniet)")

@@ -13,7 +13,9 @@ HUGE = 1 << 60
     ("need", "what"), [(Need(HUGE, 0), "of memory"), (Need(0, HUGE), "of disk")]
 )
 @needs_proc
-def test_too_small_machine_is_refused_with_the_figures(need: Need, what: str) -> None:
+def test_too_small_machine_is_rejected_with_the_required_size(
+    need: Need, what: str
+) -> None:
     with pytest.raises(LabError) as refusal:
         need.check()
     text = str(refusal.value)
@@ -21,7 +23,7 @@ def test_too_small_machine_is_refused_with_the_figures(need: Need, what: str) ->
     assert "--scale" in text
 
 
-def test_large_enough_machine_is_not_refused() -> None:
+def test_large_enough_machine_is_accepted() -> None:
     Need(1, 1).check()
 
 

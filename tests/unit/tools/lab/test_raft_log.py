@@ -32,7 +32,7 @@ def test_table_has_the_longest_and_the_shortest_log() -> None:
     assert table.rows[0][:6] == ("small", 50, 5_000, 80, 30, 100)
 
 
-def test_extremes_between_stages_are_stated_and_charted() -> None:
+def test_log_extremes_between_stages_appear_in_the_table_and_chart() -> None:
     logs = [held(1, 5), held(1, 100), held(52, 101), held(52, 120)]
     first, *between, last = (
         replace(log, time_s=float(n), flags={"snapshot-count": "50"})
@@ -44,7 +44,7 @@ def test_extremes_between_stages_are_stated_and_charted() -> None:
     assert (line.positions, line.values) == ((0, 95, 96, 115), (5, 100, 50, 69))
 
 
-def test_log_that_lost_at_most_its_first_entry_was_never_truncated():
+def test_log_missing_only_its_first_entry_counts_as_never_truncated():
     for end in (held(1, 20), held(2, 20)):
         findings = raft_log.explain([life("big", [held(1, 10), end])])
         assert column(findings, "kept, measured") == ["all"]

@@ -43,12 +43,12 @@ def verdict(*variants: Variant) -> str:
     return "\n".join(slow_follower.explain(variants).verdict)
 
 
-def test_answer_says_whether_a_snapshot_was_needed():
+def test_verdict_reports_whether_a_snapshot_was_needed():
     assert verdict(*pair("default", 20_000)).startswith("No snapshot was needed")
     assert "is sent the whole backend" in verdict(*pair("default", 5_000))
 
 
-def test_table_has_a_row_for_each_absence_of_each_setup() -> None:
+def test_table_has_a_row_for_each_outage_of_each_setup() -> None:
     variants = [
         *pair("default", 20_000),
         *pair("--emulate=3.6", 5_000),
@@ -80,12 +80,12 @@ def test_log_kept_for_a_snapshot_is_compared_with_the_follower() -> None:
     )
 
 
-def test_hold_of_a_real_etcd_is_measured_by_its_live_heap() -> None:
+def test_paused_truncation_in_etcd_is_measured_by_its_live_heap() -> None:
     heaps = (capture(go=live_heap(mib), raft_payload_bytes=MIB) for mib in (140, 60))
     assert "its live heap grew to 140.0 MiB" in verdict(*with_hold(*heaps))
 
 
-def test_hold_is_not_claimed_without_a_difference_or_a_snapshot() -> None:
+def test_paused_truncation_is_reported_only_with_growth_and_a_snapshot() -> None:
     large, small = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
     assert "stops truncating" not in verdict(*with_hold(small, small))
     assert "stops truncating" not in verdict(*with_hold(large, small, kept=20_000))

@@ -30,22 +30,22 @@ EMULATING = Setup("emulating", emulate="3.6")
         ("http://localhost:2379/", Running),
     ],
 )
-def test_target_is_told_by_its_form(text: str, kind: type) -> None:
+def test_target_kind_is_detected_from_the_argument(text: str, kind: type) -> None:
     assert isinstance(target_of(text), kind)
 
 
-def test_program_that_is_none_is_refused() -> None:
+def test_missing_executable_is_rejected() -> None:
     with pytest.raises(LabError, match="is not executable"):
         target_of("/nowhere/etcd")
 
 
 @pytest.mark.parametrize("text", ["embedded", sys.executable])
-def test_process_id_goes_with_a_running_server_only(text: str) -> None:
+def test_pid_option_requires_a_running_server_target(text: str) -> None:
     with pytest.raises(LabError, match="--pid"):
         target_of(text, pid=1)
 
 
-def test_running_server_takes_no_flags() -> None:
+def test_running_server_target_rejects_flags() -> None:
     running = target_of("localhost:1")
     assert not running.is_own
     assert running.refusal(Setup("plain")) == ""
@@ -53,13 +53,13 @@ def test_running_server_takes_no_flags() -> None:
     assert running.refusal(EMULATING)
 
 
-def test_program_takes_flags_and_no_release() -> None:
+def test_binary_target_accepts_flags_but_rejects_emulate() -> None:
     binary = target_of(sys.executable)
     assert binary.refusal(FLAG) == ""
     assert "only to miniet" in binary.refusal(EMULATING)
 
 
-def test_running_server_is_not_restarted() -> None:
+def test_running_server_target_cannot_be_restarted() -> None:
     with pytest.raises(LabError, match="cannot restart"):
         RunningServer("localhost:1", None).restart()
 
@@ -83,7 +83,7 @@ def program(tmp_path: Path) -> Callable[[str], Binary]:
         ("3.7.1", "--snapshot-catchup-entries=9"),
     ],
 )
-def test_program_gets_the_flag_by_the_name_of_its_release(
+def test_binary_target_uses_the_flag_name_of_its_release(
     program: Callable[[str], Binary], version: str, flag: str
 ) -> None:
     """3.7 does not start with the old name, 3.5 not with the new one."""
@@ -93,7 +93,7 @@ def test_program_gets_the_flag_by_the_name_of_its_release(
     assert binary.own_flags(setup) == [flag]
 
 
-def test_release_without_the_flag_refuses_the_setup(
+def test_setup_is_rejected_when_the_release_lacks_its_flag(
     program: Callable[[str], Binary],
 ) -> None:
     setup = Setup("few", ("--snapshot-catchup-entries=9",))

@@ -67,7 +67,7 @@ def history(*, traced_bytes: tuple[int, int] | None = None, **fields: Any) -> Va
     return variant(HISTORY, stages)
 
 
-def test_deleted_keys_grow_until_the_compaction():
+def test_deleted_keys_cost_more_than_live_keys_until_compaction():
     findings = tree_index.explain([deleted()])
     assert column(findings, "stage") == ["1 revision", "deleted", "compacted"]
     assert set(column(findings, "key length")) == {"64 B"}
@@ -101,7 +101,7 @@ def test_measurement_that_contradicts_the_prediction_is_shown():
     assert sizes[0] - sizes[1] == 1_573  # 15 MiB over 10,000 keys
 
 
-def test_small_index_is_not_measured_by_a_whole_heap() -> None:
+def test_small_index_is_reported_as_too_small_to_measure() -> None:
     small = measured(4.3, 4.3)
     keys = KEYS // 100
     stages = []

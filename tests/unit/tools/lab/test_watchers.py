@@ -103,7 +103,7 @@ def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
     assert "measurement by up to 0%" in findings.tables[0].note
 
 
-def test_poor_fit_is_not_a_measurement():
+def test_poor_fit_is_reported_as_too_small_to_measure():
     found = idle(traced_bytes=(2_000, 8_000, 490))
     first, *later = found.stages
     traced = replace(first.capture.traced, other_bytes=-5_000_000)
@@ -124,12 +124,12 @@ def test_few_watchers_are_too_small_to_measure():
     assert "B (predicted for etcd)" in findings.verdict[0]
 
 
-def test_answer_gives_the_queue_of_one_stream_and_the_peak():
+def test_verdict_reports_the_per_stream_queue_and_peak_rss():
     (answer,) = explain().verdict
     assert "20,000 events unread, each stream queues 128 responses" in answer
     assert "raises RSS by up to 135.0 MiB (measured)" in answer
 
 
-def test_watchers_that_kept_up_are_not_called_slow():
+def test_watchers_that_kept_up_are_not_reported_as_slow():
     (answer,) = explain(slow=0).verdict
     assert answer.endswith("No watcher became slow, even after 20,000 unread events.")

@@ -62,7 +62,7 @@ def verdict(found: Variant) -> str:
     return "\n".join(write_path.explain([found]).verdict)
 
 
-def test_answer_follows_one_put():
+def test_verdict_reports_the_entry_and_revision_of_one_put():
     counts = "leaves 1 entry in the raft log and 1 revision in the keyIndex"
     assert f"{counts} (measured)" in verdict(path())
     assert f"{counts} (derived)" in verdict(path(go=live_heap(4)))
@@ -73,7 +73,7 @@ def test_bytes_are_averaged_over_all_puts():
     assert column(findings, "miniet, measured") == [4_300, 300, 0, 4_600]
 
 
-def test_answer_gives_what_is_left_at_the_end():
+def test_verdict_reports_the_final_backend_and_raft_log_sizes():
     assert "20.0 KiB (measured), and the raft log holds 4.0 MiB" in verdict(path())
     assert "the raft log holds 403.1 KiB" in verdict(path(end_entries=100))
 
