@@ -94,7 +94,7 @@ def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():
 
 
 @pytest.mark.extended
-def test_members_agree_after_a_snapshot_transfer_during_compaction(tmp_path):
+def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp_path):
     TRACE.begin("two peers, one of which misses a compaction and is sent the database")
     settings = {
         "election_timeout_ms": 1000,
@@ -138,7 +138,7 @@ def test_members_agree_after_a_snapshot_transfer_during_compaction(tmp_path):
 )
 @example([(2, ALL)] * 3, True)
 @example([(1, ALL), (2, ALL), (2, ALL)], False)
-def test_corruption_checks_report_only_a_corrupt_member(progress, is_corrupt):
+def test_corruption_checks_accuse_only_a_corrupt_member(progress, is_corrupt):
     """Run the checks while the members are at different stages of two compactions.
 
     `progress` has one (compactions applied, compaction steps run) tuple per member.

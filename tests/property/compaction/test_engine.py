@@ -93,7 +93,7 @@ def test_hashes_of_the_last_ten_compactions_are_kept():
     require(history + read_back(history), on_engine(setup), setup)
 
 
-def test_negative_txn_revision_is_rejected_only_after_a_compaction():
+def test_negative_revision_in_a_txn_is_compacted_only_after_a_compaction():
     read = Txn(success=(Range(b"a", revision=-1),))
     history, setup = [Put(b"a"), read, Compact(1), read], Setup()
     require(history, on_engine(setup), setup)

@@ -299,7 +299,7 @@ def above(limit, growth, but=()):
 
 
 @pytest.mark.parametrize("kind", WORK)
-def test_finished_work_retains_no_memory(directory, kind):
+def test_ended_work_leaves_nothing_behind(directory, kind):
     start, activities = WORK[kind]
     with start(directory) as rig:
         rig.fill_caches()

@@ -33,7 +33,9 @@ def test_retained_records_and_counts_are_those_of_the_model(case):
 @effort(25)
 @given(CASES, st.integers(1, 4))
 @example(ENDS_IN_A_DELETION, 1)
-def test_all_index_compaction_methods_keep_the_same_revisions(case, limit):
+def test_whole_per_key_and_stepwise_index_compaction_keep_the_same_revisions(
+    case, limit
+):
     runs = [replace(case, release=ETCD_3_4).written() for _ in range(3)]
     at_once, by_key, in_steps = (run.store.index for run in runs)
     revision, keeps = runs[0].revision, (set(), set(), set())

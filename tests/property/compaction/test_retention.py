@@ -107,9 +107,7 @@ def test_compaction_by_revision_keeps_exactly_its_count(
     ("mode", "retention", "kept"),
     [("periodic", "1h", 6), ("periodic", "2", 12), ("revision", "4", 4)],
 )
-def test_server_compacts_according_to_its_auto_compaction_flags(
-    etcd_factory, mode, retention, kept
-):
+def test_server_compacts_by_its_flags(etcd_factory, mode, retention, kept):
     etcd = etcd_factory(
         clock="frozen", auto_compaction_mode=mode, auto_compaction_retention=retention
     )
@@ -149,7 +147,7 @@ def test_server_compacts_as_soon_as_its_clock_completes_a_period(etcd_factory):
 
 
 @pytest.mark.extended
-def test_periodic_compaction_runs_on_the_real_clock(etcd_factory):
+def test_server_compacts_without_being_asked(etcd_factory):
     etcd = etcd_factory(
         auto_compaction_mode="periodic", auto_compaction_retention="1ms"
     )

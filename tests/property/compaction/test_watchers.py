@@ -24,7 +24,7 @@ def check_watch_from_the_compact_revision(run):
 @effort(25)
 @given(CASES)
 @example(ENDS_IN_A_DELETION)
-def test_watcher_gets_deletions_at_the_compact_revision(case):
+def test_watcher_from_the_compact_revision_gets_its_deletions(case):
     """etcd issue 18089: the compaction dropped a tombstone at its own revision."""
     case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
     run = case.compacting()
@@ -36,7 +36,7 @@ def test_watcher_gets_deletions_at_the_compact_revision(case):
 @effort(25)
 @given(CASES)
 @example(ENDS_IN_A_DELETION)
-def test_watcher_gets_deletions_at_the_compact_revision_after_a_crash(case):
+def test_watcher_from_the_compact_revision_gets_its_deletions_after_a_crash(case):
     """etcd issue 19179: a restart ignored a tombstone whose puts were compacted."""
     case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
     for restarted in case.compacting().crashes():
