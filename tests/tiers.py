@@ -12,7 +12,7 @@ LAWS = "tests/property/compaction/test_memory_laws.py"
 """Its markers are set here, so that a copy of the file runs in any project."""
 BOUNDARIES = (
     "tests/integration/memory/test_boundaries.py"
-    "::test_growth_is_booked_to_the_component_that_keeps_it"
+    "::test_growth_is_attributed_to_the_owning_component"
 )
 EXTENDED_SUITES = (
     LAWS,
@@ -49,12 +49,12 @@ EXTENDED_SUITES = (
     "tests/unit/diagnosis/doctor/test_batches.py",
     "tests/unit/diagnosis/evidence/test_key_walk.py::test_small_pages_",
     "tests/unit/tools/explore/test_projection.py",
-    "tests/unit/memory/test_prefixes.py::test_million_",
+    "tests/unit/memory/test_prefixes.py::test_too_many_top_level_",
     "tests/unit/memory/predict/test_workload_limit.py::test_another_stage_",
     "tests/unit/diagnosis/report/test_plot.py",
     "tests/unit/testing/test_check_cache.py",
-    "tests/unit/trace/test_key_shapes.py::test_shapes_have_the_true_counts",
-    "tests/unit/trace/test_key_table.py::test_each_cell_is_true",
+    "tests/unit/trace/test_key_shapes.py::test_shape_points_match_the_true_new_key_counts",
+    "tests/unit/trace/test_key_table.py::test_each_cell_matches_the_true_value",
     "tests/unit/trace/test_key_table.py::test_key_that_becomes_hot_late_",
     "tests/unit/diagnosis/view/test_membership.py",
 )
@@ -66,7 +66,7 @@ NEWEST_PYTHON_SUITES = (
     "tests/integration/embedded/test_closing.py",
     "tests/integration/memory/test_outputs.py",
     "tests/unit/server/gateway/test_json.py::test_conversion_in_steps_gives_",
-    "tests/unit/trace/test_key_shapes.py::test_memory_is_bounded",
+    "tests/unit/trace/test_key_shapes.py::test_key_count_tracking_uses_bounded_memory",
 )
 """Also `extended`. They depend on Python's version, so they are marked `newest`."""
 QUICK_TESTS = (
@@ -76,7 +76,7 @@ QUICK_TESTS = (
     f"::test_data_directory_opens_and_accepts_changes[{LAST_RELEASE}-",
     "tests/property/compaction/test_histories.py::test_engine_keeps_every_property",
     "tests/integration/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
-    "tests/unit/testing/test_check_cache.py::test_history_without_writes",
+    "tests/unit/testing/test_check_cache.py::test_empty_history_",
 )
 """The exceptions to both lists."""
 

@@ -8,7 +8,7 @@ Three steps remain afterwards:
 
 - Create `check.json` with the release's `miniet check compaction --replay
   PREVIOUS/check.json --json -- miniet serve --emulate=3.4`.
-- Add the release to `test_result_of_a_release_replays`.
+- Add the release to `test_results_saved_by_earlier_releases_can_be_replayed`.
 - Set `LAST_RELEASE` in `tests/tiers.py`, so that `make test` opens its data.
 """
 
