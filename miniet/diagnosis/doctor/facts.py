@@ -38,8 +38,9 @@ _PAGE_FACTOR = 1.3
 _PEAK_GOAL_SHARE = 0.75
 """Under a steady load, Go's heap goal stays above this share of the heap's peak."""
 _GOAL_CYCLES = 5
-"""Threshold for Go's heap goal divided by the bytes allocated in a mean GC cycle. That
-ratio is 2 with GOGC=800, and 15 during large ranges."""
+"""A high GOGC can explain a large heap only if Go's heap goal is below this multiple of
+the bytes allocated in a mean GC cycle. The multiple is 2 with GOGC=800, but 15 during
+large ranges."""
 _REWRITES_MIN = 10
 """Above this many puts per key, the mean put size is typical of the old revisions,
 rather than of the live keys."""
@@ -126,13 +127,16 @@ class Facts(RaftFacts):
 
     @property
     def batch_bytes(self) -> int:
-        """Mean page bytes that startup or a defragmentation holds at a time."""
+        """Mean size of a batch of 10,000 database records, in bytes of pages.
+
+        Startup and defragmentation each hold one such batch in memory at a time.
+        """
         records = min(self.counts.index_revision_count, BATCH_OPERATIONS)
         return round(_PAGE_FACTOR * records * self.mean_record_bytes)
 
     @property
     def batch_bytes_max(self) -> int:
-        """Size of a batch if the largest values are adjacent, as after a bulk load."""
+        """`batch_bytes` if the largest values are adjacent, as after a bulk load."""
         likely, most = self.batch_range
         return max(likely if self.needs_value_sizes else most, self.live_batch_bytes())
 
@@ -149,24 +153,30 @@ class Facts(RaftFacts):
             likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
         others = _largest_bytes(records, inf) - largest
-        if others > _PAGE_FACTOR * in_use:  # the estimate of the history is wrong
+        # Records cannot take more than the bytes in use, so the history was
+        # overestimated.
+        if others > _PAGE_FACTOR * in_use:
             others = 0
         others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
         return likely, max(likely, in_use - others)
 
     @property
     def needs_value_sizes(self) -> bool:
-        """Whether unknown value sizes could double a running member's limit."""
+        """Whether advising a memory limit requires the sizes of the values.
+
+        It does for a running member if defragmenting large, adjacent values could
+        double the limit.
+        """
         likely, most = (DEFRAGMENTED_COPIES * each for each in self.batch_range)
         return self.is_running and most - 2 * likely > self.least_limit_bytes
 
     def live_batch_bytes(
         self, count: float = BATCH_OPERATIONS, *, after_deletes: bool = False
     ) -> int:
-        """Return the largest size of a batch of `count` keys after a compaction.
+        """Return the most bytes that `count` adjacent keys take after a compaction.
 
-        Deleting the keys between large values makes those values adjacent, so
-        `after_deletes` ignores their present order.
+        Deleting the keys between large values makes those values adjacent. So with
+        `after_deletes`, the present order of the keys is ignored.
         """
         share = count / max(1, count, self.counts.key_count)
         keys, live = self.evidence.keys, self.live_data_bytes
@@ -316,7 +326,10 @@ class Facts(RaftFacts):
 
     @property
     def replayed_bytes_max(self) -> int:
-        """Upper bound on `replayed_bytes`: large events make watchers lag."""
+        """An upper bound on `replayed_bytes`.
+
+        Watchers tend to lag on large events, so those events can exceed the mean size.
+        """
         return min(_REPLAYED_SPREAD * self.replayed_bytes, self.sent_bytes)
 
     @property
@@ -356,8 +369,8 @@ class Facts(RaftFacts):
         go = self.capture.go
         if go is None or self.setting("GOGC") or self.logged_ranges:
             return False
-        # A profile also records small responses, so only a large one proves that ranges
-        # are the cause.
+        # A profile also records small responses, so only a large response proves that
+        # ranges, and not a high GOGC, made the heap grow.
         is_seen = self.concurrent_range_bytes >= LARGE_RESPONSE_BYTES
         if is_seen or self.open_calls("Range") or self.profiled_discarded_bytes:
             return False
@@ -410,8 +423,7 @@ class Facts(RaftFacts):
 
         This is a sign of reads that load values without returning them, such as sorts.
         """
-        # A transaction's compare also reads the value that it replaces, which is no
-        # waste.
+        # A txn's comparison also reads the old value. Count those reads as needed.
         compared = round(READ_COPIES * self.written_bytes)
         used = _READ_ALLOCATIONS * self.range_bytes_max + compared
         unused = self.allocated[Part.RANGES] - used

@@ -28,8 +28,8 @@ _PARTS = {
     Owner.HOST_PROGRAM: Part.HOST_PROGRAM,
     Owner.OTHER: Part.UNEXPLAINED,
 }
-"""The ledger part of each owner that needs no other evidence. `attribute` adds the
-owners that do, and any remaining owner counts as `BUFFERS`."""
+"""Maps the owner of a heap profile stack to its ledger part. `attribute` handles the
+owners whose part depends on other evidence; any remaining owner counts as `BUFFERS`."""
 
 _ENCODED_RATIO = 4
 """Encoded responses count as unread if they exceed this multiple of the decoded values.

@@ -116,7 +116,7 @@ def reconciled(facts: Facts, ledger: Ledger) -> Capture:
     if facts.is_log_read or not facts.evidence.metrics or not facts.log_count:
         return capture
     if ledger.suspected(Part.RAFT_LOG):
-        return capture  # the ledger is unsure of the log's size too
+        return capture  # the ledger's own estimate is uncertain
     counts = replace(
         capture.counts,
         raft_entry_count=facts.log_count,
@@ -171,7 +171,8 @@ def _split_resident(
         return process.resident_bytes - total(entries)
 
     def take(part: Part, size: int, method: Method, basis: str) -> None:
-        if size > left():  # a capped size depends on the earlier estimates
+        # The remainder depends on earlier estimates, so it is an estimate.
+        if size > left():
             size, method = left(), Method.ESTIMATED
         entries.append(Entry(part, max(0, size), method, basis))
 
@@ -202,8 +203,8 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     """Return the resident pages of the executable, and the runtime's own tables."""
     baseline, go = facts.capture.baseline, facts.capture.go
     if facts.is_miniet and baseline is not None:
-        # A baseline taken when tracing began includes what the components already held,
-        # so subtract that.
+        # If the baseline was taken when tracing began, it includes the data that the
+        # server already held. That data is not runtime memory, so subtract it.
         traced = facts.capture.traced
         held = sum((traced.untraced_bytes or {}).values()) if traced else 0
         return baseline.resident_bytes - (baseline.mapped_bytes or 0) - held
@@ -214,8 +215,8 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     tables = sum(facts.total(f"go_memstats_{name}_sys_bytes") for name in names)
     heap = go.heap_in_use_bytes + go.heap_idle_bytes if go else 0
     modelled = round(fitted.RUNTIME_BYTES[1] + fitted.RUNTIME_SHARE * heap)
-    # Without these metrics, cap the modeled tables at the RSS that the measurements
-    # leave over.
+    # If Go's metrics for its runtime tables are missing, cap the estimate at the RSS
+    # that the program, the heap and the mapped database do not explain.
     if go and not tables:
         measured = heap - go.heap_released_bytes + (process.mapped_bytes or 0)
         tables = max(1, process.resident_bytes - program - measured)

@@ -144,16 +144,18 @@ class Sizing:
     findings: Sequence[Finding] = ()
     listing_clients: int = 1
     full_log_bytes: int = 0
-    """Size of a raft log that is full of the writes seen in a time series."""
+    """Size in bytes that the raft log reaches when full, according to a time series; 0
+    if unknown."""
     replication: Replication | None = None
-    """Overrides the replication facts of `case`, such as with a period's highest
-    rate."""
+    """The replication facts to use instead of those of `case`, such as facts with the
+    highest write rate of a time series."""
     least_bytes: int = 0
-    """A lower bound on the limit, so that it agrees with the findings and their
-    steps."""
+    """A lower bound on the memory limit, so that it covers the usage that the findings
+    report and the memory that their steps need."""
     is_past: bool = False
     """Whether `case` is an earlier sample. Its backend can no longer be defragmented or
-    scanned, so the limit omits the worst-case batch."""
+    scanned, so the limit assumes a defragmentation batch of mean size, not the largest
+    one."""
 
     def worst_case(self) -> list[MemoryLimit]:
         """Return the worst-case limit without any fix.
@@ -207,10 +209,11 @@ class Sizing:
         return self._limit(self._capture(facts.log_length), mixed, self.listing_clients)
 
     def without_forecast(self) -> MemoryLimit:
-        """Return the limit for the load so far, without a raft log forecast.
+        """Return the memory limit for the load so far, without predicted growth.
 
-        The log may grow only by as much as this process has already shown. The present
-        entries may come from a burst, so they are a poor guide to the next ones.
+        The raft log is assumed to refill only if this process has filled it before. Its
+        present entries may come from a burst, so they are a poor guide to the next
+        ones.
         """
         facts, held = self.case.facts, self.case.ledger.size(Part.RAFT_LOG)
         count, mean = facts.full_log_count, mean_entry_bytes(self.case, held)
@@ -236,13 +239,19 @@ class Sizing:
         limit = self.predicted(advised_retention_s(case, self.findings))
         hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
         if case.facts.has_large_reads and hides_ranges:
-            return None  # the heap that the fixes would free hides the ranges' peak
+            # Large ranges may have reused heap that the fixes would free, so their own
+            # peak is unknown.
+            return None
         if not fixed or limit.lacks_write_rate:
             return None
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
     def later_bytes(self) -> int:
-        """Return the limit after the fixes, for the writes so far; 0 without fixes."""
+        """Return the memory limit after the fixes; 0 if there are none.
+
+        Unlike `after_remedies`, this extrapolates the history only if the member has
+        already run for long enough to fill its retention period.
+        """
         case, retention = self.case, advised_retention_s(self.case, self.findings)
         has_filled = retention and case.facts.uptime_s >= kept_s(case, retention)
         if not self._fixed():
@@ -270,8 +279,8 @@ class Sizing:
         freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
         spike, spike_bytes = ledger.spike, observed.spike_bytes
         if spike and spike.suspects and spike.suspects[0].part in fixed:
-            # Fixing the spike's main cause still leaves the share that writes may have
-            # caused, unless the raft log is fixed too.
+            # A burst of writes may have caused some of the spike. That much remains
+            # after the main cause is fixed, unless the raft log is shortened too.
             spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
         each = burst_bytes(case, length.longest) // length.longest
         observed = replace(
@@ -366,14 +375,14 @@ class Advice:
     same_traffic: MemoryLimit | None = None
 
     def leaves_open(self, limit_bytes: int) -> bool:
-        """Return whether a limit may be too low, although no finding reports that."""
+        """Return whether `limit_bytes` may be too low, yet no finding reports it."""
         needed = self.observed.unreclaimable_bytes if self.observed else 0
         is_reported = any(each.kind in LIMIT_KINDS for each in self.findings)
         return not is_reported and (bool(self.withheld) or limit_bytes < needed)
 
 
 def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
-    """Return the limits that cover every moment of a period."""
+    """Return the memory limits that suffice throughout a period."""
     case, facts = period.present, period.present.facts
     if reason := _unknown_fact(period):
         return Advice(_raising_first(case, findings, None), withheld=reason)
@@ -410,12 +419,14 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
-    # With new flags, the raft log never reaches its worst-case length, so advise the
-    # limit for the observed workload.
+    # If a finding lowers the raft log flags, the log never reaches its present
+    # worst-case length. So advise the limit for the observed workload, not for the
+    # worst case.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
     advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
-    # Only the WAL shows whether probes accompany the writes.
+    # The `same_traffic` limit needs the mix of writes and health probes, which only the
+    # WAL shows.
     if case.evidence.wal is None:
         return advice
     same = max((each.same_traffic() for each in raised), key=_size)
@@ -454,7 +465,7 @@ def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
 
 
 def _unknown_fact(period: Period) -> Unknown | None:
-    """Return the missing fact that prevents even a limit for the present state."""
+    """Return the missing fact, if any, that rules out even a minimum memory limit."""
     case, facts = period.present, period.present.facts
     if facts.has_unmeasured_tmpfs:
         return MEMORY_VOLUME
@@ -477,7 +488,8 @@ def _unread_log(case: Case) -> Unknown | None:
     facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
     most = known + case.ledger.suspected(Part.RAFT_LOG)
     if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
-        # The ledger only assumes that the remainder is raft log.
+        # The ledger only guesses that otherwise unexplained heap is raft log. Count as
+        # known only what was written since startup.
         known = min(known, facts.written_bytes)
     if most - known > max(known, NOISE_BYTES):
         return _UNREAD_WAL
@@ -492,13 +504,17 @@ def _unknown_growth(case: Case) -> Unknown | None:
 
 
 def uncounted_entries(case: Case) -> Unknown | None:
-    """Return the missing fact if multi-key txns could use up the limit's margin."""
+    """Return the missing fact if raft entries may be much larger than estimated.
+
+    Txns with many keys make the counts in the metrics unreliable. That matters if the
+    error could exceed the memory limit's safety margin.
+    """
     facts = case.facts
     if facts.is_log_read:
         return None
-    # The metrics bound the counts only loosely: other entries hide the number of
-    # writes, and multi-key txns hide the number of entries. Assume the fewest and
-    # largest.
+    # Health probes and other entries obscure the number of writes, and multi-key txns
+    # obscure the number of entries. Assume the lowest counts, which give the largest
+    # sizes.
     largest = facts.put_bytes // max(1, facts.write_count_min)
     excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
     if facts.may_overcount_entries:
@@ -518,13 +534,14 @@ def uncounted_entries(case: Case) -> Unknown | None:
 def _unknown_flags(case: Case) -> Unknown | None:
     """Return the missing fact if unknown raft log flags could double the limit."""
     facts, each = case.facts, entry_bytes(case)
-    # Once writes have filled the raft log, the heap reveals its length. A log that is
-    # full of probes is too small for that.
+    # Once writes have filled the raft log, the heap's size shows how long the log is,
+    # even if the catch-up flag is unknown. A log full of health probes is too small to
+    # show that.
     has_cycled = facts.write_count_max > facts.full_log_count
     is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
     if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
         return None
-    if not facts.knows_catch_up:  # the log may have fewer and larger entries
+    if not facts.knows_catch_up:  # a lower flag would mean fewer, larger entries
         each = max(each, facts.mean_entry_bytes)
     full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
@@ -582,14 +599,14 @@ def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
 
 
 def unmeasured_load(case: Case) -> Unknown | None:
-    """Return the missing fact that prevents a limit for the future load, if any."""
+    """Return the missing fact, if any, that is needed to predict future memory use."""
     return (
         unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
     )
 
 
 def unmeasured_contents(case: Case) -> Unknown | None:
-    """Return the reason to withhold a limit if the WAL or the values are unknown."""
+    """Return the missing fact if a limit needs the WAL's or the values' sizes."""
     files = case.capture.files
     values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
     return _unread_log(case) or (values if case.facts.needs_value_sizes else None)
@@ -640,7 +657,11 @@ def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
 
 
 def _after_remedies(period: Period, sizings: Sequence[Sizing]) -> ReducedLimit | None:
-    """Return the limit after the fixes, if they cover each peak and OOM kill cause."""
+    """Return the memory limit that is predicted to suffice after the fixes.
+
+    Return None unless there is a prediction for every peak, and the fixes remove the
+    cause of every OOM kill.
+    """
     limits = [sizing.after_remedies() for sizing in sizings]
     if None in limits or (period.present.facts.was_oom_killed and not period.kills):
         return None
@@ -673,7 +694,10 @@ def _in_agreement(
 def _rests_on_forecast(
     case: Case, findings: Sequence[Finding], sizings: Sequence[Sizing]
 ) -> bool:
-    """Return whether the limit is too low only if an unreported raft log grows."""
+    """Return whether the limit is too low only because of predicted raft log growth.
+
+    The result is False if a finding already reports the raft log.
+    """
     if any(finding.kind == "raft-log" for finding in findings):
         return False
     return not any(limit_too_low(case, each.without_forecast()) for each in sizings)
@@ -689,7 +713,8 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
         step = by_hand("Raise the memory limit; see the note on it.")
     elif needed.largest.situation is Situation.DEFRAGMENTATION:
         likely, most = case.facts.batch_range
-        # A finding must be based on the likely batch size, not on the worst case.
+        # Report the limit as too low only if the likely defragmentation batch exceeds
+        # it, not merely the worst-case batch.
         least -= DEFRAGMENTED_COPIES * (most - likely)
     if present is None or present >= least:
         return None

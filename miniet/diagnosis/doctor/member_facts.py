@@ -91,7 +91,10 @@ class MemberFacts(Traffic):
 
     @cached_property
     def catch_up_flag(self) -> str:
-        """The catch-up flag's name if the member surely accepts it; else empty."""
+        """The release's name for --snapshot-catchup-entries.
+
+        It is empty unless the member is certain to accept that flag.
+        """
         if self.is_miniet:
             return CATCH_UP
         if not self.knows_release:
@@ -168,7 +171,10 @@ class MemberFacts(Traffic):
 
     @property
     def cost_factor(self) -> float:
-        """RSS to attribute to a part per live byte, excluding a raised GOGC."""
+        """Bytes of RSS to attribute to each live byte, including its garbage.
+
+        The extra garbage from a raised GOGC is not included.
+        """
         return min(self.heap_factor, DEFAULT_HEAP_FACTOR)
 
     def with_garbage(self, live_bytes: float, heap_factor: float) -> float:
@@ -204,7 +210,10 @@ class MemberFacts(Traffic):
 
     @property
     def least_limit_bytes(self) -> int:
-        """A floor for any limit. An unknown of this size could double the limit."""
+        """A lower bound on any memory limit that the doctor could advise.
+
+        So a missing fact that may add this many bytes could double the advised limit.
+        """
         return self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
 
     def is_after_collection(self, time_s: float | None) -> bool:
@@ -277,7 +286,10 @@ class MemberFacts(Traffic):
 
     @property
     def has_unmeasured_tmpfs(self) -> bool:
-        """Whether only a manifest shows that the member's files are in memory."""
+        """Whether the member's files are in memory, and their size is unknown.
+
+        That happens if only a manifest shows the memory-backed volume.
+        """
         process = self.evidence.process
         is_measured = process is not None and process.tmpfs_bytes is not None
         return self.evidence.configuration.has_memory_volume and not is_measured

@@ -61,7 +61,11 @@ class _Explained(Case):
 
 
 def explained(case: Case, part: Part, before: Ledger) -> Case:
-    """Attribute the growth since `before` to `part`, unless the heap was measured."""
+    """Return `case` with its unmeasured growth since `before` attributed to `part`.
+
+    If a heap profile or the WAL shows what the heap holds, `case` is returned
+    unchanged.
+    """
     facts = case.facts
     is_measured = facts.profiled or facts.is_log_read
     if part not in OPEN_ENDED or is_measured or case.capture.go is None:

@@ -86,13 +86,13 @@ def _upper_bounds(
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
     usual = max(min(writes, burst), *routine.values())
-    # Paginated lists also add up to many bytes. So rank an operation first on its total
-    # alone only if the spike is too large for routine work, or for a full raft log of
-    # ordinary values.
+    # Harmless paginated lists also add up to many bytes, so a high total is weak
+    # evidence. Rank an operation first only if its memory was measured, or if neither
+    # routine operations nor a raft log full of ordinary values can explain the spike.
     for part, activity in list(seen.items()):
         is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
-        # Clients list after every startup, so ranges must also be weighed against the
-        # startup's own spike.
+        # Clients list all keys after every restart, so do not blame ranges for a spike
+        # that the startup itself can explain.
         other = max(usual, startup) if part is Part.RANGES else usual
         is_routine = other >= SUSPECT_SHARE * size
         if is_measured or (activity.is_shown and not is_routine):

@@ -25,5 +25,5 @@ def pending_bytes(facts: Facts) -> int:
     elif counts.put_total >= revisions:
         mean = facts.mean_put_bytes
     else:
-        return 0  # most revisions predate the put counters, so their size is unknown
+        return 0  # some revisions predate startup, so no metric shows their size
     return max(0, round(in_use - revisions * pair_bytes(mean)))

@@ -59,8 +59,9 @@ _NEEDED = {
 
 
 class Period:
-    """A member's runs, memory rises and OOM kills up to the `present` case.
+    """A member's history up to the `present` case.
 
+    It lists the member's runs (one per process), its memory rises, and its OOM kills.
     All three lists are empty if the evidence is not a time series.
     """
 
@@ -87,13 +88,13 @@ class Period:
 
     @property
     def down_s(self) -> float | None:
-        """The time when the member failed to respond; None if a sample is newer."""
+        """When the member failed to respond; None if it has responded since."""
         down_s = self.history.down_s
         return down_s if down_s and self.runs and down_s > self._end_s else None
 
     @property
     def peaks(self) -> list[Case]:
-        """The cases that a memory limit must cover: the present and each peak."""
+        """The states that a memory limit must cover: the present and each past peak."""
         cases = [self.present, *(episode.at_peak for episode in self.episodes)]
         if run := max(self.runs, key=lambda run: max(run.resident), default=None):
             cases.append(self._case(run, run.resident.index(max(run.resident))))
@@ -235,7 +236,7 @@ class Period:
         return self._explained(run.case(index, profile=True), run, index)
 
     def _explained(self, case: Case, run: Run, index: int) -> Case:
-        """Attribute a sample's growth to the latest rise that has not receded."""
+        """Attribute a sample's growth to the cause of the latest lasting rise."""
         begun = (e for e in self.episodes if e.run is run and e.start < index)
         for episode in sorted(begun, key=lambda episode: -episode.start):
             half = run.used[episode.start] + episode.rise_bytes / 2

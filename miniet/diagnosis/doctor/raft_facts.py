@@ -80,7 +80,7 @@ class RaftFacts(MemberFacts):
             return count
         default, written = self.release.snapshot_count, self.raft_snapshots
         if written > self.applied_count // default + self.is_restarted:
-            # Assume that half of the next interval has passed.
+            # Assume that the member is halfway to its next snapshot.
             return max(1, round(self.applied_count / (written + 0.5)))
         return default
 
@@ -99,7 +99,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def knows_catch_up(self) -> bool:
-        """Whether `catch_up_count` was read, or the release has no such flag."""
+        """Whether `catch_up_count` is known rather than assumed.
+
+        It is known if a source shows the flag, or if the release has no such flag.
+        """
         return bool(self.setting(CATCH_UP)) or not self.catch_up_flag
 
     @property
@@ -156,7 +159,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def has_new_log_flags(self) -> bool:
-        """Whether replayed entries may remain after a restart with lowered flags."""
+        """Whether the member restarted with lowered raft log flags recently.
+
+        The entries that it replayed from the WAL may then still be in memory.
+        """
         return self.is_running and self.has_replayed_log and self.has_low_log_flags
 
     @cached_property
@@ -204,10 +210,11 @@ class RaftFacts(MemberFacts):
 
     @property
     def wal_replay_bytes(self) -> int:
-        """The most WAL bytes that a restart replays; 0 if the raft log is a good guide.
+        """An upper bound on the WAL bytes that a restart replays.
 
-        From 3.6 on, etcd also truncates the raft log between snapshots on disk, so the
-        WAL can be much longer than the log.
+        From 3.6 on, etcd also truncates the in-memory raft log between snapshots on
+        disk, so the WAL can be much longer than the log. The result is 0 if the size of
+        the raft log is a good enough estimate, as it is before 3.6.
         """
         if not (self.release.memory_snapshot_count and self.is_running):
             return 0
@@ -235,7 +242,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def needs_wal(self) -> bool:
-        """Whether the WAL was not read, and its entries could double the limit."""
+        """Whether advising a memory limit requires reading the WAL first.
+
+        It does if the entries that a restart replays could double the limit.
+        """
         count = min(self._wal_count, self.snapshot_count)
         known = 2 * self.log_payload_bytes(count)
         if self._earlier_wal_bytes > NOISE_BYTES:
@@ -274,7 +284,7 @@ class RaftFacts(MemberFacts):
         return bool(means) and means[0] < CONTINUING_SHARE * self.sustained_entry_bytes
 
     def _of_present_load(self, means: Sequence[int]) -> int:
-        """Return the mean that covers `recent_count` entries.
+        """Pick from `means` the mean size of the newest `recent_count` entries.
 
         `means` are the mean sizes of the newest 100, 200, ... 500 entries.
         """
@@ -309,7 +319,7 @@ class RaftFacts(MemberFacts):
         if self.request_count:
             return self.applies(method, success="false")
         handled = "grpc_server_handled_total"
-        # No status codes, as in a time series.
+        # Some sources, such as a time series, have no status codes to count errors by.
         if not self.sample.by_label(handled, "grpc_code"):
             return 0
         succeeded = self.total(handled, grpc_method=method, grpc_code="OK")
@@ -359,16 +369,21 @@ class RaftFacts(MemberFacts):
 
     @property
     def load_count(self) -> int:
-        """The larger of `write_count_min` and the WAL's large entries since startup."""
+        """A lower bound on the writes since startup, including large failed ones.
+
+        It is `write_count_min`, or the number of large entries in the WAL since startup
+        if that is higher.
+        """
         ages = self._wal_writes.large_ages[1:] if self._wal_writes else ()
         large = CHUNK_ENTRIES * sum(age < self.applied_count for age in ages)
         return max(self.write_count_min, self.is_running * large)
 
     @property
     def has_unread_load(self) -> bool:
-        """Whether the doctor needs the WAL to count requests such as large failed txns.
+        """Whether the unread WAL holds large requests that stored little data.
 
-        It does if the metrics show far more bytes written to the WAL than to keys.
+        Failed txns are an example. Only the WAL can count them; the metrics just show
+        far more bytes written to the WAL than to keys.
         """
         if self.is_log_read or self.knows_mean_write:
             return False
@@ -380,8 +395,9 @@ class RaftFacts(MemberFacts):
     def _writes_by_keys(self) -> int:
         """A lower bound on the writes, inferred from the number of keys put.
 
-        A *batch* is a txn that puts several keys. etcd counts batches together with
-        other txns of several operations, so their number gives only a likely bound.
+        A *batch* is a txn that puts several keys. etcd's metric does not separate
+        batches from other txns with several operations, so a bound that relies on the
+        number of batches is likely, but not certain.
         """
         puts = self._requests("Put") - self._rejected("Put")
         keys, keys_max = max(0, self.counts.put_total - puts), self._txn_keys_max
@@ -394,9 +410,8 @@ class RaftFacts(MemberFacts):
         certain = max(
             ceil(keys / keys_max),
             keys - (keys_max - 1) * self.total(*_TXNS_OF_SEVERAL_OPERATIONS),
-            # A failed txn counts as having several operations only if it ran at least
-            # two reads, so at most half as many failed txns as reads are in
-            # `_batch_count`.
+            # `_batch_count` may include failed txns, but only those that ran at least
+            # two reads. So subtract half the number of reads.
             min(self._batch_count - self._txn_read_count // 2, keys // 2),
         )
         return puts + max(likely, certain)
@@ -452,9 +467,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def _long_txn_count(self) -> int:
-        """etcd's count of txns with several operations, less possible lease revokes.
+        """The number of txns with several operations, excluding lease revokes.
 
-        Revoking a lease deletes its keys in one txn, which that metric also counts.
+        Revoking a lease deletes its keys in one txn, which etcd's metric also counts.
+        So subtract as many revokes as may have deleted several keys.
         """
         deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
         revokes = min(self.total(LEASES_REVOKED), deletes // 2)
@@ -462,7 +478,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def _batch_count(self) -> int:
-        """`_long_txn_count`, less the txns that may have been read-only."""
+        """The estimated number of txns that put several keys.
+
+        It is `_long_txn_count` minus the txns that may have been read-only.
+        """
         reads = min(self.calls("Txn") - self.applies("Txn"), self._txn_read_count // 2)
         return max(0, self._long_txn_count - max(0, reads))
 
@@ -474,7 +493,10 @@ class RaftFacts(MemberFacts):
         return self._bytes_of(self.write_count_max)
 
     def _bytes_of(self, count: int) -> int:
-        """Return the size of `count` entries, if all others are as small as probes."""
+        """Return how many of the written bytes `count` entries can account for.
+
+        All other entries since startup are assumed to be as small as health probes.
+        """
         others = PROBE_BYTES_MAX * max(0, self.applied_count - count)
         return min(max(0, self.written_bytes - others), count * self.request_bytes_max)
 
@@ -512,9 +534,9 @@ class RaftFacts(MemberFacts):
     def _log_write_count(self) -> int:
         """The number of raft log entries, minus those known not to be writes.
 
-        Only the metrics show whether requests succeeded; the WAL does not. Counting
-        failed entries would lower the mean write size, so large failed entries count
-        only if few writes succeeded.
+        The WAL does not show which requests failed, so their number comes from the
+        metrics. They are subtracted because they would lower the mean write size. If
+        too few writes remain, all large entries count, failed or not.
         """
         count, others = self.log_count, self.applied_count - self.write_count_min
         if writes := self._wal_writes:
@@ -531,7 +553,8 @@ class RaftFacts(MemberFacts):
     def _log_write_count_min(self) -> int:
         """A lower bound on the writes in the raft log.
 
-        It assumes that every entry that ever created no revision is still in the log.
+        Entries that created no revision are not writes. The bound assumes that all such
+        entries in the member's lifetime are still in the log.
         """
         counts = self.counts
         others = max(0, counts.raft_last_index - counts.current_revision)
@@ -568,9 +591,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def diluted_bytes(self) -> int:
-        """Mean entry size if the newest large writes are spread over all entries.
+        """Mean entry size if the small entries between large writes continue.
 
-        The small entries between those writes lower this mean. It is 0 without the WAL.
+        The bytes of the newest large writes are divided by the number of all entries
+        that those writes span. The result is 0 without the WAL.
         """
         writes = self._wal_writes
         if writes is None or len(writes.large_ages) < 2:
@@ -608,15 +632,20 @@ class RaftFacts(MemberFacts):
             return self.knows_mean_write * self._remaining_write_bytes(log_bytes)
         if self.knows_mean_write and not self.v2_write_count:
             each = self._remaining_write_bytes(writes.size_bytes)
-        else:  # the failed txns may be the small entries
+        else:  # count only the writes, because failed txns may be much smaller
             each = writes.size_bytes // max(1, self._log_write_count)
         if self.put_bytes <= self.write_count_max * wal.entry_bytes_max:
-            # No larger write has been truncated from the log.
+            # The largest entry in the WAL can explain all bytes put since startup, so
+            # assume that no write was larger.
             each = min(each, wal.entry_bytes_max)
         return max(each, writes.size_bytes // writes.count)
 
     def _remaining_write_bytes(self, log_bytes: int) -> int:
-        """Return `mean_write_bytes`, or less if the larger writes were truncated."""
+        """Return the mean size of the writes that are still in the raft log.
+
+        This is `mean_write_bytes`, or less if `log_bytes` shows that the larger writes
+        have been truncated from the log.
+        """
         mean, count = self.mean_write_bytes, self._log_write_count_min
         if count < LEARNT_ENTRIES or self.applied_count <= self.log_count:
             return mean

@@ -8,11 +8,12 @@ from miniet.diagnosis.evidence.series import has_restarted, time_of
 from miniet.memory.predict.raft_log import RESTART_S, WriteRate
 
 _BURST_FACTOR = 2
-"""The mean since startup includes quiet periods, so expect this multiple of it."""
+"""The write rate to expect, as a multiple of the mean rate since startup. That mean is
+too low because it includes quiet periods."""
 _RECENT_S = 300
 _RECENT_S_MIN = 2
-"""The shortest period for a rate. The two scrapes of a single reading are too close
-together to show the usual rate."""
+"""The shortest period over which a rate is computed. Reading a server once takes two
+scrapes, but they are too close together to show its usual rate."""
 _APPLIED = "etcd_server_proposals_applied_total"
 _BYTES = "etcd_debugging_mvcc_total_put_size_in_bytes"
 

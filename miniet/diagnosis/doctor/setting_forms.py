@@ -1,6 +1,6 @@
-"""Write advised settings in the form that the server is configured in.
+"""Write advised settings the way the server is configured: flags, variables or a file.
 
-The wrong form does harm: etcd exits if a flag is also set by its variable, and it
+Using the wrong one does harm: etcd exits if a flag is also set by its variable, and it
 ignores all flags and `ETCD_*` variables if it has a config file. A distribution that
 generates etcd's configuration overwrites any direct change at its next start.
 """
@@ -57,7 +57,7 @@ def no_setting(context: Context, names: Iterable[str]) -> str:
 def setting_steps(
     configuration: Configuration, settings: Settings, context: Context = _NO_CONTEXT
 ) -> list[Step]:
-    """Return one step for each form that `settings` must be written in."""
+    """Return one step for each place, such as a config file, where `settings` go."""
     if missing := [name for name in settings if not can_configure(context, name)]:
         return [by_hand(f"{no_setting(context, missing)} Ask its vendor.")]
     if context.distribution is Distribution.GARDENER:

@@ -144,9 +144,10 @@ class Space:
         return [text, cause]
 
     def steps(self, clear: Sequence[Step]) -> list[Step]:
-        """Return the steps that make room, `clear` the alarm, and keep that room.
+        """Return the steps that free space, clear the alarm and prevent a recurrence.
 
-        Unless the quota may have to grow, the alarm is cleared before any restart.
+        `clear` holds the steps that clear the alarm. They come before any restart,
+        except if the quota may have to grow first.
         """
         case, retention = self.case, self._retention()
         shrink = remedies.compact(case) if self._needs_compaction else []
@@ -174,7 +175,9 @@ class Space:
     def _retention(self) -> Change | None:
         """Return the change that keeps history from filling the backend again."""
         is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
-        if self.filler is Filler.LIVE_KEYS:  # history would fill a larger quota too
+        # The quota will be raised, but history without regular compaction would fill
+        # the larger quota too.
+        if self.filler is Filler.LIVE_KEYS:
             is_about_history = self._has_much_history
         return remedies.regular_compaction(self.case) if is_about_history else None
 
@@ -219,7 +222,8 @@ class Space:
     @property
     def _needs_compaction(self) -> bool:
         facts, in_use = self.case.facts, self._in_use_bytes
-        # Compact now, to avoid a second defragmentation.
+        # Even if free pages are the main problem, compact a large history first.
+        # Compacting it later would need a second defragmentation.
         if self.filler is Filler.FREE_PAGES:
             return facts.history_bytes >= max(WASTE_BYTES_MIN, WASTE_SHARE * in_use)
         if self.filler is not Filler.UNKNOWN:
@@ -297,7 +301,7 @@ def _live_bytes(row: PrefixRow) -> int:
 
 
 def _check_size(case: Case, most: str) -> list[Step]:
-    """Return the steps that check the size after compaction, then for a key leak."""
+    """Return the steps that check DB SIZE, and look for a key leak if above `most`."""
     status = run(case.ctl("endpoint", "status", "--write-out=table"))
     first, *others = _check_for_leak(case)
     when = f"If DB SIZE is still above {most}, live keys fill the backend."

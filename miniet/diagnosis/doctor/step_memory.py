@@ -27,7 +27,8 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
     needs = {need.situation: need.live_bytes for need in load.needs}
     held, peak = needs[Situation.LOAD], 0
     batch = max(facts.batch_bytes_max, *facts.batch_range)
-    # Large writes that have left the raft log may still be in the WAL.
+    # A restart replays the WAL, which may still hold large writes that were truncated
+    # from the raft log.
     count = min(facts.applied_count, facts.snapshot_count)
     wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)
     replayed = max(needs[Situation.RESTART], load.terms.get(Term.STATE, 0) + wal)
@@ -38,20 +39,23 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
         if _restarts(finding):
             held = max(held, replayed)
             peak = max(peak, held + batch)
-        # Assume that a compaction shrinks the batch only if key sizes are known.
-        # Otherwise all large values may be live.
+        # A compaction shrinks the batch of records that startup or a defragmentation
+        # holds only if the large values are old revisions. Without key sizes, they may
+        # all be live.
         if knows_live_batch and any("compact" in s.arguments for s in finding.steps):
             batch = live_batch
         if finding.kind == "keys":
             held += _TOMBSTONE_BYTES * facts.counts.key_count
             batch = max(batch, live_batch)
-        # Always allow for defragmenting a full backend. A report from fewer sources
-        # advises that step, and refers to this report for the limit.
+        # Allow for defragmenting a full backend even if this finding does not advise
+        # it. A diagnosis with fewer sources does advise it, and tells the user to get
+        # the memory limit from a diagnosis like this one.
         is_full = finding.kind in ("quota", "no-space") and _restarts(finding)
         if _defragments(finding) or is_full:
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
         if finding.kind == "v2-store" and finding.at_stake_bytes:
-            # The raft snapshot that frees the old copy first encodes the store again.
+            # Deleted v2 data is freed only by the next raft snapshot, which first
+            # encodes the v2 store again.
             peak = max(peak, held + finding.at_stake_bytes)
     resets_gogc = any(finding.kind == "gogc" for finding in findings)
     factor = DEFAULT_HEAP_FACTOR if resets_gogc else facts.heap_factor

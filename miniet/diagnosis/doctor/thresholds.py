@@ -43,7 +43,8 @@ is an upper bound, so the ranking multiplies it by this factor."""
 WASTE_BYTES_MIN = 32 * MIB
 """Less history or fragmentation is not worth a blocking defragmentation."""
 WASTE_SHARE = 0.5
-"""The share of the file at which etcd's own fragmentation alert fires."""
+"""Report history or free pages only if they take this share of the database. etcd's own
+fragmentation alert fires at the same share."""
 QUOTA_SHARE = 0.8
 """Report a backend at this share of its quota. etcd's own quota alert fires at 95 %,
 which leaves no time to compact."""
@@ -58,10 +59,12 @@ NOISE_SHARE = 0.15
 """Unattributed memory below this share of the heap may be an estimation error. When
 the live heap was estimated from Go's heap goal, it was off by up to 13 %."""
 SUSPECT_SHARE = 0.5
-"""A part is a suspect only if it could hold this share of the memory in question."""
+"""A part of the ledger is suspected of causing unexplained heap or a spike only if it
+could account for this share of it."""
 CLOSE_FACTOR = 4
-"""Without direct evidence, the remaining heap is attributed to the only suspect if that
-suspect could hold at most this multiple of it. A looser match may be chance."""
+"""If unexplained heap has one suspect but no direct evidence, it is attributed to that
+suspect only if the suspect's upper bound is at most this multiple of the unexplained
+heap. A looser match may be chance."""
 UNEXPLAINED_BYTES_MIN = 40 * MIB
 """The least unexplained memory to report without a suspect. It exceeds `NOISE_BYTES`,
 so that the error of the model alone is never a finding."""
@@ -77,7 +80,8 @@ below this."""
 IDLE_SHARE = 0.25
 """Report garbage and freed heap from a spike only if they reach this share of RSS."""
 PAST_SPIKE_BYTES_MIN = 256 * MIB
-"""A spike that Go has returned to the OS matters only if it could reach a limit."""
+"""Report a spike whose memory Go has returned to the OS only from this size. It matters
+only if it could reach a memory limit."""
 RISE_BYTES_MIN = 64 * MIB
 """The smallest rise to report. On a healthy member, garbage changes RSS by less than
 this between two samples."""
@@ -97,12 +101,13 @@ window."""
 EXTRAPOLATION_MAX = 20
 """Extrapolate a trend to at most this multiple of the observed period."""
 CAUSE_SHARE = 0.35
-"""The share of a rise that its cause must explain. Half of a rise is garbage."""
+"""The share of a memory rise that a cause must explain, including the garbage that Go
+allows for the cause's live bytes."""
 UNUSUAL_FACTOR = 3
 """Ordinary traffic stays below this multiple of its mean since startup."""
 RECENT_S = 600
-"""Go collects every two minutes, so an operation that runs this often is likely
-enough to have been in the heap at the last collection."""
+"""An operation that runs at least this often may well have been in the heap at the last
+garbage collection, which Go runs at least every two minutes."""
 
 # Signs of operations
 
@@ -133,8 +138,8 @@ BEHIND_ENTRIES = 5_000
 LIMIT_SHARE = 0.85
 """If usage is above this share of a limit, one ordinary burst can reach the limit."""
 CACHE_BYTES_MIN = 128 * MIB
-"""The least page cache outside RSS to report. It is the size of two WAL files, because
-one is always in use."""
+"""Report page cache outside RSS only from this size, which is that of two WAL files.
+Less is expected, because etcd is always writing one WAL file."""
 JUST_RESTARTED_S = 3600
 """For this long after a restart, a cached WAL and reset metrics are not reported."""
 PINNED_BYTES_MIN = 256 * MIB

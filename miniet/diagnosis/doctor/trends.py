@@ -16,7 +16,8 @@ _SHRINK = 0.7
 _EVEN_SHARE = 0.25
 """Growth is steady if every window adds at least this share of the mean increase."""
 _QUARTERS = 4
-"""The number of windows for a rise that is too short for `_WINDOWS`."""
+"""The number of windows that `is_steady` uses. It checks rises that are too short to
+split into `_WINDOWS` windows."""
 _LOW_QUANTILE, _TOP_QUANTILE = 0.1, 0.9
 """The quantiles that give the usual low and high of a series, without outliers."""
 _CALM_QUANTILE = 0.2
@@ -65,7 +66,7 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
             break
         gap_s = max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
         if gap_s > span_s / _WINDOWS / 2:
-            break  # the growth may have ended in this gap
+            break  # the growth may have ended while samples were missing
         span_s *= _SHRINK
         windows = [range(a, b) for a, b in pairwise(edges) if a < b]
         lows = [min(window, key=sizes.__getitem__) for window in windows]
@@ -137,7 +138,7 @@ def onset_of(times: Sequence[float], sizes: Sequence[float], peak: int) -> int:
 
 
 def _after_earlier_peak(sizes: Sequence[float], peak: int) -> int:
-    """Return the first sample after the last rise that receded before `peak`."""
+    """Return the index just after the last peak before `peak`; 0 if there is none."""
     valley = sizes[peak]
     for index in range(peak, -1, -1):
         if is_rise(valley, sizes[index]):

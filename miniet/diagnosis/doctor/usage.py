@@ -22,7 +22,8 @@ class Usage:
 
     size_bytes: int
     resident_bytes: int
-    """The effect on RSS, including the garbage that Go allows for it and its spike."""
+    """The cause's effect on RSS: its live bytes, the garbage that GOGC allows for them,
+    and any heap spike that it caused."""
     confidence: Confidence
     basis: str
     candidate: tuple[Part, list[Step]] | None = None
@@ -31,8 +32,8 @@ class Usage:
     is_exact: bool = True
     """False if the size is an estimate, even if the cause is certain."""
     whole_bytes: int = 0
-    """The total that includes `size_bytes`. Rounding must not make `amount` exceed
-    it."""
+    """The size of all parts of the ledger together. `amount` must not be rounded up
+    beyond it."""
 
     @property
     def amount(self) -> str:
@@ -55,8 +56,8 @@ class Usage:
     ) -> Finding:
         """Return a finding whose steps free all but `remaining_bytes`.
 
-        Empty sentences of `evidence` are dropped. For a `candidate`, the steps that
-        would confirm it replace `steps`.
+        Empty sentences of `evidence` are dropped. If the cause is only suspected
+        (`candidate` is set), `steps` is replaced by the steps that would confirm it.
         """
         if self.candidate:
             part, steps = self.candidate
@@ -103,8 +104,8 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     spike = spike_bytes(case, part)
     if confidence is Confidence.POSSIBLE and spike > resident:
         held, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
-    # The spike already includes an operation that is still in flight, so do not add
-    # them.
+    # An operation's spike already includes the memory that it holds now, so take the
+    # larger of the two rather than their sum.
     resident = max(resident, spike) if part in OPERATIONS else resident + spike
     if not is_large(case, resident):
         return None
@@ -128,8 +129,9 @@ def spike_bytes(case: Case, part: Part) -> int:
     spike = case.ledger.spike
     if spike is None or not spike.suspects or spike.suspects[0].part is not part:
         return 0
-    # Count only clearly shown operations and a watch backlog. The rule `freed_heap`
-    # reports the causes that are over or uncertain.
+    # Attribute the spike only to a watch backlog, or to an operation with direct
+    # evidence. The rule `freed_heap` reports spikes whose cause has ended or is
+    # uncertain.
     is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
     is_shown &= not (part is Part.RANGES and case.facts.may_mistake_garbage)
     is_shown |= part is Part.WATCH_BACKLOG

@@ -254,7 +254,7 @@ class _Projection:
         )
 
     def ledger(self) -> Ledger:
-        """Return the predicted peak by part."""
+        """Return the predicted peak RSS, split into the parts of a ledger."""
         needs = {need.situation: need.live_bytes for need in self.limit.needs}
         sizes = self.lasting.copy()
         sizes[Part.RAFT_LOG] = self.log_count * self.entry_bytes

@@ -86,7 +86,7 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
 def _best_counts(
     live: Capture | None, derived: Capture, stored: Capture | None
 ) -> SeenCounts:
-    """Take each count from the first capture where it is exact, or else estimated."""
+    """Take each count from the first capture that has it, preferring exact counts."""
     seen = SeenCounts()
     # For a remote server, prefer the derived raft log counts: they can also use saved
     # settings or a heap profile.

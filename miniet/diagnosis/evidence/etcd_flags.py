@@ -72,7 +72,8 @@ class Settings:
     values: Mapping[str, str] = field(repr=False)
     """Values by flag, as written. They may hold secrets, so never report them."""
     is_whole: bool
-    """Whether all sources could be read, so that a missing flag has its default."""
+    """Whether every source of flags could be read. Only then does a flag that is
+    missing from `values` have its default."""
     forms: Mapping[str, Form] = field(default_factory=dict, compare=False)
     config_file: str = field(default="", compare=False)
     ignored: Mapping[str, Form] = field(default_factory=dict, compare=False)
@@ -282,7 +283,8 @@ def _plain(text: str, default: str) -> str | None:
         if number == 0:
             return default
         text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
-    if default == "0":  # the retention: 0h and 0m0s also disable auto-compaction
+    # Only auto-compaction-retention has this default. 0h and 0m0s mean the same as 0.
+    if default == "0":
         return default if re.fullmatch("0[0.hms]*", text) else text or None
     if default.isdecimal():
         number = go_integer(text)

@@ -21,8 +21,9 @@ from miniet.memory.go_numbers import go_integer
 from miniet.memory.open_calls import call_remedy
 
 _ALIKE_SHARE = 0.8
-"""Connection, stream and watcher counts match if the smallest exceeds this share of the
-largest. Well-behaved clients keep them from being equal."""
+"""Each watch is assumed to have its own connection if the smallest of the connection,
+stream and watcher counts exceeds this share of the largest. The counts are not exactly
+equal, because other clients share their connections."""
 _LEASE_RESIDENT_BYTES = 1600
 """RSS per lease with one key: its live heap, plus the same amount of garbage."""
 _REVOKED_LEASE_BYTES = 120

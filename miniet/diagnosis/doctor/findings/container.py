@@ -133,7 +133,8 @@ def page_cache(case: Case) -> Finding | None:
     facts = case.facts
     if facts.is_just_restarted and not is_near_limit:
         backend = facts.counts.backend_size_bytes - ledger.size(Part.MAPPED_FILE)
-        # Any other cache holds the WAL that startup read.
+        # Count only cache that can hold the database file. Right after a restart, the
+        # rest is the WAL that startup read.
         unmapped = min(unmapped, backend)
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None

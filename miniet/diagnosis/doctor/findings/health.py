@@ -149,8 +149,9 @@ def members_away(case: Case) -> Finding | None:
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
     spare = sum(member not in silent for member in health.voters) - quorum
-    # The cluster has a leader, and so a quorum. If fewer members responded, some are
-    # running but unreachable from this host, so report only those known to be down.
+    # The cluster has a leader, so a quorum is running. If fewer members than that
+    # responded, some are merely unreachable from this host, so report only those known
+    # to be down.
     suspects = down if spare < 0 else down + unknown
     if unknown and not suspects:
         raise NotKnownError(f"the status of {_list(unknown)}")
@@ -373,7 +374,8 @@ def _silent(members: Sequence[Member]) -> list[Member]:
 def _recover(case: Case, member: Member) -> list[Step]:
     if member.name or not member.is_learner:
         return [_start(member)]
-    # An observer that was killed while joining has no name, so this may be one.
+    # A learner without a name has never started. `miniet observe` leaves one behind if
+    # it is killed while joining.
     check = (
         f"Learner {member.label} ({', '.join(member.peer_urls)}) was added but never "
         "started. Start it, or remove it if it is not needed:"

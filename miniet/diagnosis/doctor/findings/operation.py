@@ -40,8 +40,8 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
         price=operation.price,
         condition="at the peak",
     )
-    # A past peak that doubled the process's memory determines its limit, so only a
-    # smaller one counts as transient.
+    # Treat a past peak as transient only if it was smaller than the process is now. A
+    # peak that doubled the process determines the memory limit that it needs.
     if operation.is_routine and is_past and peak < case.ledger.total_bytes:
         return replace(finding, severity=Severity.PASSES)
     return finding

@@ -47,8 +47,9 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
 }
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
 _TOTALS = {"large-ranges": "Range call"}
-"""By kind of finding, a phrase that identifies the rule's sentence on totals since
-startup. That sentence is dropped if the cause reports the same totals for the rise."""
+"""Maps a kind of finding to a phrase that identifies its sentence about totals since
+startup. That sentence is dropped if the evidence for the rise has the same phrase, and
+so reports the totals for the rise alone."""
 _RATE_BYTES_MIN = 16 * MIB
 """A growth rate is printed per minute, hour or day: the shortest unit in which it
 reaches this many bytes."""
@@ -179,7 +180,10 @@ def _down(period: Period) -> Iterator[Finding]:
 def _rise(
     period: Period, episodes: Sequence[Episode], present: Sequence[Finding]
 ) -> Finding:
-    """Return the finding for a cause's ongoing rise, or else for its largest rise."""
+    """Return one finding for rises that share a cause.
+
+    It describes the rise that is still going on, or else the largest one.
+    """
     episode = max(episodes, key=lambda e: (e is period.growing, e.rise_bytes))
     finding, own = _remedy(period, episode, present), episode.run
     low, high = size(own.resident[episode.start]), size(own.resident[episode.peak])
@@ -239,16 +243,16 @@ def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Fin
         is_operation = episode.cause.part in OPERATIONS
         _, name, rule = _CAUSES[episode.cause.part]
         advice = f"If this load is expected, size the memory limit for {name}."
-        # Prefer the finding for the present, which may have more sources, such as the
-        # WAL with its hottest keys.
+        # Prefer the finding from the member's present state to one from the past peak.
+        # It may use more sources, such as the WAL, which shows the most written keys.
         for finding in present:
             is_sure = finding.confidence is Confidence.CERTAIN
             if finding.kind == kind and is_sure and not is_operation:
                 return finding
         with suppress(NotKnownError):
             if found := rule(episode.at_peak):
-                # An operation's `price` describes a peak of the running process, so
-                # omit it for a past rise.
+                # An operation's `price` text describes a peak of the running process,
+                # so omit it for a past rise.
                 return replace(found, price="") if is_operation else found
     return Finding(
         kind=kind,

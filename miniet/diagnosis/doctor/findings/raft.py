@@ -38,8 +38,8 @@ from miniet.releases import CATCHUP_ENTRIES
 _SAVED_SHARE_MIN = 0.25
 """Flags count as a fix only if they free at least this share of the raft log."""
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
-"""The least that a second fix must free once the flags were lowered. The advised flags
-target a mean size, around which the raft log varies."""
+"""If the raft log flags were already lowered, report the log again only if a fix frees
+this many bytes. The advised flags target a mean size, around which the log varies."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 RAISE_FOR_LOG = Step(
     How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
@@ -118,7 +118,10 @@ def _is_capped(case: Case) -> bool:
 
 
 def _filling_entry_bytes(case: Case, limit: int) -> int:
-    """Return the heap per entry if a full log takes the member past `limit`; else 0."""
+    """Return the heap bytes per raft entry, if a full log would exceed the limit.
+
+    Return 0 if the member would stay within the memory limit `limit`.
+    """
     facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
         return 0
@@ -171,7 +174,7 @@ def _filling_log(case: Case) -> Finding | None:
     full = each * facts.full_log_count
     flags = advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
-    # The flags would only shorten WAL replay.
+    # Do not advise flags that shorten only the WAL replay, and not the log in memory.
     if shorter.longest >= facts.full_log_count:
         flags = {}
     steps = change_settings(case, flags) if flags else []
@@ -216,9 +219,13 @@ def _outgrows(case: Case, log_bytes: int, limit: int) -> bool:
 
 
 def _require_growth_facts(case: Case, full_bytes: int, limit: int) -> None:
-    """Raise `NotKnownError` if an unknown fact could keep the log within the limit."""
+    """Raise `NotKnownError` if a missing fact could disprove the forecast.
+
+    The forecast is that a raft log of `full_bytes` takes the member past `limit`.
+    """
     facts = case.facts
-    if not facts.sustained_entry_bytes:  # a few large writes may explain the mean
+    # Without the WAL, a few large writes may have inflated the mean entry size.
+    if not facts.sustained_entry_bytes:
         count = facts.applied_count if facts.has_unread_load else facts.write_count_max
         outliers = outlier_count(count) * facts.request_bytes_max
         if facts.written_bytes <= outliers or facts.may_overcount_entries:
@@ -302,9 +309,10 @@ def knows_entry_bytes(case: Case) -> bool:
 
 
 def entry_bytes(case: Case) -> int:
-    """Return the expected heap per future raft entry, from the mean or the newest.
+    """Return the expected heap bytes of each future raft entry.
 
-    Probes and other small entries can stop, so the result is at least the size of a
+    It is the mean of the whole log or of its newest entries, whichever is larger.
+    Health probes and other small entries can stop, so it is also at least the size of a
     write.
     """
     facts, ledger = case.facts, case.ledger
@@ -337,7 +345,8 @@ def mean_entry_bytes(case: Case, held_bytes: int) -> int:
     count = facts.log_count or facts.catch_up_count
     is_cycling = facts.release.memory_snapshot_count and not facts.is_log_read
     if is_cycling and facts.applied_count > facts.full_log_count:
-        # The log's length at Go's last collection is unknown.
+        # The log's length at Go's last garbage collection is unknown, so assume that it
+        # was full.
         count = facts.full_log_count
     mean = held_bytes // count
     if facts.has_replayed_log and not facts.is_log_read and held_bytes < LEARNT_BYTES:
@@ -369,7 +378,10 @@ def burst_bytes(case: Case, count: int) -> int:
 
 
 def _has_bursts(case: Case, shorter: LogLength) -> bool:
-    """Return whether a burst like one in the WAL could double the `shorter` log."""
+    """Return whether a burst of writes could double the shortened raft log's size.
+
+    Only bursts that the WAL shows are considered.
+    """
     wal = case.evidence.wal
     if wal is None:
         return False

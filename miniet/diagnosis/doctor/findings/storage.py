@@ -61,7 +61,8 @@ def history(case: Case) -> Finding | None:
     growing = _mapped(case, held) if is_growing else 0
     is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
     if is_small or (_has_small_writes(case) and not is_large(case, index)):
-        # Near the reporting threshold, an estimate cannot rule out excess history.
+        # If the estimated history reaches the reporting threshold, only key sizes can
+        # rule it out.
         is_close = in_use >= WASTE_BYTES_MIN and held >= WASTE_SHARE * in_use
         held = _hidden_history_bytes(case)
         is_open = _has_uncounted_history(case) or (is_close and not facts.has_key_sizes)
@@ -280,8 +281,8 @@ def _is_waste(waste: int, whole: int) -> bool:
 def _has_small_writes(case: Case) -> bool:
     """Return whether the writes since startup suggest that the history is small.
 
-    Without key sizes, the size of the history from before startup is estimated from the
-    mean revision, which large live values inflate.
+    This is a check on the usual estimate. Without key sizes, that estimate uses the
+    mean size of all revisions, so large live values inflate it.
     """
     facts = case.facts
     if facts.has_key_sizes or not 0 < facts.counts.put_total < facts.old_revision_count:
@@ -322,10 +323,10 @@ def _hidden_history_bytes(case: Case) -> int:
 
 
 def _is_only_restarted(case: Case) -> bool:
-    """Return whether hidden history is suspected only because of a recent restart.
+    """Return whether a large history is suspected only because of a recent restart.
 
-    The restart that applied lower raft log flags also reset the counters that could
-    rule out such history.
+    A restart to apply lower raft log flags also resets the counters that could rule out
+    a large history.
     """
     facts, counts = case.facts, case.counts
     is_short = (
@@ -354,7 +355,8 @@ def _resident_part(case: Case, file_bytes: int) -> str:
 
 
 def _live_index_bytes(case: Case) -> int:
-    # Read through `case.counts`, so that the finding notes an estimated key length.
+    # Reading `case.counts`, unlike `case.facts.counts`, makes the finding mention that
+    # the key length is an estimate.
     counts = case.counts if case.knows("index_key_bytes") else case.facts.counts
     return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 
@@ -406,7 +408,8 @@ def largest_prefix(case: Case) -> str:
         return ""
     row = keys.prefixes.rows[0]
     scope = "" if keys.is_complete else " that was scanned"
-    logged = row.counts.log_bytes  # includes the requests that stored nothing
+    # The raft log also holds requests that stored nothing.
+    logged = row.counts.log_bytes
     stored = row.counts.payload_bytes - logged
     held = size(stored) if keys.is_exact else f"about {rough_size(stored)}"
     if logged:

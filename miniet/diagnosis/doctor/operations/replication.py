@@ -24,10 +24,11 @@ def _send_count(facts: Facts) -> int:
 
 
 def _unsent_bytes(facts: Facts) -> int:
-    """Return the lag in bytes of a connected follower that is being sent a snapshot.
+    """Return how many bytes a slow follower lags while it is being sent a snapshot.
 
-    New and restarted members are not slow, so they are excluded: a new member has been
-    sent no entries, and a restarted one has disconnected.
+    New and restarted members also need snapshots, but are not slow, so they are
+    excluded. A new member has been sent no entries, and a restarted one has
+    disconnected.
     """
     if facts.total("etcd_network_disconnected_peers_total"):
         return 0

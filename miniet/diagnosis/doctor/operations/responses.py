@@ -182,7 +182,8 @@ def _fan_out(facts: Facts) -> Activity:
     per_write = facts.event_count // max(1, facts.key_change_count)
     each = max(
         facts.mean_put_bytes,
-        # A response may also hold the previous value.
+        # Halve the response's size, because it may hold both the new and the previous
+        # value.
         facts.largest_object_bytes(Part.FAN_OUT) // 2,
         *(key.value_bytes for key in facts.largest_keys[:1]),
     )

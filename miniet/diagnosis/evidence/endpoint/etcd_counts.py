@@ -138,8 +138,8 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
     commits = get("etcd_disk_backend_commit_duration_seconds_count")
     puts, put_bytes = seen.values.get("put_total"), seen.values.get("put_bytes_total")
     if commits and puts is not None and put_bytes is not None:
-        # Go's buffers still reference the writes of the last commit, which keeps them
-        # in memory.
+        # Go's buffers keep the writes of the last backend commit in memory, so estimate
+        # that commit's size.
         seen.add(
             {
                 "backend_last_commit_count": puts // commits,
@@ -162,7 +162,9 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     compacted = seen.values.get("compact_revision", 0)
     if operations >= current - 1:
         revisions = operations - (get(f"{_MVCC}db_compaction_keys_total") or 0)
-    elif compacted > 0:  # at most one per key, plus all since the compaction
+    # The last compaction left at most one revision per key; add the revisions since
+    # then.
+    elif compacted > 0:
         revisions = keys + current - compacted
     else:
         revisions = current - 1
@@ -219,8 +221,8 @@ def _add_leases(
             )
         return
     seen.add({"lease_count": len(leases), "lease_heap_element_count": len(leases)})
-    # All keys may be attached to one lease, so sample leases only if the store has few
-    # keys.
+    # Sampling a lease lists all its keys, and one lease may have every key of the
+    # store. So sample only if the store has few keys.
     has_few_keys = seen.values.get("key_count", inf) <= _LISTED_MAX
     if (samples and has_few_keys) or not leases:
         keys = lease_keys(server.client, leases)

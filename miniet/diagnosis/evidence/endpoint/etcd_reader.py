@@ -42,7 +42,11 @@ def capture_etcd(
     samples: bool = True,
     is_bounded: bool = False,
 ) -> Capture:
-    """Capture a server. Read its heap `go` just before, because a GC frees pages."""
+    """Capture a server, given its heap statistics `go`.
+
+    Read `go` immediately before this call. Reading it can force a GC, which frees pages
+    and so changes the RSS that is measured here.
+    """
     memory = _memory(server)
     health = read_health(server.client, server.status, server.metrics.sample)
     peer_count = max(len(health.members) - 1, 0)

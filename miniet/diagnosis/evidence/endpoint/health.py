@@ -125,8 +125,9 @@ def _query(
         return None
     if found is None:
         return None
-    # Suggested commands send the user's credentials and backups over the verified URL,
-    # so it must not drop TLS or change the user.
+    # Suggested commands will send credentials and backups over `verified_endpoint`. So
+    # do not use this URL for it if the URL lacks the TLS of the user's own endpoint, or
+    # logs in as another etcd user.
     is_weaker = (
         client.endpoint.is_tls and not other.endpoint.is_tls
     ) or other.credentials.user != client.credentials.user

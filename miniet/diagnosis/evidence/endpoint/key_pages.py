@@ -48,9 +48,9 @@ COUNTED_KEYS = 10_000
 """Number of keys that etcd counts in 5 ms. Counting blocks writes, and 5 ms is about as
 long as a write takes."""
 REST = 100
-"""After a request that counted more than `COUNTED_KEYS`, wait this many times as long
-as it took. Then less than 1 % of other requests are delayed, so their p99 latency does
-not change."""
+"""After a request that made etcd count more than `COUNTED_KEYS` keys, wait this many
+times as long as the request took. The scan then delays less than 1 % of other requests,
+so their p99 latency does not change."""
 REST_S_MAX = 60.0
 """Longest wait between two requests, for servers that are slow for other reasons."""
 RETRIES_MAX = 30
@@ -250,7 +250,9 @@ class KeyReader:
                 self._sleep(RETRY_S)
             else:
                 reading.revision = reading.revision or answer.header.revision
-                counted = getattr(answer, "count", 0)  # a txn counts almost no keys
+                # A txn response has no `count`; its single-key reads make etcd count
+                # almost no keys.
+                counted = getattr(answer, "count", 0)
                 self._rest(time.perf_counter() - started, counted)
                 return answer
         raise AssertionError("the retry loop ended without a result or an error")
@@ -264,7 +266,11 @@ class KeyReader:
         self._sleep(min(REST_S_MAX, REST * took_s) if is_slow else took_s)
 
     def _runs(self, pairs: Sequence[Any]) -> Iterator[list[Any]]:
-        """Split a page into runs of at most `SAMPLE_KEYS` keys with equal prefixes."""
+        """Split a page into groups of keys that can share one sampled value.
+
+        A group has at most `SAMPLE_KEYS` keys with the same prefix. A key that is
+        rewritten far more often than its neighbours forms its own group.
+        """
         for _, found in groupby(pairs, lambda pair: pair.key.split(b"/", 3)[:3]):
             kind = list(found)
             hot = HOT_FACTOR * median_low(pair.version for pair in kind)

@@ -75,8 +75,9 @@ class KeyWalk:
             if count - len(keys) > _RANGE_KEYS:
                 self._bits = max(self._bits + 1, _common_bits(keys[0], keys[-1]))
         else:
-            # Widen the range faster after several empty responses, but slowly near the
-            # enclosing range's width. Overshooting that would count all its keys again.
+            # Widen the range faster after several empty responses, but slowly as it
+            # nears the enclosing range's width. A range wider than that would make etcd
+            # count the enclosing range's keys again.
             step_max = (self._bits - _common_bits(self.key, outer)) // 8
             step = max(1, min(self._empty_count, step_max))
             self._leave(end)

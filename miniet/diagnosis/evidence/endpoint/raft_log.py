@@ -90,7 +90,7 @@ class LogRule:
         count, beyond = divmod(applied, every)
         taken = count if snapshots_taken is None else snapshots_taken
         if beyond < _BATCH_ENTRIES and taken == count - 1:
-            count -= 1  # the last snapshot's index was reached, but it is not yet taken
+            count -= 1  # the latest snapshot is due, but has not been taken yet
         return self.start(max(count - taken, 0) * every, count * every, applied)
 
 

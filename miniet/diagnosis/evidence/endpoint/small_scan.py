@@ -26,7 +26,9 @@ all remaining entries, including those of deleted keys."""
 
 
 def scan_keys(server: EtcdServer, capture: Capture) -> KeyFacts | None:
-    """Read keys until the budget is spent; None if it clearly cannot cover them all.
+    """Read keys with their values, until all are read or the budget is spent.
+
+    Return None without reading if the budget clearly cannot cover all keys.
 
     Raises:
         ClientError: the server rejects a request, or does not respond.
@@ -63,6 +65,8 @@ def _requests_max(server: EtcdServer, capture: Capture) -> int:
     entries = heap_items_max(server.metrics.sample)
     if "index_key_count" not in capture.estimated:
         entries = counts.index_key_count
-    elif counts.put_total >= counts.current_revision - 1:  # all puts were counted
+    # If the put counter covers every revision, the index cannot have more keys than
+    # puts.
+    elif counts.put_total >= counts.current_revision - 1:
         entries = min(entries, counts.put_total)
     return min(_REQUESTS_MAX, int(_VISITS_MAX / max(1, entries)))

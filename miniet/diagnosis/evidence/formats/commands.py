@@ -147,7 +147,7 @@ def _not_exported(text: str, lines: Sequence[str], name: str) -> list[str]:
     assigned = variables_in(x for x in lines if _assigned(x) and not COMMAND.search(x))
     _limit_items(len(assigned), name, "variables")
     exported = set(re.findall(r"\w+", " ".join(re.findall(r"\bexport .*", text))))
-    # The script's own variables, such as ETCD_VERSION.
+    # A variable that the script expands itself, such as ETCD_VERSION, needs no export.
     used = set(_VARIABLE.findall(text))
     return sorted(assigned.keys() - exported - used)
 
@@ -159,7 +159,8 @@ def _unit_files(text: str, name: str) -> dict[str, str]:
         found = re.match(r"# \S*/([^\s/]+?\.service)", file)
         unit = found[1] if found else name
         # Start each file in a dummy section, so that the previous file's section does
-        # not continue. Only an excerpt may begin inside [Service].
+        # not continue. Text with neither a path nor a [Service] header is assumed to be
+        # an excerpt of [Service].
         section = "[None]\n" if found or "[Service]" in file else ""
         units.setdefault(unit, []).append(f"{section}{file}\n")
     return {unit: "".join(files) for unit, files in units.items()}
@@ -209,7 +210,8 @@ def _unit(text: str, name: str, *, is_own: bool) -> list[Evidence]:
         parts = [part.with_notes(note) for part in parts]
     if keys.get("MemoryHigh", [])[-1:] not in ([], ["infinity"]):
         parts = [part.with_notes(f"{name}: MemoryHigh was not read.") for part in parts]
-    # A container has a cgroup of its own, which the unit's limit does not cover.
+    # If the unit starts etcd in a container, ignore the unit's memory limit: the
+    # container has its own cgroup.
     return [
         part
         if part.configuration.manifest

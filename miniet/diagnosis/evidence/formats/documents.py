@@ -206,8 +206,8 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
         or (is_manifest and not is_named)
     ):
         return parts
-    # Use the commands typed at shell prompts, which only `raw` still has, as a last
-    # resort.
+    # `text` lacks the commands that were typed at shell prompts. Parse `raw`, which has
+    # them, only if `text` yields nothing.
     parts = commands.parse_commands(text, name, is_named=is_named)
     if parts or raw == text:
         return parts

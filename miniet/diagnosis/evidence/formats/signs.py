@@ -14,7 +14,8 @@ _HEAD_SIGNS = (
     "ALARM", '"DBSize"',
     '"alarms"', "# TYPE ", "go_memstats_", "process_resident_",
 )  # fmt: skip
-"""Markers near the start of the formats that may not mention etcd at all."""
+"""Strings near the start of a file that identify a supported format, even if the file
+never mentions etcd."""
 _OUTAGES = ("NOSPACE", "CORRUPT", "SystemOOM")
 _SIGNS = (
     "alarm:", "Alarm(s)", "space exceeded",
