@@ -59,7 +59,9 @@ if TYPE_CHECKING:
     from miniet.trace.memory_trace import MemoryTrace
 
 __path__ = PackagePath(__path__)
-common.__path__ = PackagePath(common.__path__)  # imported too early to inherit it
+# `common` was imported before the line above ran, so it did not inherit a
+# `PackagePath`.
+common.__path__ = PackagePath(common.__path__)
 __version__ = MINIET_VERSION
 
 __all__ = [

@@ -16,7 +16,8 @@ from typing import Protocol
 
 _NS = 10**9
 _TICKS_PER_S = 1 << 20
-"""A power of two, so that floats add whole seconds to a reading without rounding."""
+"""`MovableClock` rounds its monotonic offset down to ticks. With a power of two, adding
+whole seconds to that float causes no rounding error."""
 
 monotonic: Callable[[], float]
 """`time.monotonic`, unaffected by patches."""
@@ -33,7 +34,8 @@ else:
 
 def time() -> float:
     """Return `time.time()`, unaffected by patches."""
-    # time-machine also replaces the C function behind `clock_gettime`.
+    # The time-machine library also patches `clock_gettime`, so get the real time from
+    # its escape hatch.
     hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     if hatch is not None and hatch.is_travelling():
         return float(hatch.time.time())

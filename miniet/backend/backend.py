@@ -242,7 +242,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
     def _open_buckets(self, env: lmdb.Environment) -> dict[bytes, lmdb._Database]:
         with env.begin(write=True) as txn:
             names = set(txn.cursor().iternext(values=False))
-            # A new file gets all its buckets in one transaction.
+            # All buckets are created in one transaction, so a valid file has all of
+            # them or none.
             if names and not names.issuperset(BUCKETS):
                 missing = ", ".join(b.decode() for b in BUCKETS if b not in names)
                 raise BackendDamagedError(
@@ -354,7 +355,7 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._begin()
 
     def step_commit(self, now_s: float) -> bool:
-        """Commit if the batch is old enough or large enough.
+        """Commit the pending writes if they are old enough or large enough.
 
         The triggers are `batch_interval_s`, `batch_limit` and `Committer.is_due`. Does
         nothing while a commit runs in the background.

@@ -113,8 +113,9 @@ class BatchTx(Reader):
     def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
         """Append (key, value) pairs in ascending key order; see `append`.
 
-        With a long list, the call waits for a running commit. If long lists were
-        buffered, all batches of a large delete would later be written in a single step.
+        Unlike `append`, this waits for a running commit if the list is long. If long
+        lists were buffered, all tombstones of a large delete would later be written
+        without a pause for other work.
         """
         if len(pairs) < _BULK_COUNT:
             for key, value in pairs:

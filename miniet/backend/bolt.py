@@ -51,9 +51,10 @@ BRANCH_ELEMENT: Final = struct.Struct("<IIQ")
 BUCKET: Final = struct.Struct("<QQ")
 
 _LEAF_FILL_BYTES: Final = PAGE_SIZE_BYTES * 9 // 10
-# Leaves room for three more elements with the longest keys: the element that reaches
-# this limit, and two more that the last page of a level may get. Longer user and
-# role names continue on overflow pages.
+# A branch page counts as full at this size. That leaves room for three more elements
+# with keys of `KEY_BYTES_MAX`: the element that reaches this size, and two more that
+# the last page of a tree level may get. Longer user and role names continue on overflow
+# pages.
 _BRANCH_FILL_BYTES: Final = (
     PAGE_SIZE_BYTES - PAGE.size - 3 * (BRANCH_ELEMENT.size + KEY_BYTES_MAX)
 )
@@ -111,7 +112,8 @@ class BoltSnapshot:
             0,
             NO_FREE_LIST,
             self._plan.page_count,
-            # Transaction t writes meta page t mod 2; the higher id is valid.
+            # The transaction id. Transaction t writes meta page t mod 2, and bbolt uses
+            # the meta page with the higher id.
             2 - page,
         )
         return PAGE.pack(page, META, 0, 0) + fields + CHECKSUM.pack(fnv1a(fields))

@@ -70,7 +70,8 @@ class BoltFormat:
         if own != number:
             raise ValueError(f"database page {number} has an invalid header")
         if overflow:
-            # Check the overflow count against the elements on the first page.
+            # The elements on the first page give the data's length. Check the header's
+            # overflow count against that before reading more.
             if _end(image) <= overflow * size:
                 raise ValueError(f"database page {number} has too many overflow pages")
             image += read_exactly(fd, overflow * size, (number + 1) * size)

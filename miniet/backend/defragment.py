@@ -12,7 +12,8 @@ from miniet.common.schema import BUCKETS
 from miniet.common.steps import Steps, checkpoint, finish, step_bytes, step_items
 
 _BATCHES_PER_SYNC: Final = 16
-"""Sync the copy this often, because one sync at the end would stall the server."""
+"""Sync the copy after this many write transactions, because a single sync at the end
+would stall the server."""
 
 Batch = Iterable[tuple[bytes, bytes]] | Iterable[tuple[memoryview, memoryview]]
 """Key-value pairs that are written in one transaction, in ascending key order."""
@@ -27,7 +28,7 @@ def replace_file_steps(
 ) -> Steps[int]:
     """Replace the file of `source` by a compact copy; return the copy's descriptor.
 
-    The copy is locked; `source` still has the old file open.
+    The descriptor holds the copy's lock. `source` still has the old file open.
 
     Raises:
         DefragmentError: the copy failed; the old file is unchanged.

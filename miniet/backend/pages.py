@@ -238,7 +238,8 @@ class _Walk:
                 "a B-tree's entry count does not match its header", listed_in
             )
         if role is _Role.FREE_LIST:
-            # The free list's record also holds flags of the file, and the page size.
+            # LMDB also stores the file's flags and page size in the free list's record,
+            # so check only the tree's own flags.
             is_known = tree.flags & _TREE_FLAGS == _INTEGER_KEY
         else:
             is_known = not tree.flags and not tree.pad

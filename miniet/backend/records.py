@@ -11,7 +11,10 @@ def revisions(reader: Reader) -> list[tuple[int, int]]:
 
 
 def record_keys(reader: Reader, revision: object) -> list[bytes]:
-    """Return the key of the record at (main, sub), or those of all at `main`."""
+    """Return the backend keys of the records at `revision`.
+
+    `revision` is a tuple (main, sub), or a main revision for all of its records.
+    """
     match revision:
         case int(main):
             start, end = (main, 0), (main + 1, 0)

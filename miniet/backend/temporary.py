@@ -115,10 +115,10 @@ def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> N
         return
     for each, (owner_id, its_directory) in _unclosed.copy().items():
         its_directory.cleanup()
-        # The garbage collector can run on any thread, but LMDB's write lock belongs to
-        # one thread. If another thread unmapped the lock, the owning thread would later
-        # crash. A garbage collection inside this loop can re-enter this function and
-        # close `each` first.
+        # Close a backend only on the thread that owns LMDB's write lock: the garbage
+        # collector can run on any thread, and unmapping the lock from another would
+        # later crash the owner. `each` may be gone already, because a garbage
+        # collection inside this loop can re-enter this function.
         if owner_id == get_native_id() and _unclosed.pop(each, False):
             try:
                 each.close(commit=False)

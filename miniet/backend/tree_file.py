@@ -290,8 +290,8 @@ class TreeFile:
             low = key if position else first
             yield from self._leaves(page, low, end, before)
             end = key
-        # Count a page only after its children, because a switch to a newer state
-        # rereads the branch pages above the current position.
+        # Count a page only after its children, so that it counts once: after a server's
+        # commit, the branch pages above the current position are read again.
         if pairs or before is None or children:
             self.page_count += node.page_count
 
@@ -409,7 +409,8 @@ def _descending(pairs: list[Pair], before: bytes | None) -> list[Pair]:
 
 def _check_range(node: TreePage, first: bytes, end: bytes | None) -> None:
     keys = node.pairs or node.children
-    # The first key of a branch may be missing, or lower than all keys below it.
+    # Check the lower bound only for leaves: the first key of a branch page may be
+    # missing, or lower than all keys in its subtree.
     is_below = bool(node.pairs) and node.pairs[0][0] < first
     if is_below or (end is not None and keys and keys[-1][0] >= end):
         raise ValueError(

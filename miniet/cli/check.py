@@ -217,8 +217,8 @@ def _notes(search: Search, finding: Finding) -> list[str]:
     if finding.is_confirmed is False:
         notes.append("It did not occur again on a new server; it may depend on timing.")
     elif failed := finding.failed_replays:
-        # `replay_count` can be below `failed`, if the time limit or Ctrl-C ended a
-        # round of replays after this history.
+        # `replay_count` can be below `failed`: the time limit or Ctrl-C may end a round
+        # of replays after this history was replayed, but before the round was counted.
         notes.append(
             f"It failed in {failed} of {max(failed, search.replay_count)} replays."
         )

@@ -1,4 +1,4 @@
-"""`miniet demo`: the traced case study, its fix, and a trace of each structure."""
+"""`miniet demo`: trace why etcd uses 2 GB for one key, or trace one structure."""
 
 from math import isnan
 from pathlib import Path

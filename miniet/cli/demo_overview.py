@@ -1,4 +1,7 @@
-"""`miniet demo` with no argument: the case study, its fix, and the five structures."""
+"""`miniet demo` with no argument: why etcd uses 2 GB for one key, and the fix.
+
+It also measures the raft log, keyIndex, backend, leases and watchers.
+"""
 
 import shutil
 import sys
@@ -29,7 +32,7 @@ _PUTTING = "overwriting one key of 1 MiB"
 
 
 def run(scale: float | None, html_path: Path | None) -> None:
-    """Run the demo, and print the case study's cause as soon as it is measured."""
+    """Run the demo; print the cause of the high memory usage as soon as it is known."""
     scale = scale or _largest_scale()
     with progress_line(is_brief=True) as progress:
         default, steps = _run_default(scale, progress, has_chart=bool(html_path))

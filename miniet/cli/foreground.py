@@ -46,7 +46,7 @@ def run(
 def _supervise(
     program: "_Program", may_go_on: Callable[[], bool], received: list[int]
 ) -> None:
-    """Return when the program has ended, or must be killed."""
+    """Handle signals until the program exits or the caller must kill it."""
 
     def wait(timeout_s: float) -> bool:
         """Wait for exit, a signal or the timeout; return whether to keep running."""
@@ -57,7 +57,8 @@ def _supervise(
 
     has_explained = False
     while wait(inf) and received.pop(0) == signal.SIGINT:
-        # Without a terminal, the program has not received this SIGINT.
+        # Only a terminal delivers Ctrl-C to the program too. Without one, forward the
+        # SIGINT.
         if terminal_settings() is None:
             program.send(signal.SIGINT)
             wait(_GRACE_S)

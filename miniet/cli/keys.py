@@ -41,12 +41,16 @@ from miniet.releases import release_of
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6
 _PAGE_S = 0.003
-"""Seconds that a scan takes per key and per page, mostly in rate-limiting pauses."""
+"""A scan takes `_KEY_S` seconds per key plus `_PAGE_S` seconds per page of keys, mostly
+in rate-limiting pauses."""
 
 
 @dataclass(slots=True)
 class _Answer:
-    """A target's capture, with its unavailable and estimated fields, and notes."""
+    """The result of reading a target: its capture, and notes for the user.
+
+    `unseen` names the values that were unavailable, and `estimated` the estimated ones.
+    """
 
     capture: Capture
     unseen: Sequence[str] = ()

@@ -40,9 +40,11 @@ from miniet.tools.observer.observer import NAME
 
 _PERIOD_S = 2.0
 _LEDGER_PERIOD_S = 15.0
-"""Longer than `_PERIOD_S`, because each ledger scrapes the member's metrics."""
+"""Seconds between updates of the member's RSS breakdown. Longer than `_PERIOD_S`,
+because each update scrapes the member's metrics."""
 _KEYS_SHARE = 0.05
-"""The largest fraction of time spent reading the files to count keys by prefix."""
+"""Spend at most this fraction of the time rereading the learner's files to count keys
+by prefix."""
 
 _PEER_FILES = {
     "peer-cert-file": "Peer certificate, required if the members use TLS.",

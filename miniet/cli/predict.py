@@ -114,7 +114,10 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def _current_name(option: str) -> str:
-    """Accept etcd 3.5's name of the catch-up flag, so that advice can be pasted."""
+    """Map --experimental-snapshot-catchup-entries to the flag's current name.
+
+    Advice for etcd 3.5 uses the experimental name, and users paste it.
+    """
     return CATCH_UP if option == f"experimental-{CATCH_UP}" else option
 
 
@@ -354,7 +357,8 @@ def _write_rate(per_s: int | None, counts: Counts) -> WriteRate | None:
 
 
 _Limits = tuple[MemoryLimit, MemoryLimit | None]
-"""The worst-case limit and, for a running server, the limit for its observed load."""
+"""The worst-case memory limit and, for a running server, the memory limit for its
+observed load."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -418,7 +422,8 @@ class _Captured:
 
     evidence: Evidence
     capture: Capture
-    """The evidence's capture, with the options' release and variables applied."""
+    """`evidence.capture`, with the etcd release and the Go environment variables from
+    the command's options applied."""
     variables: Mapping[str, str]
     source: str
     peer_count: int | None
@@ -461,14 +466,16 @@ class _Captured:
         )
 
     def why_no_limit(self) -> str:
-        """Return the doctor's reason to withhold a limit for future writes, if any."""
+        """Return why the doctor would advise no memory limit; empty if it would."""
         case = Case(capture=self.evidence.capture, collected=self.evidence)
         if case.facts.has_unmeasured_tmpfs:
             return withheld_note(MEMORY_VOLUME)
-        # Without any raft log, the page already calls the limit a lower bound.
+        # If the raft log's length is unknown, the report already calls the memory limit
+        # a lower bound, so no reason is needed.
         is_measured = self.capture.product and case.knows("raft_entry_count")
         unknown = unmeasured_load(case) if is_measured else None
-        # Suggest the doctor, because this command takes only one source.
+        # The text asks for another source. Name `miniet doctor` in it, because
+        # `predict` takes only one source.
         if unknown and unknown.asks_for_source:
             unknown = replace(unknown, text=f"{unknown.text} to `miniet doctor`")
         return withheld_note(unknown) if unknown else ""
@@ -528,7 +535,7 @@ def _read_counts(
 
 
 def _implied_by_keys(counts: Counts, given: Container[str]) -> dict[str, int]:
-    """Return defaults for omitted counts that the keys and leases make nonzero."""
+    """Derive omitted keyIndex and lease heap counts from the key and lease counts."""
     keys = counts.index_key_count or counts.key_count
     least = {
         "index_key_count": keys,

@@ -130,7 +130,7 @@ class Reader:
         self._wal_dir = wal_dir
         self._has_printed_notes = False
         self.ledger = Ledger()
-        """The ledger of the last reading."""
+        """The member's RSS, split into parts, as of the last reading."""
 
     @property
     def address(self) -> str:
@@ -166,7 +166,8 @@ class Reader:
         return capture, self._forecast.step(capture)
 
     def _capture(self, label: str) -> Capture:
-        # A progress bar must not disturb the live view of later readings.
+        # Show a progress bar only for the first reading. Later, it would disturb the
+        # live view.
         is_first, self._has_printed_notes = not self._has_printed_notes, True
         bar = progress("Reading") if is_first else nullcontext(no_progress)
         with exit_on_signals(), bar as advance:
@@ -222,7 +223,10 @@ def read_members(
 
 
 def require_counts(capture: Capture, source: str) -> None:
-    """Reject a source from which the model would predict an empty server."""
+    """Raise `EvidenceError` if both the database size and the key count are unknown.
+
+    The memory model would otherwise predict an empty server.
+    """
     if {"backend_size_bytes", "key_count"} <= set(capture.unseen):
         raise EvidenceError(
             f"{source}: does not show what the member stores; pass an endpoint, data "

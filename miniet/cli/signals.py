@@ -27,7 +27,8 @@ def exit_on_signals() -> Iterator[None]:
 
     def leave(number: int, frame: FrameType | None) -> None:
         if any(each.f_code is resend.__code__ for each, _ in walk_stack(frame)):
-            # Inside the unraisable hook, Python would discard the SystemExit again.
+            # The signal interrupted `resend`, the `sys.unraisablehook`. Python would
+            # discard a SystemExit raised there, so send the signal again later.
             send_later(number)
             return
         received.append(number)

@@ -153,7 +153,8 @@ def _trace(
     try:
         with etcd.trace_memory() as trace:
             if status := _run(etcd, program, environment):
-                # With an exception, the trace ends without its long final wait.
+                # Raise, so that the trace ends without waiting for the server's pending
+                # work.
                 raise SystemExit(status)
             if etcd.statistics().store.compaction_count:
                 _report("waiting for the compaction; Ctrl-C ends the trace now")
@@ -234,7 +235,9 @@ def _check_before_run(config: Config, program: list[str], report: Path | None) -
         if not find_spec("plotly"):
             raise StartError("--html needs miniet's `plots` extra: pip install plotly")
         try:
-            if not report.exists():  # click has checked an existing file
+            # Test that the report can be created. If it exists, click has already
+            # checked it.
+            if not report.exists():
                 report.touch()
                 report.resolve().unlink()
         except OSError as error:

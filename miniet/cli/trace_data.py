@@ -42,8 +42,9 @@ def isolated(
     """Yield the config for the traced server; a real etcd's data is copied first.
 
     Raises:
-        ConfigError: the copy or the program would reach other members, an etcd is
-            using the files, or the path or the release is wrong.
+        ConfigError: the traced server or the user's program would contact other
+            members, an etcd is using the files, the path is invalid, or the data is
+            from a newer etcd release.
     """
     data_dir = data_dir_of(None, config)
     if data_dir is not None:
@@ -51,7 +52,9 @@ def isolated(
         if os.path.isfile(data_dir):
             raise ConfigError(f"{data_dir} is a file; for a snapshot, run {_RESTORE}")
     if data_dir is None or not has_log(config, data_dir):
-        if config.wal_dir:  # the server would create the WAL directory
+        # The server would create this directory, so it must not be inside a member's
+        # files.
+        if config.wal_dir:
             _check_outside_member(Path(config.wal_dir))
         yield config
         return

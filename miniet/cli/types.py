@@ -24,7 +24,10 @@ class Count(click.IntRange):
 
 
 class Duration(click.FloatRange):
-    """A time such as `90s` or `5m`. Bare numbers and the result are in `unit_s`."""
+    """A duration such as `90s` or `5m`, converted to a multiple of `unit_s` seconds.
+
+    A number without a unit is taken to be such a multiple already.
+    """
 
     def __init__(self, unit_s: float = 1, *, least: float | None = 0) -> None:
         super().__init__(min=least)

@@ -87,8 +87,9 @@ class Calls:
         except ClientError as error:
             if error.code != "PERMISSION_DENIED":
                 raise
-        # Any user may send an empty txn. It reads the member's own state, which caught
-        # up with the leader before the range was denied.
+        # The user may not read that key, but any user may send an empty txn. It reads
+        # the member's local revision, which is current: the denied range made the
+        # member catch up with the leader first.
         return int(self.txn().header.revision)
 
     def delete(

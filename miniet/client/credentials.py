@@ -90,7 +90,8 @@ class Credentials:
         flags = {"endpoints": str(endpoint), "user": self.user}
         flags |= {name: getattr(self, name) for name in ("cacert", "cert", "key")}
         if self.insecure_skip_tls_verify:
-            # etcdctl 3.4 ignores the second flag without the first.
+            # etcdctl 3.4 ignores --insecure-skip-tls-verify without
+            # --insecure-transport=false.
             flags |= {"insecure-transport": "false", "insecure-skip-tls-verify": "true"}
         return " ".join(
             f"--{name}={shlex.quote(value)}"
@@ -99,7 +100,7 @@ class Credentials:
         )
 
     def _unreadable(self, error: OSError) -> str:
-        """Return an error text that names the wrong file."""
+        """Return an error message that names the unusable certificate or key file."""
         for path in filter(None, (self.cacert, self.cert, self.key)):
             try:
                 Path(path).read_bytes()

@@ -33,7 +33,8 @@ class Endpoint:
         """
         text = text.strip()
         if found := _UNIX.fullmatch(text):
-            # etcd names its sockets host:port.
+            # etcd names its Unix sockets `host:port`, so take the host name for TLS
+            # from the file name.
             name, colon, _ = found[2].rpartition("/")[2].partition(":")
             return cls(name if colon else "localhost", 0, bool(found[1]), found[2])
         url = text if "://" in text else f"http://{text}"

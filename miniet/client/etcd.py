@@ -94,8 +94,8 @@ class EtcdClient(Calls):
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
 
-        The new client gets no user and password if this connection is encrypted or
-        local and the new connection would not be.
+        The new client gets no user and password if its connection is less secure:
+        plaintext instead of TLS, or plaintext to another host instead of a local one.
         """
         credentials = self.credentials.for_advertised(url, self.endpoint)
         return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
@@ -354,7 +354,7 @@ class EtcdClient(Calls):
         user = self.credentials
         request = rpc_pb2.AuthenticateRequest(name=user.user, password=user.password)
         method = "Auth/Authenticate"
-        # Without any token: 3.4 refuses an empty one.
+        # Send no token metadata at all, because etcd 3.4 rejects an empty token.
         call = self._method(method, rpc_pb2.AuthenticateResponse)
         try:
             answer = self._answer(
@@ -398,7 +398,8 @@ class EtcdClient(Calls):
         elif code == "UNAVAILABLE" and not details.startswith("etcdserver:"):
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
-            # A plain server logs the probe, so skip it if the client had connected.
+            # `why_unreachable` tries a TLS handshake, which a plaintext server logs. So
+            # skip it if a plaintext connection had succeeded.
             if self.endpoint.is_tls or "failed to connect" in details:
                 message = why_unreachable(self.endpoint, self.credentials) or message
         elif code == "DEADLINE_EXCEEDED":
@@ -417,7 +418,8 @@ class SharedClient(EtcdClient):
     """
 
     server_thread: threading.Thread | None = None
-    """The thread that runs the server; a call from it could never return."""
+    """The thread that runs the server. Calls from it are rejected, because they would
+    deadlock."""
 
     @property
     def _channel(self) -> grpc.Channel:

@@ -17,7 +17,10 @@ def grpc_timeout(seconds: float) -> float:
 
 
 def check_threads(feature: str) -> None:
-    """Raise `RuntimeError` if the thread that reads a stream would block all others."""
+    """Raise `RuntimeError` if eventlet or gevent keeps grpcio from streaming.
+
+    Under their monkey-patching, the thread that reads a stream would block all others.
+    """
     library = green_library()
     if library == "eventlet":
         raise RuntimeError(

@@ -44,8 +44,9 @@ class WatchStream:
         timeout_s: float = 30.0,
     ) -> None:
         """Open the stream and request its watchers. Use `EtcdClient.watch` instead."""
-        # None ends the requests, once the call has ended. An earlier end would
-        # half-close the stream, and etcd's grpc-proxy then ends it.
+        # Queuing None ends the request stream; do that only after the call has ended.
+        # Doing it earlier would half-close the stream, and etcd's grpc-proxy then ends
+        # the watch.
         requests: Queue[rpc_pb2.WatchRequest | None] = Queue()
         for create in creates:
             requests.put(rpc_pb2.WatchRequest(create_request=create))
@@ -91,7 +92,8 @@ class WatchStream:
         self._events.extend(map(event_of, response.events))
 
     def _receive_in_time(self) -> rpc_pb2.WatchResponse:
-        # gRPC has deadlines only for whole calls.
+        # gRPC has deadlines only for whole calls, so use a timer to limit the wait for
+        # one response.
         timed_out = threading.Event()
 
         def give_up() -> None:

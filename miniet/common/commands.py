@@ -94,7 +94,8 @@ class Etcdctl:
     """Builds etcdctl commands for one endpoint: `Etcdctl(url)("alarm", "list")`."""
 
     endpoint: str = ""
-    """Empty if unknown; commands then require `ENDPOINT_VARIABLE`."""
+    """The server's endpoint. If it is empty, commands read it from the shell variable
+    named by `ENDPOINT_VARIABLE`."""
     flags: tuple[str, ...] = ()
     """TLS and user flags as `--name=value`. Never a password."""
     environment: Mapping[str, str] = field(
@@ -125,7 +126,8 @@ class Etcdctl:
         if not self.endpoint:
             target = Placeholder(ENDPOINT_VARIABLE, "--endpoints=")
         # etcdctl prefers ETCDCTL_DISCOVERY_SRV to --endpoints, and the command may be
-        # pasted into another shell. With this flag, it rejects or ignores the variable.
+        # pasted into another shell. An empty --discovery-srv makes etcdctl reject or
+        # ignore that variable.
         words = ["--discovery-srv=", *self._access(), *arguments]
         return command(*self._overrides(words), "etcdctl", target, *words)
 

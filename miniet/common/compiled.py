@@ -43,7 +43,8 @@ def restart_interpreted() -> None:
     Interpreting only its servers is not enough: compiled code cannot unpickle their
     objects. Never call it in a library function, which would restart its caller.
     """
-    # With the variable set, a module is still compiled only if it has no source.
+    # Restart only once. A module that is still compiled although the variable is set
+    # has no source, so another restart would not help.
     if is_compiled() and not _WANTS_SOURCES:
         os.environ[INTERPRETED_VARIABLE] = SET_BY_RESTART
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])

@@ -1,4 +1,4 @@
-"""Converts the keys, values and prefixes that callers pass to etcd's form."""
+"""Converts callers' keys, values and prefixes to etcd's bytes and key ranges."""
 
 
 def to_bytes(text: str | bytes) -> bytes:

@@ -70,10 +70,11 @@ FINISHED_COMPACT_KEY: Final = b"finishedCompactRev"
 """In `META_BUCKET`: revision of the last compaction that has deleted its records."""
 
 STORAGE_VERSION_KEY: Final = b"storageVersion"
-"""In `META_BUCKET`, written by etcd 3.6 and later."""
+"""In `META_BUCKET`: the storage schema's version, such as `3.6.0`; written by etcd 3.6
+and later."""
 
 CLUSTER_VERSION_KEY: Final = b"clusterVersion"
-"""In `CLUSTER_BUCKET`."""
+"""In `CLUSTER_BUCKET`: the cluster version, such as `3.4.0`."""
 
 DOWNGRADE_KEY: Final = b"downgrade"
 """In `CLUSTER_BUCKET`: `{"target-version":"3.5.0","enabled":true}`."""

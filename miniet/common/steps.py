@@ -24,12 +24,14 @@ T = TypeVar("T")
 
 Steps: TypeAlias = Generator[int, None, T]
 
-# An item takes 1 to 10 microseconds. Not Final: tests lower the value to force
-# interleaving, and compiled code inlines constants.
+# The number of items (keys, records, events) per step; each takes 1 to 10 microseconds.
+# Not Final: tests lower the value to force interleaving, and compiled code inlines
+# constants.
 _STEP_ITEMS = 1024
 
 _ITEM_BYTES: Final = 2048
-"""Copying this many bytes counts as one item."""
+"""Copying this many bytes counts as much toward a step's work as processing one
+item."""
 
 
 _observers: tuple[Callable[[], None], ...] = ()
@@ -58,17 +60,20 @@ def remove_observer(observer: Callable[[], None]) -> None:
 
 
 def step_items() -> int:
-    """Return the number of items in one step."""
+    """Return how many keys, records or events to process before other work runs."""
     return _STEP_ITEMS
 
 
 def step_bytes() -> int:
-    """Return the number of bytes that one step may copy."""
+    """Return how many bytes to copy at most before other work runs."""
     return _STEP_ITEMS * _ITEM_BYTES
 
 
 def cost(count: int, size_bytes: int) -> int:
-    """Return what to yield after processing `count` items of this total size."""
+    """Return the number that a `Steps` generator yields for `count` processed items.
+
+    Large items count as several, based on their total size, `size_bytes`.
+    """
     return max(count, size_bytes // _ITEM_BYTES)
 
 
@@ -89,7 +94,7 @@ class Work(Generic[T]):
         try:
             while left > 0:
                 left -= next(steps)
-                if _observers:  # saves a call for each put
+                if _observers:  # Checked here to save a function call on every put.
                     checkpoint()
         except StopIteration as end:
             self.result = end.value
@@ -140,7 +145,10 @@ class Sorter(Generic[T]):
         self._runs: list[list[T]] = []
 
     def add(self, batch: list[T]) -> None:
-        """Sort at most one step's worth of items; the sorter takes over the list."""
+        """Sort and keep a batch of at most `step_items()` items.
+
+        The sorter may modify the list, so do not use it afterwards.
+        """
         if self._runs and len(self._runs[-1]) < _STEP_ITEMS:
             batch = self._runs.pop() + batch
         batch.sort(key=self._key, reverse=self._reverse)

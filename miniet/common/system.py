@@ -321,7 +321,8 @@ def unsent_bytes(connection: socket.socket, *, in_flight: bool = False) -> int:
     """
     if _is_linux():
         with suppress(OSError):
-            # This raises after a connection reset, when the kernel's count is stale.
+            # After a connection reset, the kernel's byte count is stale. `getpeername`
+            # then raises, so the result is 0.
             peer = connection.getpeername()
             in_flight = in_flight and peer[:1] != connection.getsockname()[:1]
             request = _SIOCOUTQ if in_flight else _SIOCOUTQNSD
@@ -339,7 +340,8 @@ def reserve_port(port: int) -> socket.socket:
         OSError: the port is in use or reserved.
     """
     # Linux lets a server share the port with a bound socket that does not listen.
-    # macOS does not, so there the UDP port of the same number is the reservation.
+    # macOS does not, so there, reserve the port by binding the UDP port of the same
+    # number.
     held = socket.socket(type=socket.SOCK_STREAM if _is_linux() else socket.SOCK_DGRAM)
     try:
         held.bind(("127.0.0.1", port))

@@ -286,12 +286,15 @@ def current_path(old: str) -> str:
 
 
 def released_path(new: str) -> str:
-    """Undo `current_path`. The tables above and a module's logger use this path."""
+    """Return a module's old import path: the inverse of `current_path`.
+
+    `MOVED_MODULES`, `MOVED_NAMES` and logger names use the old path.
+    """
     return _renamed(new, {target: old for old, target in ALIASES.items()})
 
 
 def _renamed(path: str, table: dict[str, str]) -> str:
-    """Apply the row of a module, or else that of its innermost package."""
+    """Translate a module path by `table`, using its longest prefix listed there."""
     package, _, name = path.rpartition(".")
     if path in table or not package:
         return table.get(path, path)

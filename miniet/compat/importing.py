@@ -31,7 +31,8 @@ class PackagePath(list[str]):
     """
 
     def __iter__(self) -> Iterator[str]:
-        # Check on each search, because any program may clear the cache.
+        # Reinstall the `_Finder` on each search, because any program may clear
+        # `sys.path_importer_cache`.
         for directory in super().__iter__():
             finder = pkgutil.get_importer(directory)
             if finder is not None and not isinstance(finder, _Finder):
@@ -52,7 +53,8 @@ class _Finder:
         self._usual = getattr(usual, "_usual", usual)
 
     def find_spec(self, name: str, target: object = None) -> ModuleSpec | None:
-        # Old paths come first: the usual finder would load a second copy of a module.
+        # Check for an old import path first: under that name, the standard finder would
+        # load a second copy of the module.
         old = released_path(name)
         if old in MOVED_MODULES:
             return _moved_module_spec(name, old)
@@ -73,7 +75,7 @@ class _Finder:
 
 
 def _moved_module_spec(name: str, old: str) -> ModuleSpec | None:
-    """Return the spec for a row of `MOVED_MODULES`."""
+    """Return the spec for a removed module that `MOVED_MODULES` lists."""
     new, *others = MOVED_MODULES[old]
     has_own_names = any(each.startswith(f"{old}:") for each in MOVED_NAMES)
     if others or has_own_names or not new.startswith("miniet."):
@@ -163,7 +165,8 @@ def forward_names(package: str, module: ModuleType) -> None:
 def listed_names(loaded: Iterable[str], lazy: Iterable[str]) -> list[str]:
     """Return the result of `__dir__` for a module that imports names on first use.
 
-    freezegun reads every listed name of every module, so it gets only the loaded ones.
+    freezegun reads every listed name of every module, which would trigger the imports.
+    So it gets only the names that are already loaded.
     """
     caller = sys._getframe(1).f_back
     if caller and caller.f_globals.get("__name__") == "freezegun.api":

@@ -1,4 +1,4 @@
-"""`Case`: the input of a rule, with the ledger, facts and deployment context.
+"""`Case`: what a diagnostic rule can read about a member and its deployment.
 
 If a rule reads an unknown count or flag, it is aborted, and the diagnosis lists it as
 not checked. If it reads an estimated count, the basis of the estimate is added to its
@@ -41,7 +41,8 @@ class Case:
     access: str = ""
     """Flags that every etcdctl command for the server needs: `--endpoints=db:2379`."""
     asked: set[str] = field(default_factory=set)
-    """Names of the estimated counts that the current rule has read."""
+    """Names of the `Counts` fields that the current rule has read and that are only
+    estimates. Its finding lists how they were estimated."""
     collected: Evidence | None = None
     """The full evidence, which includes `capture`; None if there is only the
     capture."""
@@ -58,7 +59,7 @@ class Case:
 
     @cached_property
     def ledger(self) -> Ledger:
-        """The member's memory by part."""
+        """The member's RSS, split into parts such as the raft log and watchers."""
         return ledger_of(self.facts)
 
     @property
@@ -110,7 +111,7 @@ class Case:
 
     @property
     def is_running(self) -> bool:
-        """Whether the capture is of a running server, which can run commands."""
+        """Whether the capture is of a running server, so etcdctl can reach it."""
         return self.facts.is_running
 
     @property

@@ -1,4 +1,4 @@
-"""Find the ledger part that made memory rise between two samples of one process.
+"""Find what made a process's memory rise between two metric samples.
 
 A single scrape has only totals since startup, which hide one bad minute. The difference
 between two scrapes shows the traffic of exactly that minute.
@@ -29,13 +29,13 @@ _COUNTS = {
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The ledger part that caused a rise in memory, and the evidence for it."""
+    """What made memory rise, such as the raft log, and the evidence for it."""
 
     part: Part
     evidence: str
     full_log_bytes: int = 0
-    """If the cause is the raft log, its size when full of the writes seen in the
-    rise."""
+    """If the cause is the raft log: the size in bytes that it reaches at full length,
+    with writes as large as those during the rise. Otherwise 0."""
 
 
 def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
@@ -46,7 +46,8 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
         _counted(before, after, least)
         or _backlog(old, new, least)
         or _snapshot_send(old, new, least)
-        # Writes take priority if they explain the whole rise.
+        # Writes rank above the causes below if they explain twice the required share of
+        # the rise.
         or _writes(old, new, 2 * least)
         or _deletes(old, new, least)
         or _fan_out(old, new, least)
@@ -112,7 +113,8 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     )
     writes = new.write_count_max - old.write_count_max
     put_bytes = new.put_bytes - old.put_bytes
-    # The small entries between the writes may stop, so use the size of a write.
+    # Small entries that are not writes lower the mean entry size, but may stop. So size
+    # the full raft log from the mean write, if that is larger.
     if writes > 0 and is_learnt(writes, put_bytes):
         each = max(each, put_bytes // writes)
     return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
@@ -122,7 +124,8 @@ def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:
     name = "etcd_network_snapshot_send_success"
     is_sending = new.total("etcd_network_snapshot_send_inflights_total") > 0
     written = new.written_bytes - old.written_bytes
-    # Blame the send only if these writes would normally have triggered a truncation.
+    # Sending a snapshot delays the truncation of the raft log. Blame it only if enough
+    # entries were appended to trigger a truncation otherwise.
     appended = new.counts.raft_last_index - old.counts.raft_last_index
     is_withheld = appended > new.log_length.interval and written >= least
     if is_withheld and (is_sending or new.total(name) > old.total(name)):

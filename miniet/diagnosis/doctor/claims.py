@@ -1,11 +1,15 @@
-"""Split the live heap into the parts of the ledger.
+"""Split the live heap into parts: the raft log, the keyIndex, watchers and so on.
 
-Each part has a *claim*: its likely size, and an upper bound from the evidence.
-Measurements replace the claims. Unclaimed heap is attributed to a part in only two
-cases: no other part could hold it and the part's own traffic points to it, or the part
-is the only operation known to have been running. Otherwise the heap stays unexplained,
-with a list of suspects. No estimate exceeds a physical bound or replaces a current
-measurement.
+Each part starts with a *claim*: its likely size, computed from counts and traffic. A
+heap profile or tracemalloc can replace the claims.
+
+Heap beyond the sum of the claims is attributed to a part in only three cases. First, no
+other part could hold it, and the part was active or its upper bound is close to that
+amount. Second, it is the only part known to have been active, and was so at the last
+garbage collection. Third, it is the raft log, replayed after a restart with lowered
+raft log flags. Otherwise the heap stays unexplained, with a list of suspects.
+
+No estimate exceeds a physical bound or replaces a current measurement.
 """
 
 from collections.abc import Iterable, Iterator
@@ -43,13 +47,13 @@ TOKEN_TTL_S = 300
 _V2_NODE_BYTES = 300
 """Heap for a node of the v2 store, without its key and value."""
 _BACKLOG_COPIES = 2
-"""A watcher that catches up has its own decoded and encoded copy of the history."""
+"""Each watcher that catches up holds two copies of the history: decoded and encoded."""
 _V2_COPIES = 2
 """Copies of the v2 data: the store itself, and its JSON in the latest raft snapshot."""
 _UNBOUNDED = 1 << 60
 _GUESS_BYTES = 16 * MIB
-"""Cap on the guessed size of the entries replayed at startup. They may all be small, so
-the guess must stay too low for a finding."""
+"""Cap on the guessed total size of the raft entries replayed at startup. They may all
+be small, so the guess alone must never be large enough to cause a finding."""
 _FORCED_COLLECTION_S = 120
 _PROFILE = "heap profile"
 _LOG = "raft_payload_bytes"
@@ -57,7 +61,7 @@ _LOG = "raft_payload_bytes"
 
 @dataclass(frozen=True, slots=True)
 class Heap:
-    """The live heap by part, and the suspects for any unexplained remainder."""
+    """The live heap by part, and the parts that might hold any unexplained bytes."""
 
     entries: list[Entry]
     suspects: tuple[Suspect, ...] = ()
@@ -65,7 +69,11 @@ class Heap:
 
 @dataclass(frozen=True, slots=True)
 class _Room:
-    """An upper bound on a part's heap, and how firmly the evidence points to it."""
+    """An upper bound on the heap that one part could hold.
+
+    is_shown: the evidence shows the part's activity, rather than not ruling it out.
+    is_current: that activity was in progress at the last garbage collection.
+    """
 
     part: Part
     size_bytes: int
@@ -79,8 +87,8 @@ def split_heap(facts: Facts) -> Heap:
     if facts.is_miniet:
         return Heap(list((claims | _traced(facts, claims)).values()))
     go, live = facts.capture.go, facts.live_heap_bytes
-    # Use the profile only if it covers about half of the live heap or more. Otherwise
-    # it was taken at another time.
+    # Use the heap profile only if it covers about half of the live heap or more. A
+    # smaller profile must have been taken at another time.
     if facts.profiled:
         entries = _profiled(facts, claims)
         if max(total(entries), facts.profiled.total()) >= (live - NOISE_BYTES) / 2:
@@ -89,8 +97,9 @@ def split_heap(facts: Facts) -> Heap:
         return Heap(list(claims.values()))
     rest = live - total(claims.values())
     if rest <= 0:
-        # The claims exceed the live heap. Counted parts and a never-truncated raft log
-        # may have grown since the last GC, so allow them up to the allocated heap.
+        # The likely sizes add up to more than the live heap, which Go measured at the
+        # last GC. Measured or exactly counted parts, and a never-truncated raft log,
+        # may have grown since then, so let the sum reach the allocated heap.
         known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
         room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
         if _has_all_writes(facts) or not live:
@@ -106,7 +115,8 @@ def split_heap(facts: Facts) -> Heap:
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     owner = _owner(rooms, rest)
     if facts.has_new_log_flags and rooms and rooms[0].part is Part.RAFT_LOG:
-        # Startup replayed the WAL written under the old flags.
+        # Blame the raft log: startup replayed a WAL that was written before the raft
+        # log flags were lowered.
         owner = owner or rooms[0]
     if owner and not (owner.part is Part.RANGES and facts.may_mistake_garbage):
         part, more = owner.part, min(rest, owner.size_bytes)
@@ -119,12 +129,12 @@ def split_heap(facts: Facts) -> Heap:
 
 
 def total(entries: Iterable[Entry]) -> int:
-    """Add up the sizes of entries."""
+    """Return the total size of these ledger entries, in bytes."""
     return sum(entry.size_bytes for entry in entries)
 
 
 def fit(entries: list[Entry], room: int) -> list[Entry]:
-    """Shrink entries to fit into `room` bytes, the least reliable ones first."""
+    """Shrink ledger entries to a total of `room` bytes, the least reliable first."""
     for method in reversed(Method):
         excess = total(entries) - room
         own = total(entry for entry in entries if entry.method is method)
@@ -141,7 +151,7 @@ def fit(entries: list[Entry], room: int) -> list[Entry]:
 
 
 def _claims(facts: Facts) -> Iterator[Entry]:
-    """Yield the likely size of each part, from counts and traffic."""
+    """Yield the likely heap size of each part, computed from counts and traffic."""
     counts = facts.counts
     model = _python_model(facts) if facts.is_miniet else _go_model(facts)
     method = Method.ESTIMATED if facts.is_miniet else Method.COUNTED
@@ -204,7 +214,7 @@ def _has_all_writes(facts: Facts) -> bool:
 
 
 def _is_replay_garbage(facts: Facts, rest: int) -> bool:
-    """Return whether the `rest` unclaimed bytes are entries truncated after startup.
+    """Return whether `rest` unexplained heap bytes are truncated raft entries.
 
     At startup, etcd loads the whole WAL since the last snapshot, and then truncates the
     raft log. Go reports the dropped entries as live until its next collection.
@@ -258,7 +268,7 @@ def _snapshot_file_bytes(facts: Facts) -> int | None:
 
 
 def _owner(rooms: list[_Room], rest: int) -> _Room | None:
-    """Return the one candidate that explains `rest` unclaimed bytes, or None."""
+    """Return the part to blame for `rest` unexplained bytes; None if it is unclear."""
     shown = [room for room in rooms if room.is_shown]
     if len(shown) == 1 and (shown[0].is_current or len(rooms) == 1):
         return shown[0]
@@ -268,14 +278,17 @@ def _owner(rooms: list[_Room], rest: int) -> _Room | None:
 
 
 def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[_Room]:
-    """Yield how many bytes each part could hold beyond its claim."""
+    """Yield how many bytes each part could hold beyond its likely size."""
     for room in _upper_bounds(facts):
         claimed = claims[room.part].size_bytes if room.part in claims else 0
         yield replace(room, size_bytes=room.size_bytes - claimed)
 
 
 def _upper_bounds(facts: Facts) -> Iterator[_Room]:
-    """Yield an upper bound for each part that no metric sizes, rarest symptom first."""
+    """Yield an upper bound on the heap of each part whose size no metric reports.
+
+    The parts with the rarest symptoms come first.
+    """
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
     backlog = _BACKLOG_COPIES * facts.replayed_bytes_max
@@ -302,7 +315,8 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
         most = most if facts.has_replayed_log else min(most, written)
         yield _Room(Part.RAFT_LOG, most)
     yield from (room for room in operations if not room.is_shown)
-    # Startup may have loaded v2 keys, which no metric counts.
+    # Startup may have loaded v2 keys. No metric counts those, so the v2 store's size
+    # has no upper bound.
     is_open = _snapshot_file_bytes(facts) is None and not facts.v2_write_count
     has_v2 = facts.release.writes_v2_facts and not facts.evidence.context.kubernetes
     if is_open and has_v2 and facts.is_restarted:
@@ -323,9 +337,11 @@ def _beyond_log(facts: Facts, excess: int) -> Part | None:
 
 
 def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
-    """Return each part's size from the heap profile, unless an exact claim is better.
+    """Return each part's size according to the heap profile.
 
-    A profile is only a sample, and may be two garbage collections old.
+    A profile is only a sample, and may be two garbage collections old. So a part keeps
+    its size from `claims` if that is exact and larger. The raft log also keeps it in
+    the cases at the end of this function.
     """
     sizes = facts.profiled
     fixed = min(sizes[Part.UNEXPLAINED], fitted.FIXED_BYTES)
@@ -333,7 +349,8 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     sizes[Part.BUFFERS] += fixed
     if calls := claims.get(Part.OPEN_CALLS):
         # gRPC allocates the same objects for every method, so the profile attributes
-        # open calls to watchers and connections. Move that share back.
+        # the memory of open calls to watchers and connections. Move it back to the open
+        # calls.
         for part in (Part.WATCHERS, Part.CONNECTIONS):
             spare = max(0, sizes[part] - claims[part].size_bytes)
             moved = min(spare, calls.size_bytes - sizes[Part.OPEN_CALLS])
@@ -347,8 +364,8 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
         moved = max(0, min(streams, spare))
         sizes[Part.CONNECTIONS] -= moved
         sizes[Part.WATCHERS] += moved
-    # A profile without callers shows which function allocated memory, but not which
-    # part holds it.
+    # A profile without call stacks shows which function allocated memory, but not which
+    # part retains it, so its sizes count only as estimates.
     heap = facts.evidence.heap
     method = Method.ESTIMATED if heap and not heap.has_callers else Method.SAMPLED
     entries = {

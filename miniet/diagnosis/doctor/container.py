@@ -55,8 +55,8 @@ class Container:
     charges: Mapping[Charge, int]
     """Bytes by kind of memory. They add up to `usage_bytes`."""
     is_measured: bool
-    """False if the source is cAdvisor, which counts tmpfs and kernel memory as
-    cache."""
+    """True if the values come from the cgroup itself. False if they come from cAdvisor,
+    which counts tmpfs and kernel memory as cache."""
     peak_bytes: int | None = None
     """Highest usage, with the page cache, since the cgroup was created."""
 
@@ -70,7 +70,7 @@ def container_of(facts: Facts, anonymous_bytes: int) -> Container | None:
     cgroup = facts.own_cgroup
     if cgroup and cgroup.usage_bytes and cgroup.anonymous_bytes is not None:
         # The kernel counts lazily freed pages both as anonymous memory and as inactive
-        # cache, so subtract them once.
+        # cache. Subtract them from the anonymous memory, so that they count only once.
         process = facts.capture.process
         lazy = (process and process.lazy_free_bytes) or 0
         known = {
@@ -94,7 +94,7 @@ def container_of(facts: Facts, anonymous_bytes: int) -> Container | None:
 def _split(
     usage: int, known: Mapping[Charge, int], is_measured: bool, peak: int | None
 ) -> Container:
-    """Divide `usage` among the `known` charges; the remainder is active cache.
+    """Divide `usage` among the `known` kinds of memory; the rest is active cache.
 
     Each charge is capped, because the kernel's counters are not read at one instant.
     """

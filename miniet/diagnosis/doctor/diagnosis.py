@@ -111,7 +111,8 @@ class Diagnosis:
     largest_prefix: str = ""
     """A sentence on the prefix with the most data; empty if that is unknown."""
     limits: Sequence[MemoryLimit] = ()
-    """The worst-case memory limit without any fix; for files, one per etcd release."""
+    """The memory limit for the worst case, if no fix is applied. If only files were
+    examined, there is one limit per etcd release."""
     observed_limit: MemoryLimit | None = None
     """The memory limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
@@ -119,29 +120,32 @@ class Diagnosis:
     startup_limit_bytes: int | None = None
     """The memory limit that etcd needs to start on the examined data directory."""
     listing_clients: int = 1
-    """How many clients can list all keys concurrently within the limits."""
+    """The number of clients listing all keys concurrently that the memory limits allow
+    for."""
     knows_recent_writes: bool = False
-    """Whether the limits are based on the newest writes, not only on a mean size."""
+    """Whether the memory limits use the size of recent writes, not only the mean write
+    size."""
     notes: Sequence[str] = ()
     """The deployment context, and what was skipped or assumed."""
     key_notes: Sequence[str] = ()
     """The `notes` that name keys. A report with tables of keys omits them."""
     background: Sequence[str] = ()
-    """The `notes` that change no advice. A brief report omits them."""
+    """The `notes` that do not affect any advice. A brief report omits them."""
     product: str = ""
     source: Source = Source.SERVER
     time_s: float = 0.0
     timeline: Timeline = field(default_factory=Timeline)
     limit_during_fixes: MemoryLimit | None = None
-    """The limit that covers the load so far and all advised steps; None if `limits` is
-    advised instead."""
+    """The memory limit that covers the workload so far and carrying out all advised
+    fixes; None if the worst-case `limits` are advised instead."""
     has_log_forecast: bool = False
     """Whether a finding or a note is about the growth of the raft log."""
     may_cover_old_wal: bool = False
-    """Whether `limits` may still reflect the raft log flags before the last restart."""
+    """Whether `limits` may be inflated by a long WAL from before the raft log flags
+    were lowered."""
     same_traffic_limit: MemoryLimit | None = None
-    """The worst-case limit if the present mix of writes and health probes continues;
-    None without the WAL."""
+    """The worst-case memory limit if the present mix of writes and health probes
+    continues; None if the WAL was not read."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -186,7 +190,8 @@ def diagnose(
         prediction: ignored; the ledger has replaced it.
         endpoint: the server that commands address; by default that of the evidence.
         access: flags that every etcdctl command for the server needs.
-        listing_clients: concurrent full listings that the memory limit must cover.
+        listing_clients: how many clients may list all keys concurrently. The advised
+            memory limit allows for them.
     """
     evidence = capture if isinstance(capture, Evidence) else Evidence(capture=capture)
     case = Case(
@@ -257,14 +262,17 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
 
 def _rank(finding: Finding) -> tuple[Severity, float]:
     weight = POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
-    # Freed heap is a symptom, so rank it below every cause.
+    # Heap that is already freed is only a symptom, so rank it below every cause.
     if finding.kind == "freed-heap":
         weight = 0
     return finding.severity, -weight * finding.resident_bytes
 
 
 def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Drop the findings that an earlier remedy also fixes, and minor transient ones."""
+    """Drop the findings that an earlier finding's steps also fix.
+
+    Also drop a transient finding, unless it has the largest effect on RSS.
+    """
     advised: list[set[str]] = []
     largest = max((finding.resident_bytes for finding in findings), default=0)
     for finding in findings:

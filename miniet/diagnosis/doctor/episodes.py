@@ -1,4 +1,7 @@
-"""Find the rises of a process's memory, and whether the last ended in an OOM kill."""
+"""Find the rises in a process's memory, and whether the last ended in an OOM kill.
+
+A *run* is a member's metric samples from one startup to the next.
+"""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
@@ -26,33 +29,37 @@ from miniet.diagnosis.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PEAKS_MAX = 8
-"""Peaks examined per process. Each costs two diagnoses, and lower peaks mostly have the
-same causes as higher ones."""
+"""The maximum number of peaks to examine per process. Each costs two diagnoses, and
+lower peaks mostly have the same causes as higher ones."""
 _NEAR_SHARE = 0.95
 """Two sizes count as equal if the smaller is at least this share of the larger."""
 _SURVIVED_RATIO = 1.1
-"""Suspect an OOM kill only if memory reached this multiple of the highest level that
-the process had survived before."""
+"""Suspect an OOM kill only if the last sample exceeds this multiple of the highest
+memory usage before the final rise."""
 _REACHABLE_SHARE = 0.25
-"""A process below this share of its limit is seldom OOM-killed by the next sample."""
+"""A process that uses less than this share of its memory limit is seldom OOM-killed
+before the next sample."""
 _LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
-"""The end of a rise is its last 5 sample intervals, clamped to 10 to 25 % of its
-duration. Go's heap is flat between collections, so one interval shows little."""
+"""To tell whether memory is still rising, look at the last 5 sample intervals, but at
+no less than 10 % and no more than 25 % of the rise's duration. Go's heap is flat
+between collections, so one interval shows little."""
 _REST_STEPS = 6
-"""If memory has not grown for this many samples, the process survived its rise."""
+"""If memory has not grown during this many final samples, the process survived the rise
+before them, so that rise does not suggest an OOM kill."""
 _REACH_STEPS = 3
-"""A limit is within reach if memory would exceed it after this many more samples at its
-latest slope."""
+"""To judge whether a process was about to exceed its memory limit, extrapolate its
+latest growth over this many more samples."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
 """A peak without a known cause must stand out from the 95th percentile of the earlier
 samples and, if it recurs, from the 80th percentile of all samples."""
 _LOGGED_SHARE = 0.25
-"""The share of a rise that logged reads must explain to count as its cause. It is low
-because etcd logs only slow reads."""
+"""Blame a rise on the range requests in etcd's log if they explain this share of it.
+The share is low because etcd logs only slow requests."""
 _TOP_SHARE = 0.8
 """A peak has receded once memory falls below this share of it."""
 TEETH_MIN = 2
-"""Similar peaks that make a sawtooth. A single rise and fall may be just a spike."""
+"""The minimum number of similar peaks in a sawtooth. A single rise and fall may be just
+a spike."""
 _LOG_SLACK_S = 1
 """Tolerance for matching log lines to samples: some logs round times to seconds."""
 
@@ -71,7 +78,7 @@ class Shape(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """A rise of memory from sample `start` to sample `peak` of a run."""
+    """A rise in memory between the samples at indexes `start` and `peak` of `run`."""
 
     run: Run
     start: int
@@ -100,7 +107,7 @@ class Episode:
 
     @property
     def is_rising(self) -> bool:
-        """Whether memory still grew at the end, at half the mean rate or more."""
+        """Whether memory still grew near the peak, at half its mean rate or more."""
         times, used = self.run.times, self.run.used
         least, most = _LATE_SHARES
         share = min(max(least, _LATE_STEPS / max(1, self.peak - self.start)), most)
@@ -138,7 +145,7 @@ def is_near_limit(case: Case) -> bool:
 
 
 def episodes_of(run: Run) -> Iterator[Episode]:
-    """Yield the lasting growth and the highest peaks of a run."""
+    """Yield a process's ongoing growth, if any, and the rises to its highest peaks."""
     used = run.used
     growing = _growth(run, run.times[-1])
     if growing:
@@ -156,8 +163,9 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         earlier = trends.quantile(used[: start + 1], _EARLIER_QUANTILE)
         if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
-        # A peak without a known cause counts only if neither garbage nor a sawtooth can
-        # explain it.
+        # Report a peak without a known cause only if it is too high for uncollected
+        # garbage, and stands out from the earlier samples and from any recurring
+        # pattern.
         elif part or (
             trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
             and trends.is_rise(earlier, used[peak])
@@ -167,7 +175,7 @@ def episodes_of(run: Run) -> Iterator[Episode]:
 
 
 def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
-    """Return the OOM kill that may have ended `run` before `end_s`, or None."""
+    """Return the OOM kill that may have ended the process by `end_s`, or None."""
     last, last_s = len(run.used) - 1, run.times[-1]
     episode = _episode(run, trends.onset_of(run.times, run.used, last), last, end_s)
     episode = _as_growth(episode) or episode
@@ -178,7 +186,8 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     is_rising = episode.is_rising
     has_rested = run.used[max(0, last - _REST_STEPS)] > _NEAR_SHARE * run.used[last]
     is_suspect = has_risen and (is_rising or not has_rested) and not episode.is_healthy
-    if episode.is_healthy:  # a normal raft log does not cause a kill
+    # A raft log of normal size causes no OOM kill, so ignore this rise.
+    if episode.is_healthy:
         episode = _episode(run, last, last, end_s)
     logged = logged_end(run, end_s)
     if at_s := logged.get("oom"):
@@ -210,7 +219,7 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
 
 
 def logged_end(run: Run, end_s: float) -> dict[str, float | None]:
-    """Return the times of the log's events between a run's last sample and `end_s`."""
+    """Return, by kind, when events were logged between the last sample and `end_s`."""
     log = run.log_between(run.times[-1] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
     return {event.kind: event.time_s for event in (log.events if log else ())}
 
@@ -219,8 +228,8 @@ def _proof(run: Run, following: Run) -> str:
     kills = run.samples[-1].series.get(OOM_KILLS)
     if kills is not None and following.samples[0].series.get(OOM_KILLS, 0) > kills:
         return "The OOM kill counter of the member's cgroup increased."
-    # The pod status is updated late, but then stays until the next termination, so read
-    # it from the middle of the next run.
+    # Kubernetes updates the pod status late, but then keeps it until the next
+    # termination. So read it from the middle sample of the restarted process.
     if following.samples[len(following.samples) // 2].series.get(AFTER_OOM_KILL):
         return "Kubernetes reports the container as OOMKilled."
     return ""
@@ -236,7 +245,8 @@ def _growth(run: Run, end_s: float) -> Episode | None:
         return None
     episode = _episode(run, growth.start, len(run.used) - 1, end_s)
     if _part(episode) is Part.RANGES and episode.duration_s <= SUDDEN_S:
-        return None  # a burst of range requests that is still building up
+        # Not steady growth, but a burst of range requests that is still building up.
+        return None
     return replace(episode, shape=Shape.GROWTH, bytes_per_s=growth.bytes_per_s)
 
 
