@@ -1,4 +1,4 @@
-"""Checks the arguments of controls, and reduces them to built-in types."""
+"""Validates arguments of the test server's methods; converts them to built-in types."""
 
 from collections.abc import Mapping
 from typing import Any, AnyStr

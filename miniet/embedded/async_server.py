@@ -408,13 +408,15 @@ class AsyncServer(MemberServer):
 
     async def _release(self) -> None:
         self._is_serving = False  # other tasks may call controls during the stop
-        with suppress(RequestError):  # a failed member cannot disarm an alarm
+        # Ignore the error of a failed member, which cannot disarm its alarm.
+        with suppress(RequestError):
             await self._faults.clear()
         self._clients.disconnect(is_outage=True)
         del self._root, self._faults
 
     def _stop_recording(self) -> None:
-        self._call_metrics.observe = None  # it refers to the whole member
+        # Drop the callback, because it would keep the whole stopped member in memory.
+        self._call_metrics.observe = None
 
     async def _clear_faults(self) -> None:
         if self._faults.affects_connections:
@@ -423,7 +425,7 @@ class AsyncServer(MemberServer):
         await self._faults.clear()
 
     async def _add_users(self, users: Users) -> None:
-        """Create `users`; if the data has its own, check them and change nothing."""
+        """Create `users`. If auth is already enabled, only check their passwords."""
         if not users:
             return
         if self._member.engine.auth.is_enabled:
@@ -455,7 +457,9 @@ class AsyncServer(MemberServer):
             self._clients.disconnect()
         await self._clear_faults()
         await self._grpc.end_streams()
-        await sleep(0)  # a cancelled lock request deletes its key
+        # Let cancelled lock requests run, so that they delete their keys before the
+        # reset.
+        await sleep(0)
         await time_travel.settle(self._driver)
         try:
             self._member.engine.reset()

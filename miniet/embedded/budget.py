@@ -26,7 +26,10 @@ _PREFIXES_SHOWN = 3
 
 
 class Budget:
-    """A limit on growth from now on; use it only while the engine is idle."""
+    """A limit on etcd's estimated memory growth since this object was created.
+
+    Use it only while the engine is idle.
+    """
 
     def __init__(self, limit: str | int, member: BuiltMember, release: str) -> None:
         self._limit_bytes = parse_size(str(limit))

@@ -294,15 +294,15 @@ class Controls(ABC):
     def _deferring_expiry(
         self, leases: set[int], keys: set[bytes]
     ) -> AbstractContextManager[None]:
-        """Let these leases, and those of these keys, expire only after the block."""
+        """Delay the expiry of `leases`, and of the leases of `keys`, during a block."""
         return self._link().within("_deferring_expiry", leases, keys)
 
     def _holding_catch_up(self) -> AbstractContextManager[None]:
-        """Create watchers of past revisions, but send them no events."""
+        """During a block, withhold past events from watchers that request them."""
         return self._link().within("_holding_catch_up")
 
     def _catch_up_one_revision(self) -> None:
-        """During `_holding_catch_up`, send one response of a backlog."""
+        """During `_holding_catch_up`, send unsynced watchers one past revision."""
         self._link().call("_catch_up_one_revision")
 
     def drop_connections(self) -> None:
@@ -350,7 +350,7 @@ class Controls(ABC):
 
     @cached_property
     def _recordings(self) -> dict[object, Recording]:
-        """The open recordings, which must `follow` each new run."""
+        """The open recordings. After each restart, `Recording.follow` resumes them."""
         return {}
 
     def _end_recordings(self) -> None:
@@ -387,7 +387,8 @@ class Controls(ABC):
             handle.mark = partial(link.call, "call_block", block, "settle_and_mark")
             try:
                 yield MemoryTrace(handle)
-                # Wait inside the block, so that Ctrl-C meanwhile keeps the trace.
+                # Wait for the member to settle before leaving `_measuring`, so that the
+                # trace survives a Ctrl-C during the wait.
                 with suppress(NotRunningError):
                     link.call("call_block", block, "settle_end")
             finally:
@@ -418,5 +419,8 @@ class Controls(ABC):
 
 
 def _name_of(code: str) -> str:
-    """Accept `grpc.StatusCode` members, which a child would need grpcio for."""
+    """Return the name of a status code, given as a name or a `grpc.StatusCode`.
+
+    A child process would need grpcio to unpickle the enum member.
+    """
     return str(getattr(code, "name", code))

@@ -63,7 +63,7 @@ class RootClient:
                     raise result
 
     async def dump(self, prefix: AnyStr, serializable: bool) -> dict[AnyStr, AnyStr]:
-        """Return the keys under a prefix, as strings of the prefix's type."""
+        """Return the keys and values under `prefix`, in the same type as `prefix`."""
         key, range_end = prefix_range(to_bytes(prefix))
         request = rpc_pb2.RangeRequest(
             key=key, range_end=range_end, serializable=serializable

@@ -1,4 +1,4 @@
-"""Faults that a test injects into one run of an embedded server."""
+"""Faults that a test injects into an embedded server, until it stops."""
 
 import asyncio
 from asyncio.tasks import sleep
@@ -96,7 +96,8 @@ class Faults:
         while self._delays:
             self._delays.popitem()[0].cancel()
         if self._had_black_hole:
-            # Requests that were held back must not arrive after a reset.
+            # Drop the connections, so that requests buffered by the black hole do not
+            # arrive after a reset.
             self._had_black_hole, self._clients.is_refusing = False, True
             await self._clients.drop()
             self._silences.clear()
@@ -204,7 +205,7 @@ class Faults:
             self._driver.may_catch_up.set()
 
     async def catch_up_one_revision(self) -> None:
-        """During `holding_catch_up`, send one response of a backlog."""
+        """During `holding_catch_up`, send unsynced watchers one past revision."""
         watch, gate = self._driver.engine.watch, self._driver.may_catch_up
 
         def positions() -> list[int]:
@@ -214,7 +215,9 @@ class Faults:
         usual, passes.batch_revisions_max = passes.batch_revisions_max, 1
         try:
             while before and positions() == before and not gate.is_set():
-                gate.set()  # admits only the pass that is already waiting
+                # Open the gate only for the catch-up pass that is already waiting at
+                # it.
+                gate.set()
                 gate.clear()
                 await sleep(_POLL_S)
         finally:
@@ -235,7 +238,10 @@ class Faults:
 
     @asynccontextmanager
     async def no_space(self) -> AsyncIterator[None]:
-        """Raise the NOSPACE alarm. An alarm that the quota has raised stays."""
+        """Raise the NOSPACE alarm for the duration of a block.
+
+        If the backend quota had already raised the alarm, it stays after the block.
+        """
         alarm, alarms = object(), self._driver.engine.alarms
         try:
             with self.holds.writing("no_space"):
@@ -257,7 +263,9 @@ class Faults:
         )
         applied = self._driver.propose(RequestKind.ALARM, request.SerializeToString())
         if action is AlarmAction.DEACTIVATE and self.holds.stop_writes:
-            applied.cancel()  # the entry is applied when the hold ends
+            # A `hold` is blocking writes, so do not wait. The entry is applied when the
+            # hold ends.
+            applied.cancel()
         else:
             await applied
 
@@ -286,12 +294,15 @@ class Faults:
             await self._hold(name, request, turn)
             await self._delay(lambda each: each.selects(name, request), turn)
             if method.is_endless:
-                turn.close()  # it may wait for a later held call, so do not block it
+                # This call, such as a lock request, may wait for a call that is queued
+                # behind it. Let the next call start now, to avoid a deadlock.
+                turn.close()
             await self._fail(name, lambda each: each.selects(name, request), run)
             return await run()
 
     def _handle_stream(self, name: str, method: Any, stream: Any) -> Any:
-        # Not a coroutine, whose frame would add to the memory of every open stream.
+        # This method is not a coroutine, because a coroutine's frame would add to the
+        # memory of every open stream.
         handle = partial(self._begin_stream, name, method)
         handler = handle if self._selects_calls else method.handler
         return handler(_CheckedStream(stream, self, name))
@@ -314,7 +325,10 @@ class Faults:
         await self._fail(name, lambda each: each.selects(name, request))
 
     async def _hold(self, name: str, request: Any, turn: Turn) -> None:
-        """Wait until each hold that selects this call has released it, oldest first."""
+        """Wait until each matching `holding_calls` block releases this call.
+
+        The oldest block comes first.
+        """
         clear_count = self._clear_count
         for held, arrival in [(each, each.note(name, request)) for each in self._held]:
             await held.admit(arrival, name, request, turn)
@@ -322,7 +336,7 @@ class Faults:
             raise StoppedError
 
     async def _delay(self, selects: Callable[[Selector], bool], turn: Turn) -> None:
-        """Wait for the delays that select a call."""
+        """Sleep for the delay of each `slow` block that matches a call."""
         clear_count = self._clear_count
         for lifted, (selector, seconds) in [*self._delays.items()]:
             if selects(selector):
@@ -337,15 +351,17 @@ class Faults:
         selects: Callable[[Selector], bool],
         run: Callable[[], Awaitable[Any]] | None = None,
     ) -> None:
-        """Raise the first failure that selects a call.
+        """Raise the error of the first injected failure that matches a call.
 
         Args:
-            run: runs the call, if its response is to be lost; None for a stream.
+            run: runs the call before the error, for `losing_responses`; None for a
+                stream.
         """
         for failure, (selector, is_applied) in self._failures.items():
             if (run or not is_applied) and selects(selector) and failure.takes(name):
                 if run and is_applied:
-                    with suppress(RequestError):  # a rejection is lost too
+                    # The injected error also replaces the server's own error.
+                    with suppress(RequestError):
                         await run()
                 raise CallError(failure.code, failure.message)
 

@@ -20,7 +20,7 @@ def source_of(part: Evidence) -> str:
 
 
 def kind_of(part: Evidence) -> Kind:
-    """Return the kind of a part's source."""
+    """Return the kind of source, such as a log, that partial evidence came from."""
     return part.origins[0].kind if part.origins else Kind.CAPTURE
 
 
@@ -65,7 +65,8 @@ def differ(one: Evidence, other: Evidence) -> bool:
         (a.cluster_id, b.cluster_id),
         (a.namespace, b.namespace),
     ]
-    # Compare names only without IDs: a member can be renamed or moved.
+    # Compare names and pods only if a member ID is missing, because a member can be
+    # renamed or moved.
     if not (a.member_id and b.member_id):
         pairs += [(a.name, b.name), (a.pod, b.pod)]
     if kind_of(one) is kind_of(other):
@@ -73,7 +74,9 @@ def differ(one: Evidence, other: Evidence) -> bool:
             return not _is_copy(one, other)
         pairs.append((a.instance, b.instance))
     if one.endpoint and other.endpoint and _is_unlikely(one, other):
-        return True  # unrelated servers with the default peer URL have the same IDs
+        # Equal IDs prove nothing here: unrelated servers that use the default peer URL
+        # have the same IDs.
+        return True
     return any(x and y and x != y for x, y in pairs)
 
 

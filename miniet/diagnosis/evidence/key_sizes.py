@@ -58,7 +58,7 @@ class Totals:
         return sorted(self.rows, key=self.rows.__getitem__, reverse=True)[:count]
 
     def shares(self) -> tuple[Share, ...]:
-        """Return the largest totals."""
+        """Return a `Share` for each of the names with the most bytes."""
         rows = self.rows
         return tuple(
             Share(name=key_text(name), size_bytes=rows[name][0], count=rows[name][1])
@@ -125,10 +125,16 @@ class KeyTally(PrefixTally):
         unseen: Sequence[str] = (),
         estimated: Mapping[str, str] | None = None,
     ) -> KeyFacts:
-        """Summarize the tally; `unseen` and `estimated` as in `PrefixTable`."""
+        """Summarize the tally.
+
+        Args:
+            unseen: the fields of `PrefixCounts` that the scan could not read.
+            estimated: the fields that it estimated, each with the estimate's source.
+        """
         table = table_of(self, unseen=unseen, estimated=estimated)
         has_history = "old_revision_bytes" not in unseen
-        # An API scan can only estimate the old revisions.
+        # Only a scan of the backend file counts old revisions exactly; a scan through
+        # the API estimates them.
         is_file = has_history and not estimated
         hot = self._rewritten if self._rewritten.rows else self._history
         return KeyFacts(

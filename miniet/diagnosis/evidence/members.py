@@ -92,7 +92,7 @@ def describe(evidence: Evidence) -> str:
 
 
 class _Members:
-    """The members found so far, and notes on the parts that match no member."""
+    """Assigns groups of partial evidence to members, and notes those that it skips."""
 
     def __init__(self, named: Collection[str] | None) -> None:
         self.groups: list[Group] = []
@@ -101,8 +101,9 @@ class _Members:
 
     def place_all(self, groups: list[Group]) -> None:
         """Place groups that share no identifier, the best-identified first."""
-        # On a tie, place first a group with the collector's copy of the host files,
-        # because the files saved next to that copy belong to it.
+        # On a tie, start with the group that has process facts, such as the collector
+        # script's `host.txt`, because the other files in its folder belong to the same
+        # member.
         waiting = sorted(
             groups, key=lambda each: (vagueness(each), not _has_process(each))
         )
@@ -141,7 +142,7 @@ class _Members:
             self._skip(group, "it could not be matched to one member")
 
     def _is_member(self, group: Group, *, is_ambiguous: bool) -> bool:
-        """Return whether a group that matches no member counts as a new member."""
+        """Return whether evidence that joins no known member describes a new one."""
         if kind_of(group[0]) is Kind.NODE_LOG:
             return all(kind_of(member[0]) is Kind.NODE_LOG for member in self.groups)
         is_substantial = any(
@@ -149,8 +150,8 @@ class _Members:
         )
         if self._is_named(group) or (is_substantial and marks_of(group)):
             return True
-        # Stray settings for another version, such as an old manifest, do not make a new
-        # member.
+        # Settings alone, such as an old manifest for another etcd version, count as a
+        # new member only if they identify one, or if no member is known yet.
         return not is_ambiguous and (
             is_substantial or bool(marks_of(group)) or not self.groups
         )
@@ -204,8 +205,8 @@ class _Members:
 def _join(member: Group, group: Group) -> None:
     sources = set(map(source_of, member))
     first, *others = (part for part in group if not _holds(member, part))
-    # The collector saves one member's files in the same folder as its copy of the host
-    # files, so that match needs no note.
+    # The collector script saves all files of one member in the folder of its
+    # `host.txt`. Merging those files is no assumption, so it needs no note.
     both = [*member, first]
     is_collected = _has_process(both) and (
         len({dirname(source_of(part)) for part in both}) == 1

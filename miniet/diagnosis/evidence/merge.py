@@ -40,11 +40,12 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 """The metric that dates a saved scrape: Go runs a GC at least every two minutes."""
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
-"""A heap profile is accepted if it is at most this many times the peak memory in the
-scrapes. It may have been taken a little later, while the heap grew."""
+"""A heap profile is ignored if its in-use bytes exceed this multiple of the peak RSS or
+heap size in the metrics. The margin allows for a profile that was taken a little after
+the scrapes, while the heap grew."""
 _UNSCANNED_BYTES_MAX = 8 * MIB
-"""Backend growth since a key scan, up to which the scan still counts as complete. A
-memory limit has room for this much additional data."""
+"""A key scan still counts as complete if the backend has grown by at most this many
+bytes since the scan. The advised memory limit has room for that much extra data."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -54,7 +55,7 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
     On a conflict the more trusted kind of source wins, then the newer source, then the
     one that comes later in `parts`.
     """
-    # On a tie, the later part comes first.
+    # Most trusted first. Of two parts with equal rank, the later one in `parts` wins.
     ranked = sorted(parts, key=_rank, reverse=True)[::-1]
     notes = [note for part in parts for note in part.notes]
     if path := _config_file_in_use(ranked):
@@ -264,8 +265,8 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
                     f"{new.origin} sets {name}={new.value}, but another source "
                     f"differs; this report uses {used}."
                 )
-        # Once all flags of the running process are known, a less trusted file cannot
-        # add tuning flags.
+        # Once the process or its log has shown all flags, ignore any further tuning
+        # flags in less trusted files: the running etcd does not use them.
         is_running = bool(part.process or part.log)
         is_settled |= is_running and part.configuration.is_complete
     merged = _overlay([part.configuration for part in ranked])

@@ -49,7 +49,7 @@ class MetricSample:
         return sums
 
     def label(self, name: str, label: str) -> str:
-        """Return a label of a metric's last series; empty if there is none."""
+        """Return the value of `label` in a metric's last series; empty if none."""
         return next(reversed(self.by_label(name, label)), "")
 
     def is_same_process(self, other: "MetricSample") -> bool:
@@ -129,5 +129,5 @@ class Metrics:
         return self.sample.get(name)
 
     def label(self, name: str, label: str) -> str:
-        """Return a label of a metric's last series; empty if there is none."""
+        """Return the value of `label` in a metric's last series; empty if none."""
         return self.sample.label(name, label)

@@ -116,7 +116,7 @@ class HeapProfile:
     def shows_live_heap(self) -> bool:
         """Whether the in-use sizes are known and show only live objects.
 
-        They do not before Go's second collection, when garbage still counts as in use.
+        Until Go's second garbage collection, a profile also counts garbage as in use.
         """
         allocated = sum(stack.allocated_bytes for stack in self.stacks)
         in_use = sum(stack.in_use_bytes for stack in self.stacks)
@@ -322,13 +322,14 @@ class WalWrites:
     """Number of writes that are txns with a comparison, and so may have changed
     nothing."""
     recent_bytes: Sequence[int]
-    """Mean size in bytes of the newest 100, 200, ... 500 writes."""
+    """Mean entry size in bytes of the newest 100 writes, the newest 200, and so on up
+    to 500."""
     large_count: int = 0
     """Number of writes larger than a health probe. 0 in evidence saved by miniet before
     0.14."""
     large_ages: Sequence[int] = ()
-    """Number of entries that follow the 1st, 100th, 200th, ... 500th newest of the
-    writes in `large_count`."""
+    """How many raft entries are newer than the 1st, 100th, 200th, ... 500th most recent
+    large write, as counted by `large_count`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -341,7 +342,8 @@ class WalFacts:
     entry_bytes_max: int
     chunk_entry_count: int
     chunk_bytes: Sequence[int]
-    """Total bytes of each run of `chunk_entry_count` entries, newest first."""
+    """Total bytes of each group of `chunk_entry_count` consecutive entries, newest
+    first."""
     by_type: Sequence[Share] = ()
     """Totals by request type: `put`, `txn`, `delete_range`, `compaction`,
     `lease_grant`, `lease_revoke`, `authenticate`, `v2` and `other`."""
@@ -350,7 +352,8 @@ class WalFacts:
     that key's operation makes up most of it."""
     by_prefix: Sequence[Share] = ()
     batches: Sequence[Share] = ()
-    """Totals of the transactions that are not in `by_key`, by their first key. Their
+    """Totals of the transactions in which the first key's operation is less than half
+    of the bytes. They are listed under that key here instead of in `by_key`. Their
     other keys are not read."""
     snapshot_file_bytes: int | None = None
     """Size of the newest `.snap` file, which holds the v2 store."""
@@ -365,7 +368,8 @@ class WalFacts:
     capped. It excludes the entries before the first write, after the last write, and in
     the latest pause between writes. Empty in evidence saved by miniet before 0.12."""
     writes: WalWrites | None = None
-    """None in evidence saved by miniet before 0.13."""
+    """Totals of the entries that are client writes. None in evidence saved by miniet
+    before 0.13."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -28,8 +28,8 @@ class Options:
     keys: bool = True
     """Find the largest and hottest keys in the backend and the WAL."""
     tally: PrefixTally | None = None
-    """With `keys=False`, a tally that receives the keys of a data directory or
-    snapshot."""
+    """A `PrefixTally` that counts the keys of a data directory or snapshot by prefix.
+    It is used only with `keys=False`."""
     interval_s: float = 1.0
     """Seconds between the two scrapes from which rates are computed; 0 to scrape
     once."""

@@ -17,8 +17,8 @@ DATABASE = {
     "etcd_debugging_mvcc_db_total_size_in_bytes",
 }
 HANDLED = "grpc_server_handled_total"
-"""This metric has a series for each gRPC method and error code, nearly all of them
-zero."""
+"""This metric has a series for each gRPC method and error code. Nearly all are zero, so
+only the nonzero ones are read."""
 TIME_S_MAX = 1e10
 ALARMS = "etcd_debugging_server_alarms"
 """The alarm metric, from etcd 3.6 on. It is set when an alarm entry is applied, so a
@@ -209,10 +209,10 @@ def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
 
 
 def _interleaved(sources: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
-    """Merge sources by time, dropping samples that are staler than another source's.
+    """Merge sources by timestamp, dropping samples whose data is out of order.
 
-    A step of `query_range` repeats the latest scrape, so its data is older than its
-    timestamp.
+    Each step of `query_range` repeats the latest scrape, so its data can be older than
+    that of another source's sample with an earlier timestamp.
     """
     by_time: dict[float, tuple[int, MetricSample]] = {}
     for source, samples in enumerate(sources):

@@ -19,12 +19,14 @@ LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
 V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
-"""The current name of each metric, then its name in etcd 3.3."""
+"""The names of the delete counter: the current one, then the one in etcd 3.3.
+`PUT_TOTAL` has the same order."""
 ALLOCATION_FACTOR = 1.07
 """Mean ratio of allocated to requested bytes, due to Go's size classes."""
 FROM_WAL = "the WAL"
-"""Prefix of an estimate's basis if the entry sizes were read from the WAL, and only the
-log's first index is estimated."""
+"""An estimate of the raft log's size names its source. That text starts with this
+prefix if the entry sizes were read from the WAL, and only the log's first index is
+estimated."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
 _KEY_OPERATIONS = ("Put", "Txn", "DeleteRange", "LeaseRevoke")
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
@@ -47,7 +49,7 @@ _OBJECTS_PER_ITEM = 3
 
 
 def heap_items_max(sample: MetricSample) -> float:
-    """Return an upper bound on the leases, or index keys, from Go's object count."""
+    """Return the most leases, or index keys, that Go's heap object count allows."""
     return (sample.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
 
 
@@ -70,7 +72,7 @@ class Traffic:
         self._events = log.events if log else ()
 
     def total(self, *names: str, **labels: str) -> int:
-        """Return a metric, or 0 if it is missing."""
+        """Return the sum of a metric's series that have `labels`; 0 if missing."""
         return int(self.sample.get(*names, **labels) or 0)
 
     def calls(self, method: str) -> int:
@@ -141,10 +143,13 @@ class Traffic:
         running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
         for event in reversed(self._events):
             if event.kind == "stop" and (event.time_s or inf) < running_s:
-                return None  # all older lines are from an earlier process
+                # The previous process stopped here, so all older log lines are
+                # irrelevant.
+                return None
             is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
             index = event.value if event.kind == "start" and is_near else None
-            # A higher index is from a process after the scrape.
+            # A startup with a higher commit index than the scrape's happened after the
+            # scrape.
             if index is not None and index < last:
                 return event if self._may_have_applied(last - index) else None
         return None
@@ -157,9 +162,9 @@ class Traffic:
         """Whether the process started on existing data, or has received a snapshot."""
         if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
             return True
-        # Each revision takes one request, and either a put or the delete of a key that
-        # was put. If the counters cannot account for all revisions, some predate this
-        # process.
+        # Each revision needs one request. It also needs a put, or the delete of a key
+        # that was put, so there are at most two revisions per put. If the store has
+        # more revisions than these counters allow, some predate this process.
         requests = self.applies(*_KEY_OPERATIONS) or self.request_count or inf
         created = min(self.key_change_count, 2 * self.counts.put_total, requests)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
@@ -186,9 +191,11 @@ class Traffic:
         """Upper bound on the leases loaded at startup, which no metric counts."""
         counts, most = self.counts, heap_items_max(self.sample)
         if counts.raft_last_index < counts.current_revision - 1:
-            return most  # a restore from a snapshot resets the raft index
-        # Each earlier grant is a raft entry that created no revision, so the number of
-        # such entries is a bound.
+            # A restore from a snapshot has reset the raft index, so the index gives no
+            # bound.
+            return most
+        # Each lease granted before startup took a raft entry that created no revision,
+        # so there are at most as many leases as such entries.
         entries = counts.raft_last_index - counts.current_revision - self.lease_grants
         return max(0, min(entries, most))
 
@@ -212,8 +219,8 @@ class Traffic:
     def applied_count(self) -> int:
         """Number of raft entries added since startup.
 
-        Unless `knows_applied_count`, it is estimated from the operation counters, and
-        each key of a txn may count as an entry.
+        If `knows_applied_count` is False, this is an estimate from the operation
+        counters, which may count each key of a txn as an entry.
         """
         last = self.counts.raft_last_index
         if self.startup_index is not None:
@@ -224,8 +231,9 @@ class Traffic:
         changes = (
             self.key_change_count + leases + self.login_count + self.v2_write_count
         )
-        # Estimate entries from the calls too, because a failed txn changes nothing but
-        # is in the WAL. A read-only txn is not, so cap the calls by the bytes written.
+        # Count the Put and Txn calls too: a txn whose comparison fails changes no key,
+        # but still takes a raft entry. A read-only txn takes none, so count at most as
+        # many calls as mean-sized puts fit in the bytes written.
         calls = self.write_call_count
         if put_bytes := self.counts.put_bytes_total:
             calls = min(calls, self.counts.put_total * self.written_bytes // put_bytes)
@@ -251,7 +259,7 @@ class Traffic:
         return round(payload_bytes + rounding) + self._slot_bytes(entry_count)
 
     def payload_of_heap(self, heap_bytes: int, entry_count: int) -> int:
-        """Return a raft log's payload bytes from its heap; inverts `log_heap_bytes`."""
+        """Estimate a raft log's payload bytes; the inverse of `log_heap_bytes`."""
         data = max(0, heap_bytes - self._slot_bytes(entry_count))
         return round(max(data / ALLOCATION_FACTOR, data - _PAGE_BYTES * entry_count))
 

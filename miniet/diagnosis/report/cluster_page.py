@@ -25,7 +25,8 @@ from miniet.diagnosis.report.sheet import Column, Sheet
 
 _OUTLIER_RATIO = 1.5
 _OUTLIER_BYTES = 64 * MIB
-"""The page explains a difference in RSS that reaches both this ratio and size."""
+"""The page explains why one member's RSS is higher if it exceeds the lowest member's by
+this many bytes, and is also at least `_OUTLIER_RATIO` times as high."""
 _OF_CLUSTER = (
     "no-space", "corrupt", "members-away", "member-behind", "abandoned-observer"
 )  # fmt: skip
@@ -185,7 +186,8 @@ def differences(members: Sequence[MemberReport]) -> Iterator[str]:
 def _limits_to_raise(members: Sequence[MemberReport]) -> Iterator[str]:
     """Yield the advice to raise the memory limit, for each member that needs it.
 
-    The findings do not cover this, because each shows only one member's steps.
+    The page shows each finding with the steps of only one member, so it would otherwise
+    omit this advice for the other members.
     """
     names: dict[str, list[str]] = {}
     for member in members:
@@ -292,7 +294,10 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
 
 
 def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
-    """Yield each cluster's highest member limit, because leadership can move."""
+    """Yield one memory limit per cluster: the highest that any member needs.
+
+    Every member needs that limit, because leadership can move.
+    """
     for cluster in clusters_of(members):
         limits = [
             one_limit(m.evidence.capture, _with_highest_traffic(m, cluster))
@@ -326,7 +331,7 @@ def _with_highest_traffic(
     """Return a member's diagnosis with the cluster's highest `same_traffic_limit`."""
     limits = [m.diagnosis.same_traffic_limit for m in cluster if m.diagnosis.limits]
     highest = max(filter(None, limits), key=lambda n: n.limit_bytes, default=None)
-    if None in limits:  # a member without this limit may need more
+    if None in limits:  # If one member's limit is unknown, the highest is unknown too.
         highest = None
     return replace(member.diagnosis, same_traffic_limit=highest)
 

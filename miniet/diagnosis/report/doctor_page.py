@@ -38,7 +38,8 @@ _WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
 """On a brief page, ledger parts below this share of the total are merged in one bar."""
 _LOWER_SHARE = 0.9
-"""Two limits are both worth printing if one is below this share of the other."""
+"""A second memory limit is printed only if the lower of the two is below this fraction
+of the higher."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
 """Kinds of findings that show only in the container's memory usage."""
 _DIAGNOSE_AGAIN = (
@@ -241,7 +242,7 @@ def finding_blocks(
 
 
 def _wholes(capture: Capture | None) -> Iterator[int]:
-    """Yield the measured sizes of which a reclaimable amount can be a part."""
+    """Yield the backend sizes and RSS, which a rounded saving must not exceed."""
     if capture:
         yield capture.counts.backend_size_bytes
         yield capture.counts.backend_in_use_bytes
@@ -250,11 +251,12 @@ def _wholes(capture: Capture | None) -> Iterator[int]:
 
 
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
-    """Return the recommended limit in bytes and its text; (0, "") if there is none.
+    """Return the recommended memory limit in bytes and its text; (0, "") if none.
 
-    It is the limit for the load so far and the fixes, or else for the worst case. A
-    stopped member gets the limit that it needs to start, unless the worst-case limit is
-    only a little higher.
+    The limit covers the load so far and the advised fixes if such a limit is known, and
+    otherwise the worst case. A stopped member gets the limit that it needs to start. It
+    gets the worst-case limit instead if that is one to two times as high, and no
+    finding reports that its limit is too low.
     """
     startup = diagnosis.startup_limit_bytes
     if not diagnosis.limits:
@@ -300,7 +302,10 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
 
 
 def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
-    """State which raft log flags a limit assumes, if the page forecasts the log."""
+    """State whether a memory limit assumes the present or the advised raft log flags.
+
+    The text is empty unless a finding or a note is about the raft log's growth.
+    """
     if not diagnosis.has_log_forecast:
         return ""
     has_new_flags = any(each.flags for each in diagnosis.findings)
@@ -356,7 +361,11 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
 
 
 def two_limits(diagnosis: Diagnosis) -> tuple[str, Block]:
-    """Return the worst case and at most one lower limit, as text and as a table."""
+    """Describe the worst-case memory limit and at most one lower alternative.
+
+    Returns:
+        the text, and a table of the terms that add up to each limit.
+    """
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
     lower, column, sentence = observed, "observed", ""
     if diagnosis.limit_during_fixes not in (None, observed):
@@ -391,13 +400,22 @@ def _worst_case_basis(diagnosis: Diagnosis) -> str:
 
 
 def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
-    """Return whether small entries between the writes allow a lower limit."""
+    """Return whether the present traffic needs clearly less than the worst case.
+
+    Small raft entries between the writes, such as health probes, make a full raft log
+    smaller.
+    """
     limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
     return bool(same and _is_lower(same, limit))
 
 
 def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
-    """Describe `same_traffic_limit`, or else explain why `first` is very high."""
+    """Return a sentence that compares the memory limit `first` with another one.
+
+    It gives the limit for the present traffic if that differs clearly. Otherwise, if
+    `first` is at least ten times what the load so far needed, it gives that amount. In
+    other cases it is empty.
+    """
     same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
     has_new_flags = any(each.flags for each in diagnosis.findings)
     if not observed or (has_new_flags and first is diagnosis.limit_during_fixes):

@@ -13,9 +13,10 @@ from miniet.memory.go_memory import GoMemory
 
 LINES_MAX = 10
 LINE_BYTES_MIN = KIB
-"""The most source lines to show per component, and the minimum growth of a shown line.
+"""A source line gets its own row only if it grew by at least this many bytes.
 
-The remaining lines are summed in one row.
+Each component shows at most `LINES_MAX` lines. The remaining lines are summed in one
+row.
 """
 
 

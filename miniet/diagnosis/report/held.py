@@ -139,8 +139,8 @@ _MAIN = {
     Component.RAFT: "raft_entry_count",
     Component.MVCC: "index_revision_count",
 }
-"""The main count of each component. If it was estimated, the row starts with
-"about"."""
+"""The field of `Counts` that leads a component's description. If that field was
+estimated, the description starts with "about"."""
 
 _HELD: Mapping[Component, Callable[[Counts], str]] = {
     Component.RAFT: _raft,
@@ -151,4 +151,5 @@ _HELD: Mapping[Component, Callable[[Counts], str]] = {
     Component.WAL: _wal,
     Component.SERVER: _server,
 }
-"""The function that describes each component; the engine has no counts."""
+"""The function that describes each component's contents. The engine component is
+omitted, because it has no counts."""

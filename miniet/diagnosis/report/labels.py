@@ -105,7 +105,7 @@ def stage_label(name: str) -> str:
 
 
 def _opened(connections: int, streams_each: int, watchers_each: int) -> str:
-    """Name a stage of the experiment `watchers` by what it adds."""
+    """Label a stage of the `watchers` experiment, such as `+10 connections`."""
     streams = connections * streams_each
     if watchers_each:
         watchers = counted(streams * watchers_each, "watcher")

@@ -36,13 +36,14 @@ _SMALLER_TERM = {
     Term.PINNED: "keep the data directory on disk, without --memory-mlock",
 }
 _REDUCIBLE_SHARE = 0.2
-"""The smallest share of the limit for which the report suggests reducing a term.
+"""The report suggests reducing one term of the memory limit, such as the raft log, only
+if that term is at least this share of the limit.
 
-Fixed terms dominate a small limit, so no change is worth suggesting there.
+A small limit consists mostly of fixed costs, so no change is worth suggesting.
 """
 _PEAK_SHARE = 0.15
-"""The report names the peak situation only if its extra memory is at least this share
-of its live memory."""
+"""The report names the operation during which usage peaks, such as defragmentation,
+only if its extra memory is at least this share of the live memory at that peak."""
 _NO_WRITE_RATE = (
     "The limit does not cover a snapshot send to a follower, because the write rate "
     "is unknown. Add 35 seconds of writes to it."
@@ -101,11 +102,13 @@ def terms_sheet(
 
 
 def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
-    """Describe the largest reducible term and how to reduce it; may be empty.
+    """Name the largest reducible term of a memory limit, and how to reduce it.
+
+    The text is empty if that term is too small to matter.
 
     Args:
-        fixed_by: the raft log flags, or a reference to the finding that has them.
-            If given, the text does not state the reduced limit.
+        fixed_by: the flags that shrink the raft log, or a reference to the finding
+            that lists them. If given, the text does not state the reduced limit.
     """
     reducible = (*_SMALLER_TERM, Term.OPERATION)
     term = max(reducible, key=lambda each: limit.terms.get(each, 0))
@@ -137,7 +140,7 @@ def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
 
 
 def missing_terms(limit: MemoryLimit) -> Iterator[str]:
-    """Yield a sentence for everything that a limit should cover but cannot."""
+    """Yield a sentence for each cost that the memory limit omits for lack of data."""
     if limit.lacks_write_rate:
         yield _NO_WRITE_RATE
     if limit.unknown:

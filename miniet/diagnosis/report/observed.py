@@ -1,4 +1,7 @@
-"""The page of `miniet observe`: a member's ledger, then the learner's counts."""
+"""The page of `miniet observe`, which joins a cluster as a learner.
+
+It shows the observed member's memory ledger, then the data replicated to the learner.
+"""
 
 from dataclasses import replace
 

@@ -206,13 +206,13 @@ def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
 
 
 def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
-    """Mark each stage with its name, raising names that would overlap later ones.
+    """Label each stage above the panel, stacking names in rows to avoid overlap.
 
     Returns:
         The number of rows of names above the panel.
     """
     begin, end = panel.get_xlim()
-    taken: list[float] = []  # the left edge of the leftmost name on each level
+    taken: list[float] = []  # the left edge of the leftmost name in each row
     for time_s, name in reversed(stages):
         place = (time_s - begin) / (end - begin)
         width = _CHARACTER * len(name)
@@ -321,7 +321,7 @@ def _thousands(value: float, _: float | None) -> str:
 
 
 def _minor_label(value: float, _: int | None) -> str:
-    """Label the ticks at 2 and 5 per decade, so that every band has a label nearby."""
+    """Label a log axis at 2, 5, 20, 50, ..., so that every value is near a label."""
     return _thousands(value, _) if f"{value:e}"[0] in "25" else ""
 
 

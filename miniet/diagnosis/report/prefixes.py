@@ -246,7 +246,8 @@ def _index_bytes(counts: PrefixCounts, profile: str) -> int:
 
 def _doubts(table: PrefixTable) -> Iterator[str]:
     """Yield one paragraph on the values that are estimated or unavailable."""
-    by_basis: dict[str, dict[str, None]] = {}  # a dict keeps each word once, in order
+    # The inner dict serves as an ordered set.
+    by_basis: dict[str, dict[str, None]] = {}
     for name, basis in table.estimated.items():
         by_basis.setdefault(basis, {})[_WORDS[name]] = None
     said = [f"{', '.join(words)} (from {basis})" for basis, words in by_basis.items()]
@@ -269,4 +270,5 @@ _WORDS = {
     "log_entry_count": "the raft log",
     "log_bytes": "the raft log",
 }
-"""The page's words for the fields of `PrefixCounts`."""
+"""Readable names for the fields of `PrefixCounts`, for the note on estimated and
+unavailable values."""

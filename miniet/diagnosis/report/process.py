@@ -1,4 +1,4 @@
-"""Present the ledger's split of RSS, and the container around it."""
+"""Present the breakdown of a member's RSS, and its container's memory usage."""
 
 from collections.abc import Iterator
 

@@ -13,7 +13,7 @@ BYTES = "bytes"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stage:
-    """One step of a variant, and the capture after it."""
+    """One step of a lab workload, and the memory capture taken after it."""
 
     name: str
     """The stage's name, such as `loaded` or `compacted`."""
@@ -26,7 +26,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Variant:
-    """One run of the workload, with one set of flags, profile or parameters."""
+    """One run of a lab workload, with one choice of flags, release or parameters."""
 
     name: str
     """The variant's name, such as `--snapshot-count=500`."""
@@ -73,7 +73,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chart:
-    """A picture of a run's answer: bars if it has categories, otherwise lines."""
+    """A chart of a lab run's result: bars if it has categories, otherwise lines."""
 
     title: str
     series: Sequence[Series]

@@ -112,7 +112,8 @@ def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
     unexplained = [part for part in overhead if part is Part.UNEXPLAINED]
     for parts in (unexplained, overhead, list(grown)):
         left = sum(grown[part] for part in parts)
-        for part in filter(grown.get, parts):  # deduct in proportion to size
+        # Deduct the excess from these parts in proportion to their growth.
+        for part in filter(grown.get, parts):
             deducted = min(grown[part], excess * grown[part] // left)
             left -= grown[part]
             grown[part] -= deducted

@@ -134,7 +134,7 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
 
 
 def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
-    """Return the resident memory by part; the rows add up to RSS."""
+    """Return a table that breaks down RSS at each stage; the rows add up to RSS."""
     ledgers = [Moment(0, stage.capture).ledger() for stage in stages]
     resident = [each if each.resident_bytes else Ledger() for each in ledgers]
     shown = [part for part in Part if any(each.size(part) for each in resident)]
@@ -193,7 +193,7 @@ def _writer(scale: Scale, heading: str) -> Callable[[int | None], str]:
 
 
 def _label(name: str) -> str:
-    """Return the name to show for a part, which may be the key of a `GoComponent`."""
+    """Return the label of the `GoComponent` called `name`, or else `name` itself."""
     return GoComponent(name).label if name in list(GoComponent) else name
 
 

@@ -18,7 +18,11 @@ _SET_ENDPOINT = (
 
 
 def step_blocks(steps: Sequence[Step], price: str = "") -> Iterator[Block]:
-    """Yield the steps, then one paragraph with their side effects and `price`."""
+    """Yield the steps of a fix, then one paragraph with their side effects.
+
+    Args:
+        price: sentences on the cost of the steps, which end that paragraph.
+    """
     hint = _SET_ENDPOINT
     for group in _groups(steps):
         first, texts = group[0], [step.text for step in group]
@@ -32,7 +36,8 @@ def step_blocks(steps: Sequence[Step], price: str = "") -> Iterator[Block]:
             yield Paragraph(" ".join(filter(None, before)))
         yield Command(script(texts))
         if first.how is How.START_WITH and first.side_effect:
-            # Show this side effect here, because the restart precedes the later steps.
+            # Show the restart's side effect here rather than at the end, because the
+            # user restarts before the remaining steps.
             yield Paragraph(first.side_effect)
     effects = (step.side_effect for step in steps if step.how is not How.START_WITH)
     after = dict.fromkeys([*effects, price])

@@ -52,8 +52,8 @@ class MemberHistory:
             self._scan = None
             return evidence
         if scan.wal:
-            # The raft log's total size stays current. Only its sizes by key and by age
-            # come from the old scan.
+            # Reuse the last scan's WAL facts. They supply only the raft log's breakdown
+            # by key and by entry age; its total size stays current.
             evidence = replace(evidence, wal=scan.wal)
             appended = now.raft_last_index - then.raft_last_index
             self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
@@ -85,11 +85,11 @@ class MemberHistory:
 
 
 def _with_state(evidence: Evidence) -> MetricSample:
-    """Return the latest sample, plus the alarms and limit, which etcd does not export.
+    """Return the latest sample, with series added for alarms and the memory limit.
 
-    The sample's time and RSS are replaced by the ledger's. A local process is read a
-    moment after the scrape, and findings and chart must not show two values for one
-    reading.
+    etcd does not export those. The sample's time and RSS are replaced by the capture's:
+    a local process is read a moment after the scrape, and the findings and the chart
+    must not show two values for one reading.
     """
     sample, capture = evidence.metrics[-1], evidence.capture
     values, health = dict(sample.series), capture.health

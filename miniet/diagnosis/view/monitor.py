@@ -144,7 +144,8 @@ class Monitor:
     ) -> None:
         if (seat := self._roster.place(evidence, target, read_s)) is None:
             return
-        # A partial reading lacks the name, so use the known one.
+        # A partial reading may lack the member's name, so keep the name that is already
+        # known.
         if seat.listed or seat.advertised:
             identity = replace(evidence.identity, name=seat.name)
             evidence = replace(evidence, identity=identity)

@@ -35,7 +35,8 @@ class Seat:
     source: Target | None = None
     """The target at which the member last responded."""
     advertised: Target | None = None
-    """The target at which another member's reading last verified this member's ID."""
+    """The member's advertised client URL, which was last verified to respond with this
+    member's ID while another member was read."""
     listed: Collection[int] = ()
     """The IDs of the cluster's members, as of this member's last reading."""
     read_s: float = 0.0
@@ -54,11 +55,12 @@ class Roster:
     def __init__(self, named: Iterable[Target], *, follows_cluster: bool) -> None:
         self._follows_cluster = follows_cluster
         self._named: dict[Target, Seat | None] = dict.fromkeys(named)
-        """The member that responded to the last attempt at each named target."""
+        """Maps each target that the user passed to the member that responded there;
+        None before the first attempt and after a failed one."""
         self.seats = [Seat(name=each.urls[0], source=each) for each in self._named]
 
     def targets(self) -> list[Target]:
-        """Return the user's targets, plus one for each member that they miss."""
+        """Return the user's targets, plus the advertised URL of each other member."""
         urls = {url for target in self._named for url in target.urls}
         others = (s.advertised for s in self.seats if s not in self._named.values())
         return [*self._named, *(t for t in others if t and t.urls[0] not in urls)]
@@ -121,8 +123,8 @@ class Roster:
                 each for each in peers if each.listed and each.read_s > seat.read_s
             ]
             return bool(later) and not any(_lists(each, seat) for each in peers)
-        # No member of this seat's cluster responds. It has left if another cluster now
-        # responds at one of its named endpoints.
+        # No member of this cluster responds. The member has left if another cluster now
+        # responds at an endpoint that the user passed for this cluster.
         successors = (self._named.get(each.source) for each in cluster if each.source)
         return any(each in current for each in successors)
 
@@ -139,7 +141,7 @@ class Roster:
                 peer.advertised = Target((url,), evidence.endpoint)
 
     def _new_seat(self, member_id: int | str, url: str) -> Seat:
-        """Add a member, reusing the placeholder seat of its URL if there is one."""
+        """Add a member, reusing the placeholder for its URL if there is one."""
         silent = {seat.name: seat for seat in self.seats if seat.member_id is None}
         if (seat := silent.get(url)) is None:
             self.seats.append(seat := Seat(name=url))
@@ -147,7 +149,7 @@ class Roster:
         return seat
 
     def _find(self, member_id: int | str, cluster_id: int | None) -> Seat | None:
-        """Return the seat with this member ID, unless its cluster ID differs.
+        """Return the known member with this ID, unless its cluster ID differs.
 
         Two clusters can share a member ID. A missing cluster ID matches any cluster,
         because metrics do not include one.

@@ -85,7 +85,7 @@ def _as_control_errors(name: str) -> Iterator[None]:
 
 
 class _Api:
-    """The methods of `HostedServer` that need no access to the process."""
+    """The methods of `HostedServer` that work through etcd's API alone."""
 
     def __init__(self, process: Process, url: str, clients: OwnClients) -> None:
         self._process = process
@@ -181,7 +181,11 @@ class _Api:
         raise UnsupportedError("a real etcd has no advance(); only miniet does")
 
     def restore_member(self) -> None:
-        """Do nothing. A real etcd's only fault is an alarm, which `cleanup` handles."""
+        """Do nothing: a real etcd needs no faults undone here.
+
+        The only fault that can be injected into it is an alarm, which `cleanup`
+        disarms.
+        """
 
     def add_users(self, users: Users) -> str:
 
@@ -197,7 +201,8 @@ class _Api:
             except ClientError as error:
                 if "authentication is not enabled" in str(error):
                     for method, request in users.requests():
-                        # Any response type fits, since each has only a header.
+                        # Each of these responses has only a header, so one response
+                        # type parses them all.
                         client.call(method, request, rpc_pb2.AuthEnableResponse)
                     return "root"
         users.adopt(accepted)

@@ -114,7 +114,8 @@ class Cluster:
         self._environment = environment or {}
         self._has_gates = has_gates
         self._gates: Gates | None = None
-        # Members can talk to each other if they are on the same side.
+        # The sides of the current partition. Only members on the same side can reach
+        # each other.
         self._sides: Sequence[frozenset[Member]] = ()
         self._is_started = False
         self._to_stop = ExitStack()
@@ -229,7 +230,8 @@ class Cluster:
         for member in sorted(self.members, key=lambda member: member is leader):
             member._advance(seconds)
         for member in self._majority():
-            member._link().call("is_serving", ELECTION_S_MAX)  # it has caught up
+            # Wait until the member has caught up with the leader.
+            member._link().call("is_serving", ELECTION_S_MAX)
             member._link().call("commit_due", seconds)
 
     def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
@@ -323,8 +325,9 @@ class Cluster:
             self.heal()
         for member in self.members:
             member._restore()
-        # Check first what could keep the members from ever serving again. But a login
-        # needs a quorum.
+        # Before waiting for the members, check for changes that could keep them from
+        # ever serving again. With users, the check needs a login and thus a quorum;
+        # without one, it runs after the members have started.
         can_check = not self._users or self._majority()
         if can_check:
             self._check_reusable()
@@ -364,7 +367,7 @@ class Cluster:
         return not {name, f"{name}=true"}.isdisjoint(f.lstrip("-") for f in self.flags)
 
     def _prepare(self) -> None:
-        """Make directory, gates and members, and note how to release them."""
+        """Create the data directory, proxies and members; register their cleanup."""
         if self.data_dir is None:
             directory = Path(self._to_stop.enter_context(TemporaryDirectory()))
         else:
@@ -375,12 +378,14 @@ class Cluster:
         )
         group = ProcessGroup()
         self._to_stop.callback(group.close)
-        # The port on which each member listens for peers, by the one it advertises.
+        # Maps each member's advertised peer port to the port on which it really
+        # listens. They differ if a proxy holds the advertised port.
         ports = {each.peer_port: each.peer_port for each in addresses}
         if self._has_gates:
             ports = dict(zip(ports, free_ports(len(ports)), strict=True))
         client_ports = [each.client_port for each in addresses]
-        gated: dict[int, int] = {}  # the same for clients
+        # Maps each proxied client port to the port on which the member really listens.
+        gated: dict[int, int] = {}
         if self._has_gates and self._has_client_gates:
             gated = dict(zip(client_ports, free_ports(len(ports)), strict=True))
         held = [*ports, *ports.values(), *client_ports, *gated.values()]
@@ -402,7 +407,8 @@ class Cluster:
         self._sides = [frozenset(members)]
         atexit.register(self._kill_members)
         self._to_stop.callback(atexit.unregister, self._kill_members)
-        # Killing takes no time, and temporary data needs no better end.
+        # Temporary data is discarded anyway, so kill the members, which is faster than
+        # a graceful shutdown.
         end = Member.kill if self.data_dir is None else Member.stop
         self._to_stop.callback(self._end_members, end)
 
@@ -426,7 +432,8 @@ class Cluster:
             is_mutual = self._has_switch("client-cert-auth")
             settings |= self.certificates.settings(is_mutual=is_mutual)
         flags = [
-            # Two arguments: some clients' tests look for a process `--name pifpaf1`.
+            # Pass the name as a separate argument, because some client libraries' tests
+            # search the process list for `--name pifpaf1`.
             *("--name", address.name),
             f"--listen-client-urls={own_url}",
             f"--advertise-client-urls={url}",
@@ -485,12 +492,13 @@ class Cluster:
         return ()
 
     def _leader_of(self, majority: Iterable[Member]) -> Member | None:
-        """Return the member that a majority names as leader and that is one of them."""
+        """Return the given member that a quorum reports as leader, or None."""
         statuses = {member: member.raft_status() for member in majority}
         known = {member: status for member, status in statuses.items() if status}
         named = Counter(status.leader_id for status in known.values())
         leaders = [m for m, each in known.items() if each.leader_id == each.member_id]
-        # A follower that does not reveal its leader can only mean a sole candidate.
+        # Some followers report only that they have a leader, not which. If exactly one
+        # member claims leadership, count them as its followers.
         unnamed = named[UNKNOWN] if len(leaders) == 1 else 0
         for member in leaders:
             if named[known[member].member_id] + unnamed > len(self.members) // 2:

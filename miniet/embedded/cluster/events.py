@@ -61,7 +61,8 @@ class Events:
             for sight in sights
             if sight.status and sight.status.leader_id == sight.status.member_id
         ]
-        # A partitioned member may still consider itself the leader of an older term.
+        # Use the highest term, because a partitioned member may still consider itself
+        # the leader of an older term.
         term, name = max(leaders, default=(0, ""))
         if not name:
             if self._leader is not None:

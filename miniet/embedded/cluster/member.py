@@ -36,13 +36,15 @@ START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
 _UNBLOCK_S = 5.0
-"""Interval of `_unblock_startup`; etcd retries its startup proposal after 7 s."""
+"""Seconds between calls of `_unblock_startup` while a member starts. For comparison,
+etcd retries its startup proposal after 7 s."""
 _REASON_CHARACTERS_MAX = 300
 _EXIT_REASON = re.compile(
-    r"^(panic|fatal error|Error): "  # before a stack trace or the usage
+    r"^(panic|fatal error|Error): "  # printed before a stack trace or usage text
     r"|^(flag provided|flag needs|bad flag|invalid (boolean )?value) "
     r'|"level":"(fatal|panic)"|\t(fatal|panic)\t| C \| '  # etcd's three log formats
-    r"|member has been permanently removed"  # only a warning, before a clean shutdown
+    # A removed member logs only this warning, and then exits cleanly.
+    r"|member has been permanently removed"
 )
 
 
@@ -245,7 +247,8 @@ class Member(Controls):
             if not process.is_running:
                 raise StartError(f"{self.name} exited: {self.last_words()}")
             self.kill()
-            # Quote the last line: the earlier errors in the log were not fatal.
+            # Quote the log's last line rather than an error: the process was still
+            # running, so no logged error was fatal.
             raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
         self._clients.disconnect()
         self._repeat_conversion_warning()
@@ -269,7 +272,9 @@ class Member(Controls):
                 continue
             oldest = read_release(peer._peer_endpoint, of_cluster=True)
             if not (oldest and oldest.has_auth_status):
-                continue  # etcd 3.4 panics when it applies the entry
+                # etcd 3.4 lacks AuthStatus, and would panic on the entry that
+                # `commit_entry` commits.
+                continue
             with suppress(MinietError):  # the peer may stop, or deny the request
                 status = peer.raft_status()
                 if status and status.applied_index > APPLY_LAG_MAX:
@@ -320,7 +325,9 @@ class Member(Controls):
             ClientError: the member does not respond.
         """
         if self._has_pipe and self.state == "running":
-            with suppress(NotRunningError):  # the client below raises the error
+            # If the member has just exited, fall through to the client, which raises
+            # `ClientError`.
+            with suppress(NotRunningError):
                 return super().capture(label)
         # Imported here because it loads grpcio.
         from miniet.diagnosis.evidence import read_capture
@@ -399,7 +406,9 @@ class Member(Controls):
             self._link().update_values()
             self._clients.disconnect(is_outage=True)
             self._process.end(number)
-            self._link().update_values()  # ends the recorded calls that were open
+            # Update the recordings again, to mark the calls that were still open as
+            # ended.
+            self._link().update_values()
             self._process = self._run = None
             if self._faults is not None:
                 self._faults.clear()

@@ -95,7 +95,7 @@ class RealEtcd(Server):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The binary as a member, even if it has crashed; empty after `stop`."""
+        """The etcd process as a `Member`, even after a crash; empty after `stop`."""
         run = self._run
         return (run._member,) if isinstance(run, _Run) and run._member else ()
 
@@ -195,7 +195,7 @@ class _Run(ServerLink):
         return listeners, options.users.default
 
     def _gate(self, url: str, group: ProcessGroup) -> GateFaults | None:
-        """Start a proxy for network faults, which needs a URL on 127.0.0.1."""
+        """Start a proxy for network faults; None if `url` is not on 127.0.0.1."""
         address = urlsplit(url)
         if address.hostname != "127.0.0.1" or not address.port:
             return None

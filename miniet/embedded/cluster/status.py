@@ -15,7 +15,7 @@ from typing import Any
 from miniet.releases import Release, release_of
 
 UNKNOWN = -1
-"""For a leader or term that a member does not reveal without a login."""
+"""Stands for a leader ID or raft term that a member does not report without a login."""
 _TIMEOUT_S = 1.0
 _ACCESS_ERRORS = ("etcdserver: user name is empty", "etcdserver: permission denied")
 
@@ -56,7 +56,8 @@ def is_serving(endpoint: str, tls: ssl.SSLContext | None = None) -> bool:
     if response is None:
         return False
     error = response.get("message") or response.get("error", "")
-    # etcd checks the caller's permissions only after it has the read index.
+    # A permission error also proves a quorum: etcd checks permissions only after it has
+    # obtained the read index.
     if "header" in response or error in _ACCESS_ERRORS:
         return True
     if error.startswith("etcdserver:") and "learner" not in error:
@@ -65,13 +66,17 @@ def is_serving(endpoint: str, tls: ssl.SSLContext | None = None) -> bool:
 
 
 def _is_serving_without_range(endpoint: str, tls: ssl.SSLContext | None) -> bool:
-    """Probe a learner, or a member without a usable gateway, and commit nothing."""
+    """Return whether a member serves, without a range request or a raft entry.
+
+    This is for a learner, and for a member without a usable HTTP gateway.
+    """
     release = read_release(endpoint, tls)
     if release is not None and not release.health_commits_v2_entry:
         page = _ask(endpoint, tls, "/health?exclude=NOSPACE&exclude=CORRUPT")
         return page is not None and page.get("health") == "true"
-    # This can miss a later loss of quorum. It suffices for a startup, which cannot
-    # finish without a quorum.
+    # In older releases, /health commits an entry, so only check for a leader. That can
+    # miss a later loss of quorum, but suffices for a startup, which cannot finish
+    # without one.
     status = read_status(endpoint, tls)
     return status is not None and status.leader_id != 0
 
@@ -79,9 +84,12 @@ def _is_serving_without_range(endpoint: str, tls: ssl.SSLContext | None) -> bool
 def read_release(
     endpoint: str, tls: ssl.SSLContext | None = None, *, of_cluster: bool = False
 ) -> Release | None:
-    """Return a member's release, or its cluster's oldest; None if it is unknown.
+    """Return a member's etcd release; None if it is unknown.
 
-    The peer port reports both before the member serves clients.
+    The peer port reports the versions even before the member serves clients.
+
+    Args:
+        of_cluster: return the oldest release in the member's cluster instead.
     """
     versions = _ask(endpoint, tls, "/version") or {}
     with suppress(KeyError, ValueError):

@@ -52,7 +52,7 @@ class Prometheus:
     url: str = field(repr=False)
     """May contain a user and password for basic authentication."""
     since_s: float = 86400
-    """Length of the period."""
+    """Length of the period in seconds, counted back from `until_s`."""
     until_s: float | None = None
     """End of the period in seconds since 1970; None: now."""
     selector: str = ""
@@ -177,7 +177,8 @@ class _TargetReader:
         step_s = max(_STEP_S_MIN, (end_s - start_s) / STEPS)
         grid = _Grid(end_s, round(1000 * step_s), round((end_s - start_s) / step_s))
         highs = self._values(f"max_over_time({self._resident}[{grid.step_ms}ms])", grid)
-        # The last step ends before the period does, so read the newest samples raw.
+        # The range query's last step ends before the period does, so read the newest
+        # raw samples separately.
         newest = self._raw([RESIDENT, "up"], end_s, step_s)
         sizes = [n for row in newest if row.name != "up" for n in row.values.values()]
         if sizes:
@@ -209,10 +210,10 @@ class _TargetReader:
         step_s: float,
         until_s: float,
     ) -> Iterator[_Grid]:
-        """Yield fine grids around the RSS peaks, the restarts and the last sample."""
+        """Yield fine-grained query times around RSS peaks, restarts and the end."""
         restarts = [a for a, b in pairwise(steps) if series.has_restarted(a, b)]
-        # Rank peaks by their rise since the previous step. This also finds a spike that
-        # a later leak exceeds.
+        # Rank peaks by their rise since the previous step, not by height. Otherwise a
+        # later leak that grows higher would hide a short spike.
         rises = {b: highs[b] - highs[a] for a, b in pairwise(sorted(highs))}
         peaks = sorted(rises, key=rises.__getitem__)[1 - _PEAKS :]
         peaks.append(max(highs, key=highs.__getitem__))

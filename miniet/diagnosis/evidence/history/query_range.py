@@ -142,7 +142,7 @@ def history_of(samples: Sequence[MetricSample], rows: Iterable[Row]) -> History:
 
 
 def parse_responses(documents: Iterable[Any], name: str) -> list[Evidence]:
-    """Return one part for each etcd member in saved responses.
+    """Return partial evidence for each etcd member in saved query responses.
 
     Raises:
         ValueError: a response is invalid, or none has metrics that the doctor reads.

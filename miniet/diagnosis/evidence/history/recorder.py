@@ -43,8 +43,9 @@ from miniet.diagnosis.evidence.series import RESIDENT, time_of
 from miniet.memory.records import to_json
 
 JUMP_RATIO, JUMP_BYTES = 1.25, 32 * MIB
-"""A heap profile is taken when RSS exceeds its baseline by both this ratio and this
-many bytes."""
+"""A heap profile is taken when RSS reaches `JUMP_RATIO` times its baseline, and is also
+`JUMP_BYTES` above it. The baseline is the RSS at the process's first sample or at the
+last profile, or a lower RSS since then."""
 _REARM_S = 600.0
 """Seconds after a profile during which the RSS baseline is not lowered, so that the
 same RSS level does not trigger another profile."""
@@ -115,7 +116,8 @@ class MemberProbe:
         values: dict[str, int | None] = {}
         if self._pid and (cgroup := read_cgroup(self._pid)):
             values[series.LIMIT] = cgroup.limit_bytes
-            # With several processes, the killed one may not be etcd.
+            # Record OOM kills only if etcd is alone in its cgroup. Otherwise the killed
+            # process may be another one.
             if cgroup.process_count == 1:
                 values[series.OOM_KILLS] = cgroup.oom_kill_count
         return {name: value for name, value in values.items() if value is not None}
@@ -128,7 +130,8 @@ class MemberProbe:
                 found = parse_alarms(status.errors)
                 texts = (f"memberID:{a.member_id} alarm:{a.kind}" for a in found)
                 active = {series_name(series.ALARM, {"alarm": t}): 1.0 for t in texts}
-                # The Status of 3.3 has neither the applied index nor the alarms.
+                # etcd 3.3 reports no alarms in Status, so they stay unknown. Detect 3.3
+                # by the applied index, which it also omits.
                 if status.raftAppliedIndex:
                     return active or {series.ALARM: 0}
         return None
@@ -270,10 +273,15 @@ class Recorder:
             self._alarms = self._alarms if alarms is None else alarms
 
     def _follow(self, last: MetricSample, sample: MetricSample) -> bool:
-        """Handle gaps and restarts since `last`; return whether the process is new."""
+        """Handle any gap or restart between `last` and `sample`.
+
+        Returns:
+            True after a restart, and for this recorder's first sample.
+        """
         old, new = (series.identity_of(each).member_id for each in (last, sample))
         if old and new and old != new:
-            # Another member has just replaced it, so record it as down.
+            # Another member now responds at this URL. Record the time at which the
+            # original member was found to be down.
             if self.sample_count and not self._is_down:
                 self._file.append(time.time())
             raise EvidenceError(

@@ -102,7 +102,9 @@ class RecordingFile:
         self._file = _open_locked(self._path)
         for record, _ in self._read():
             self.last = record if isinstance(record, MetricSample) else self.last
-        self._file.write(_line(_HEADER) if is_new else "\n")  # ends a torn line
+        # In an existing file, the newline ends a line that a killed recorder may have
+        # left incomplete.
+        self._file.write(_line(_HEADER) if is_new else "\n")
 
     def append(self, record: Record) -> None:
         """Write and flush a record. Skip fsync, because etcd may use the same disk."""

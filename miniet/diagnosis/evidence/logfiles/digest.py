@@ -1,8 +1,8 @@
-"""Digests etcd logs line by line, in bounded memory.
+"""Summarizes etcd logs line by line, in bounded memory.
 
 It reads zap's JSON and console formats and the text format of 3.4 and older, behind any
 prefix (CRI, journald, syslog, Compose) or inside the records of Docker, journald and
-k0s. Lines of other programs go to `kills`.
+k0s. The module `kills` searches the lines of other programs for OOM kills.
 """
 
 import json
@@ -140,8 +140,8 @@ FIELDS = (
     "prefix", "request size", "response (type|size|count)", "commit-index",
     "current-rev",
 )  # fmt: skip
-"""`MESSAGES` and `FIELDS` match the zap messages and fields that are parsed. The
-collector script keeps no others."""
+"""Patterns of the zap log fields that are parsed, as `MESSAGES` is for messages. The
+collector script copies only these fields and messages from a node's log."""
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -320,7 +320,8 @@ class _Stream:
         if message == "recognized and used environment variable":
             self._variable(str(get("variable-name")), str(get("variable-value")))
         elif not (self._is_own or get("caller", "").startswith(CALLERS)):
-            return  # other programs log with zap, too
+            # Other programs also log with zap, so skip records that are not etcd's.
+            return
         self._has_proxy_lines |= get("caller", "").startswith(_PROXY_CALLERS)
         stamp = get("ts", "")
         self._line(stamp if isinstance(stamp, str) else float(stamp))

@@ -69,7 +69,7 @@ class Kills:
             events.append(event)
 
     def parts(self, name: str) -> list[Evidence]:
-        """Return one part for each host with a kill."""
+        """Return partial evidence for each host on which etcd was OOM-killed."""
         parts = []
         for host, events in self._events.items():
             digest = LogDigest(

@@ -138,8 +138,9 @@ class Requests:
             group.concurrent_bytes_max, group.peak_s = size, time_s
         if size < _LARGE_BYTES or time_s is None:
             return
-        # etcd logs a request when it ends. So this request was in flight at each
-        # earlier end time that lies within its duration.
+        # etcd logs a request when it ends. To find overlapping responses, add this
+        # one's size at the end time of each earlier request that ended while this one
+        # ran.
         ends = self._ends.get(key)
         if ends is None:
             if len(self._ends) >= _OVERLAPS_MAX:
@@ -178,7 +179,7 @@ class Requests:
 
 
 def combined(groups: Iterable[RequestGroup]) -> tuple[RequestGroup, ...]:
-    """Add up equal groups of consecutive logs, and keep the largest."""
+    """Merge matching request groups from consecutive logs; keep the largest groups."""
     sums: dict[_Key, RequestGroup] = {}
     for new in groups:
         old = sums.setdefault(_key(new), new)
@@ -231,7 +232,9 @@ def _scope(request: str) -> tuple[str, bool, bool, bool, bool]:
     if found is None:
         return "", False, False, False, False
     key, end, limit = found.groups("")
-    if not end:  # keep only the key's directories, which repeat and so hit the cache
+    # For a single key, drop the last path segment, so that keys in one directory share
+    # an entry in the cache of `_prefix`.
+    if not end:
         key = key[: key.rfind("/", 1) + 1] or key
     is_sorted = bool(end and _SORTED.match(request, found.end()))
     is_keys_only = bool(end) and "keys_only:" in request[found.end() :]

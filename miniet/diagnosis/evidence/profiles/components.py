@@ -136,7 +136,8 @@ _BY_NEAREST_FRAME = _compiled(
     (Owner.RAFT_LOG, r"/wal\.MustUnmarshalEntry$"),
     (Owner.RAFT_LOG, r"/rafthttp\.\(\*\w+Decoder\)\.decode$"),
     (Owner.RAFT_LOG, r"\(\*EtcdServer\)\.processInternalRaftRequest"),
-    # Requests are decoded to be applied, and the index keeps their new keys in memory.
+    # Attribute decoded requests to the index, because it keeps their new keys in memory
+    # after they are applied.
     (Owner.INDEX, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Unmarshal|/apply\.Apply$"),
     (Owner.INDEX, r"/mvcc\.restore|/google/btree\."),
     (Owner.INDEX, r"/mvcc\.\(\*(treeIndex|keyIndex|generation)\)"),
@@ -187,7 +188,9 @@ def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
     )
     owner = next(nearest, Owner.OTHER)
     if owner is Owner.INDEX and _DECODED.search(text):
-        if "consumeString" in text:  # the only strings that are kept are user names
+        # User names are the only decoded strings that stay in memory; auth tokens refer
+        # to them.
+        if "consumeString" in text:
             return Owner.AUTH_TOKENS
         if stack.in_use_bytes > _KEY_BYTES_MAX * stack.in_use_count > 0:
             return Owner.APPLIED_VALUES

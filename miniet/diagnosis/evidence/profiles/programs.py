@@ -19,8 +19,8 @@ EMBEDDERS = {
 }
 """Names of the programs that embed etcd, by their Go module path."""
 _STACKS_MIN = 20
-"""An etcd profile with at least this many stacks is expected to have one in etcd's own
-code."""
+"""A profile with at least this many stacks, none of them in etcd's code, is taken to be
+from another program."""
 
 
 def is_of_other_program(profile: HeapProfile, file: str = "") -> bool:

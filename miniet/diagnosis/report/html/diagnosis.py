@@ -36,7 +36,7 @@ class StaleReport(MemberReport):
 
 
 def diagnosis_page(members: Sequence[MemberReport], ages: Sequence[Age] = ()) -> Page:
-    """Return the page, with one track for each member in the given order.
+    """Return the page, with a memory timeline for each member in the given order.
 
     The verdict uses only current readings. Findings that appear only in stale readings
     are listed last.
@@ -118,7 +118,8 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
         yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
     for group in cluster.clusters_of(members):
         yield from _prefixes(group, is_named=len(members) > 1)
-    # Omit notes that the page already shows: the period's summary, the largest keys.
+    # Omit the notes that the page shows elsewhere: the timeline's summary and the
+    # largest keys.
     if notes := list(cluster.member_notes(members, summaries=False, keys=False)):
         yield Heading("Notes")
         yield from map(Paragraph, notes)

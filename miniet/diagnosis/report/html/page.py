@@ -38,17 +38,21 @@ class Mark:
 
     label: str
     text: str
-    """The label, followed by the event's effect."""
+    """The label, followed by the memory changes that the event caused."""
     is_own: bool
     points: Sequence[int]
     """Indexes of the timeline points at which the event occurred."""
     rows: Mapping[str, int] = field(default_factory=dict)
-    """The change in bytes of each row that the event affected; 0 if unknown."""
+    """The event's effect in bytes on each affected row of the trace table, such as the
+    raft log; 0 if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyLine:
-    """A key count over time in a trace, drawn on its own scale below the backend."""
+    """A key count over time in a memory trace.
+
+    It is drawn on its own scale, below the backend's sizes.
+    """
 
     name: str
     final: str
@@ -64,21 +68,23 @@ class Track:
     name: str
     timeline: Timeline
     milestones: Mapping[int, Milestone] = field(default_factory=dict)
-    """Milestones by timeline point index. If there are any, times are shown relative to
-    the first point."""
+    """The ends of lab stages, by index of their timeline point. If there are any, times
+    are shown relative to the first point."""
     idle: Ledger | None = None
     """The idle server's ledger. If set, the page draws only the growth above it."""
     peaks: Collection[int] = ()
     """Indexes of the points that are peaks between two readings."""
     lines: Mapping[str, Sequence[int]] = field(default_factory=dict)
-    """Sizes that a trace draws as lines outside the stacked chart, one value per
-    point."""
+    """The backend's sizes in a memory trace, by name, with one value per timeline
+    point. They are drawn as lines outside the stacked chart."""
     marks: Sequence[Mark] = ()
-    """Sorted by effect, largest first. With a `lesson`, they are its steps in order."""
+    """The events of a memory trace, largest memory change first. If `lesson` is set,
+    they are the lesson's steps, in order."""
     lesson: Sequence[Block] = ()
     """An introduction to the chart, shown above it."""
     focus: str = ""
-    """The trace row that is selected when the page opens; empty for all rows."""
+    """The row of the trace table, such as the raft log, that is selected when the page
+    opens; empty for all rows."""
     key_lines: Sequence[KeyLine] = ()
     notes: Sequence[Block] = ()
     """The explanation below the chart."""
@@ -122,7 +128,8 @@ class Page:
     headline: str
     status: Badge | None = None
     about: Sequence[str] = ()
-    """The product, the source and the time."""
+    """Short facts about the report: the server and its version, the data source and the
+    time."""
     problem: str = ""
     """On a live page, a warning that names the members without a current reading."""
     ages: Sequence[Age] = ()

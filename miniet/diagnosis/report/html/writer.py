@@ -46,7 +46,9 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         scripts += [write_path.script(), read_asset("lab.js")]
         style += write_path.style() + read_asset("lab.css")
     if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
-        scripts.append(plotly)  # last, so that the ledger appears without delay
+        # Put the large Plotly script last, so that it does not delay drawing the
+        # ledger.
+        scripts.append(plotly)
     data = {
         "parts": [
             {
