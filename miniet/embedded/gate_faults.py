@@ -1,4 +1,4 @@
-"""`GateFaults`: the network faults of `Server`, for the clients of a gate."""
+"""`GateFaults`: injects network faults in a proxy (gate) before a client port."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -8,10 +8,12 @@ from miniet.embedded.own_clients import OwnClients
 
 
 class GateFaults:
-    """The active faults of one `ClientGate`. They may overlap, and end after `clear`.
+    """The active faults of one `ClientGate` proxy.
+
+    Faults may overlap, and a fault's `with` block may outlast `clear`.
 
     member_port: the port behind the gate, which no fault affects.
-    clients: the built-in clients that connect through the gate.
+    clients: the clients from `client()` that connect through the gate.
     """
 
     def __init__(
@@ -50,7 +52,10 @@ class GateFaults:
             self._update()
 
     def close(self) -> None:
-        """Forget the faults of a gate that is closing; their blocks may end later."""
+        """Forget all faults, because the gate is closing.
+
+        Their `with` blocks can then exit without calling the closed gate.
+        """
         self._active.clear()
 
     @contextmanager

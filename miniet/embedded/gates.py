@@ -95,5 +95,5 @@ def _serve(pipe: Pipe) -> None:
 
 
 if __name__ == "__main__":
-    with suppress(OSError):  # the parent has ended
+    with suppress(OSError):  # Exit quietly when the parent ends and its pipe closes.
         _serve(Pipe(socket.socket(fileno=os.dup(sys.stdin.fileno()))))

@@ -14,28 +14,35 @@ from miniet.embedded.results import HOLD_ENDED, WAIT_S
 from miniet.embedded.waiting import Changes
 
 _RELEASE_S = 10.0
-"""Timeout for running released calls one by one. After it, one is assumed to be stuck,
-and the remaining calls start concurrently."""
+"""Total time for running released calls one by one. When it is up, the current call is
+assumed to be stuck, and the remaining calls start concurrently."""
 
 
 @dataclass(slots=True)
 class Arrival:
-    """A received call, for the list in the error message of a timeout."""
+    """A received call, as the timeout error of `wait` lists it."""
 
     description: str
     state: str = ": held by an earlier hold"
 
 
 class Turn:
-    """Orders released calls: each one blocks the next until it finishes or waits."""
+    """One call's place in the order in which held calls run after their release.
+
+    The next call starts when this one finishes or has to wait again.
+    """
 
     def __init__(self, caller: object) -> None:
         self._caller = caller
         self._done = asyncio.Event()
 
     def step_aside(self) -> asyncio.Event:
-        """Let the next call run while this one waits; return its new done event."""
-        # Detect a gateway call by its attribute, since the gateway is imported lazily.
+        """Let the next released call start, because this call is about to wait.
+
+        Return a new event, which is set when this call finishes or waits again.
+        """
+        # Only a call through the JSON gateway has this method. `isinstance` would need
+        # the gateway's module, which is imported lazily.
         if hasattr(self._caller, "cancel_if_client_leaves"):
             self._caller.cancel_if_client_leaves()
         self.close()

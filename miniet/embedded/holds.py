@@ -21,14 +21,17 @@ _STAGES: Final = ("wal", "apply", "commit")
 _POLL_S: Final = 0.001
 
 calling_thread: ContextVar[int | None] = ContextVar("calling_thread", default=None)
-"""The thread of the test that waits for the current control; None in `AsyncServer`."""
+"""The ID of the test's thread that made the current `Server` call; None if
+`AsyncServer` is used directly."""
 
 
 class Holds:
-    """The active holds of one run of a server. They may overlap.
+    """The active `Server.hold` blocks, each of which pauses a stage of writes.
+
+    The blocks may overlap. A server gets a new `Holds` at each startup.
 
     Args:
-        call: calls a method of the server as root.
+        call: calls a gRPC method of the server as root.
     """
 
     def __init__(
@@ -37,7 +40,8 @@ class Holds:
         self._driver = driver
         self._call = call
         self._stages: dict[object, str] = {}
-        self._holders: dict[object, object] = {}  # the thread or task that began each
+        # Maps each hold to the thread or task that began it.
+        self._holders: dict[object, object] = {}
         self._puts: list[asyncio.Future[Any]] = []  # started, but not yet awaited
 
     @property
@@ -47,10 +51,11 @@ class Holds:
 
     @contextmanager
     def writing(self, control: str) -> Iterator[None]:
-        """Run a control that writes; raise `RequestError` if a hold blocks it.
+        """Wrap a method that writes; raise `RequestError` if a hold blocks it.
 
-        A hold of the same thread or task would deadlock, so the control fails
-        immediately. Another caller's hold may end before the write times out.
+        `control` is the method's name. If the calling thread or task began the hold,
+        waiting would deadlock, so the method fails immediately. Otherwise it waits,
+        because the hold may end before the write times out.
         """
         for hold, stage in self._stages.items():
             if stage != "commit" and self._holders[hold] == _caller():
@@ -113,7 +118,8 @@ class Holds:
         last = _last_index(engine)
         put = asyncio.ensure_future(self._call("KV/Put", request))
         put.add_done_callback(_rejection)  # so that asyncio never logs its error
-        # A follower waits for the leader's entry. Without a leader, the put times out.
+        # Wait until the put's entry is in the log; on a follower, it must come back
+        # from the leader. Without a leader, the put times out, which ends the loop.
         while not put.done() and _last_index(engine) == last:
             await sleep(_POLL_S)
         await self._settle()

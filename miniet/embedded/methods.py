@@ -10,7 +10,7 @@ from miniet.common.keys import prefix_range, to_bytes
 if TYPE_CHECKING:
     from miniet.server.rpc.calls import MethodCalls
 
-# Client libraries have their own names for these methods.
+# Maps method names that client libraries use to the gRPC method names.
 _GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
 _KEYED = (
     *("Put", "Range", "RangeStream", "DeleteRange", "Txn", "Watch"),
@@ -19,7 +19,8 @@ _KEYED = (
 )
 _CONTESTS = ("v3lockpb", "v3electionpb")
 UNREAD_STREAM = "Snapshot"
-"""The stream whose handler never reads a request."""
+"""The streaming method whose handler never reads the request, so its recorded calls
+have none."""
 LASTING_STREAMS = ("Watch", "LeaseKeepAlive")
 """Long-lived streams, which receive requests long after they were opened."""
 LISTED_CALLS_MAX = 20
@@ -102,7 +103,10 @@ def describe(method: str, request: Any) -> str:
 
 
 def list_calls(latest: Sequence[str], count: int) -> str:
-    """Return the part of an error that lists the latest of `count` calls."""
+    """Format the received calls for an error message.
+
+    `latest` describes the most recent calls, and `count` is the total number.
+    """
     if not count:
         return "No call arrived."
     earlier = [f"({count - len(latest)} earlier calls)"] if count > len(latest) else []
@@ -125,7 +129,8 @@ def _intervals(message: Any) -> Iterator[_Interval]:
 
 def _contest_intervals(message: Any) -> Iterator[_Interval]:
     """Yield the name of a lock or election, and its contenders' keys, `NAME/LEASE`."""
-    if hasattr(message, "key"):  # the request is about one contender
+    # This request names one contender's key instead of the lock or election.
+    if hasattr(message, "key"):
         yield message.key, b""
         yield message.key.rpartition(b"/")[0], b""
     else:

@@ -77,7 +77,7 @@ class Options:
 
 
 def is_frozen_clock(clock: str) -> bool:
-    """Parse the argument `clock`."""
+    """Return True for `"frozen"`, False for `"real"`; else raise `ConfigError`."""
     if clock not in ("real", "frozen"):
         raise ConfigError(f'clock must be "real" or "frozen", not {clock!r}')
     return clock == "frozen"

@@ -34,12 +34,16 @@ class OwnClients:
         self._certificates = certificates
         self._clients: dict[tuple[str, tuple[str, str], type], SharedClient] = {}
         self._proxied: list[OwnClients] = []
-        self._detached: list[Callable[[], None]] = []  # each closes a connection
+        # The `close` functions of old connections that `_detach` left open.
+        self._detached: list[Callable[[], None]] = []
         self.had_outage = self.is_silenced = False
 
     @contextmanager
     def behind_proxy(self) -> Iterator["OwnClients"]:
-        """Yield a proxy's clients, which also disconnect whenever these clients do."""
+        """Yield a separate set of clients for a proxy in front of this server.
+
+        They also disconnect whenever this object's clients do.
+        """
         self._proxied.append(clients := OwnClients(self._users, self._certificates))
         try:
             yield clients
@@ -55,7 +59,8 @@ class OwnClients:
         from miniet.client.etcd import SharedClient
 
         login = self._users.login(user, password)
-        # The class is part of the key, because a mock may have reloaded its module.
+        # The class is part of the cache key, because a mock may have reloaded its
+        # module.
         key = url, login, SharedClient
         if key not in self._clients:
             own = self._certificates
@@ -63,8 +68,8 @@ class OwnClients:
                 cacert=own.ca if own else "",
                 cert=own.cert if own else "",
                 key=own.key if own else "",
-                # This program runs the server, so a user's certificate needs no
-                # verification.
+                # If the user supplied the server's certificate, do not verify it: this
+                # program started the server itself.
                 insecure_skip_tls_verify=not own and url.startswith("https:"),
                 user=login[0],
                 password=login[1],
@@ -91,7 +96,10 @@ class OwnClients:
         self._detached += [client.detach() for client in [*self._clients.values()]]
 
     def wait_out_backoff(self, url: str) -> None:
-        """After an outage, wait until the program's other clients can reconnect."""
+        """After an outage, wait until grpcio's reconnect backoff has ended.
+
+        Other grpcio clients in this process share that backoff, and fail until it ends.
+        """
         if self.had_outage and url.startswith("http:") and "grpc" in sys.modules:
             from miniet.client.channel import wait_out_backoff
 

@@ -19,22 +19,23 @@ _HTTP_MODULES = (
     "miniet.server.web",
 )
 _TRACER_MODULES = ("miniet.server.member.memory", "miniet.trace.block")
-# Importing these two groups does not fix protobuf's implementation, so a test can still
-# choose it.
+# Importing the libraries in the next two tuples does not make protobuf choose its
+# implementation, so a test can still choose it.
 _CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
 _SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
 _PROTOBUF_CHOICE = "google.protobuf.internal.api_implementation"
 _PROTOBUF_USERS = (
-    "miniet.client.slow",  # and the rest of the client
+    "miniet.client.slow",  # Importing this module also imports the rest of the client.
     "miniet.server.rpc.statistics",
     "miniet.trace.memory_trace",
 )
 _imported: dict[str, dict[str, ModuleType]] = {}
-"""The modules that each preload imported, keyed by the first new one that it named."""
+"""For each `_preload` call, all modules that it newly imported. The key is the first
+requested module that was not imported yet."""
 
 
 def is_test_run() -> bool:
-    """Return whether a new server may belong to a fixture, miniet's or the user's."""
+    """Return whether pytest is loaded, so that a server may belong to a fixture."""
     return "pytest" in sys.modules
 
 
@@ -51,7 +52,7 @@ def preload_tracer() -> None:
 
 
 def preload_controls() -> None:
-    """Import what the client and the results of a server's controls need."""
+    """Import the modules needed by `client()` and by a `Server`'s return values."""
     _preload(
         "miniet.client.channel", "miniet.memory.inspection.layout", *_CONTROL_LIBRARIES
     )
@@ -69,7 +70,7 @@ def preload_factories() -> None:
 
 
 def preload_thread() -> None:
-    """Import a server that runs in this process."""
+    """Import the modules that a server on a thread of this process needs."""
     _preload("miniet.embedded.hosting.hosted", "miniet.embedded.hosting.thread_link")
     _preload(*_PROTOBUF_USERS, *(_HTTP_MODULES if is_test_run() else ()))
     _preload(*_TRACER_MODULES)
@@ -86,7 +87,8 @@ def _preload(*names: str) -> None:
     if not may_use_mocks():
         return
     if has_fake_files() or any(map(is_stubbed, ("grpc", "google", "google.protobuf"))):
-        return  # the modules would keep the fakes after the test
+        # Modules imported now would keep references to the fakes after the test.
+        return
     restore_unloaded()
     before = set(sys.modules)
     for name in names:

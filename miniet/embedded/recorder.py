@@ -102,8 +102,8 @@ class _Observer:
         self._metadata, self._type = metadata, kind
         self._calls: list[Call] = []
         self._whole: Call | None = None
-        # The recordings that list the whole stream, and so must not list its first
-        # request again.
+        # The recordings that already list this stream as one call. They must not list
+        # its first request as another call.
         self._listing: list[object] = []
         for key, recording in recorder.open.items():
             if any(each.selects_call(method) for each in recording.selectors):

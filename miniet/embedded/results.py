@@ -87,7 +87,7 @@ class Failure(Live):
         return self._current()._count
 
     def takes(self, method: str) -> bool:
-        """Return whether a selected call must fail, and count it if so."""
+        """Return whether to fail this call of `method`, and count it if so."""
         is_due = self.method in (None, method) and self._count != self.times
         self._count += is_due
         return is_due
@@ -208,7 +208,7 @@ class Call(Live):
 
     @property
     def has_request_or_ended(self) -> bool:
-        """Whether `request` can no longer change, as of the last fetched state."""
+        """Whether the first request has arrived or never will, as last fetched."""
         return bool(self.encoded or self._code) or self.method == UNREAD_STREAM
 
     def summary(self) -> str:
@@ -236,7 +236,7 @@ class Calls(Sequence[Call]):
 
     @abstractmethod
     def _counted(self) -> list[Call]:
-        """Return the calls that `wait` counts, even if their `is_listed` is False."""
+        """Return the calls that `wait` counts, including requests on open streams."""
 
     def __repr__(self) -> str:
         return repr([*self])
@@ -339,20 +339,24 @@ class Recording(Calls):
                 raise RuntimeError(RECORDING_ENDED)
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise self._missing(count, timeout_s)
-            wait = self._wait  # read before `_runs`, which another thread may extend
+            # Read `_wait` before `_runs`: a restart on another thread updates both.
+            wait = self._wait
             in_this_run = max(
                 1, count - sum(len(r._counted()) for r in self._runs[:-1])
             )
             try:
                 wait(in_this_run, left_s)
             except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
-                pause(_DOWN_POLL_S)  # another thread may restart the server
+                # The server may be stopped. Retry, because another thread may restart
+                # it.
+                pause(_DOWN_POLL_S)
         return self._counted()[count - 1]
 
     def follow(self, link: Link, control: str = "resume_recording") -> None:
-        """Start recording one run of the server, from a startup to the next stop.
+        """Record the server's calls from now until its next stop.
 
-        The server must already be running only if `control` is `"recording"`.
+        `control` is the server method to call: `"recording"` for a running server, or
+        `"resume_recording"` before a startup.
         """
         block = self._blocks.enter_context(
             link.block(control, *self._methods, **self._keys)

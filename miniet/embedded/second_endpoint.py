@@ -19,7 +19,9 @@ if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
 
 _ANY_PORT = 0
-_OWN_PROCESS_GROUP = 0  # the proxy exits by itself when this process does
+# The proxy needs no `ProcessGroup` to kill it: it exits by itself when this process
+# does.
+_OWN_PROCESS_GROUP = 0
 
 
 @contextmanager

@@ -78,7 +78,7 @@ class Users:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """Default settings of a server with these users: logins should be fast."""
+        """The lowest bcrypt cost, so that logins are fast; empty without users."""
         return {"bcrypt_cost": _BCRYPT_COST_MIN} if self else {}
 
     def login(self, user: str | None, password: str | None) -> tuple[str, str]:
@@ -110,7 +110,10 @@ class Users:
         yield "Auth/AuthEnable", rpc_pb2.AuthEnableRequest()
 
     def adopt(self, accepted: Collection[str]) -> None:
-        """Check the users against existing data, where `accepted` can log in."""
+        """Check the given users against existing data, and choose the default user.
+
+        `accepted` names the users whose passwords the existing data accepts.
+        """
         for name in self.given:
             if name not in accepted:
                 raise ConfigError(

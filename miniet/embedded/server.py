@@ -98,9 +98,11 @@ class Server(Controls):
         self._wants_process = process
         self._clients = OwnClients(self._options.users, self._options.certificates)
         self._run: ServerLink | None = None
-        self._has_started = False  # the current run
+        # Whether the server behind `_run` has finished its startup.
+        self._has_started = False
         self._last_listeners: Listeners | None = None
-        self._restarting = threading.RLock()  # a restart, reset or stop waits for one
+        # Keeps restarts, resets and stops from running concurrently.
+        self._restarting = threading.RLock()
 
     def __repr__(self) -> str:
         return f"<miniet.Server {self.endpoint if self.is_running else 'stopped'}>"
@@ -161,14 +163,15 @@ class Server(Controls):
         """
         if self._run is not None and self._run.is_open:
             raise StartError("the server is already running")
-        self.stop()  # its process may have been killed
+        self.stop()  # Clean up after a previous run whose process was killed.
         run = self._run = self._launch()
         _running.add(self)
         try:
             for recording in [*self._recordings.values()]:
                 recording.follow(run)
             started = run.call("start_up", self._last_listeners)
-        except BaseException as error:  # KeyboardInterrupt, too, must end the run
+        # Stop the half-started server on any error, including KeyboardInterrupt.
+        except BaseException as error:
             was_stopped = self._run is not run
             self.stop()
             if not isinstance(error, NotRunningError):
@@ -187,7 +190,8 @@ class Server(Controls):
         Do nothing if the server is not running. If writing the data failed, raise that
         error.
         """
-        # In a forked child, the server is not running and the lock may be held.
+        # Skip the lock unless the server is running: a forked child may have inherited
+        # it in the locked state.
         with self._restarting if self.is_running else nullcontext():
             run, self._run, self._has_started = self._run, None, False
         if run is not None:
@@ -265,7 +269,7 @@ class Server(Controls):
         self.stop()
 
     def _call_or_stop(self, name: str) -> None:
-        """Call a method that may restart the server; clean up if that fails."""
+        """Call a method that may restart the server; clean up if it stays down."""
         with self._restarting:
             link = self._link()
             try:
@@ -274,7 +278,9 @@ class Server(Controls):
                 if not (link.is_open and link.call("is_up")):
                     self.stop()
                 raise
-            link.update_values()  # releases the recordings of streams that have ended
+            # Fetch the final state of recordings whose streams have just ended, so that
+            # the server can drop them.
+            link.update_values()
             self._clients.wait_out_backoff(self.client_urls[0])
 
     def _link(self) -> Link:
@@ -288,13 +294,14 @@ class Server(Controls):
         return self._listeners().client_urls[0]
 
     def _listeners(self) -> Listeners:
-        # Not `is_running`: a forked child may connect to its parent's server.
+        # Do not check `is_running`: it is False in a forked child, which may still
+        # connect to its parent's server.
         if not self._has_started or self._last_listeners is None:
             raise NotRunningError("the server is not running; call start() first")
         return self._last_listeners
 
     def _launch(self) -> ServerLink:
-        """Start a thread or a process; import only what that takes."""
+        """Start the server's thread or child process, importing only what it needs."""
         library = green_library()
         if self._wants_process or (library and self._wants_process is None):
             from miniet.embedded.hosting.child_link import ServerProcess
@@ -313,7 +320,7 @@ class Server(Controls):
 
     @cached_property
     def _server(self) -> "HostedServer":
-        """The server of the thread; it outlives a stop, and so does its clock."""
+        """The server object in thread mode; it and its clock survive a stop."""
         from miniet.embedded.hosting.hosted import HostedServer
 
         return HostedServer(self._options, self._clients)

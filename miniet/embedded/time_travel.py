@@ -20,7 +20,8 @@ async def advance(
     """Move the clock, and return when all effects are visible to clients.
 
     Args:
-        is_held: a hold blocks writes, so propose them without waiting.
+        is_held: whether `Server.hold` is blocking writes. If so, lease revocations and
+            auto-compaction are proposed, but not awaited.
     Raises:
         RequestError: the writes are not committed, for lack of a quorum.
     """
@@ -51,7 +52,8 @@ async def deferring_expiry(driver: Driver, leases: set[int]) -> AsyncIterator[No
     expiry = driver.engine._lease_expiry
     expiry.deferred |= leases
     try:
-        await _wait_revocations(driver)  # for leases that have already expired
+        # First finish revoking the leases that have already expired.
+        await _wait_revocations(driver)
         yield
     finally:
         expiry.end_deferral()
@@ -76,7 +78,10 @@ async def _wait_revocations(driver: Driver) -> None:
 
 
 def advance_follower(driver: Driver, clock: MovableClock, seconds: float) -> None:
-    """Move a follower's clock; only the leader expires leases and compacts."""
+    """Move a follower's clock, without expiring leases or compacting.
+
+    Only the leader does those two things.
+    """
     clock.advance(seconds)
     driver.engine.auth.tokens.expire()
     driver.engine.watch.step_progress()
@@ -90,6 +95,7 @@ async def settle(driver: Driver) -> None:
         # An alarm listing changes nothing, and is applied after all earlier proposals.
         await driver.propose(RequestKind.ALARM, b"")
     while engine.store.compaction_pending:
-        await driver.read_point()  # raises if the server stops
+        # This read only serves to raise an error if the server stops.
+        await driver.read_point()
         await sleep(_POLL_S)
     await driver.wait_idle()

@@ -26,8 +26,8 @@ from miniet.lease import Lessor
 from miniet.mvcc import RangeQuery
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
-# A constant, because building the union on each call would take longer than checking a
-# put.
+# The request types that write keys. A constant, because building `PutRequest |
+# DeleteRangeRequest` on each call would take longer than checking a put.
 _KEYED: Final = (PutRequest, DeleteRangeRequest)
 _STRICT: Final = release_of(NEWEST_RELEASE)
 
@@ -111,7 +111,11 @@ class Authorization:
             self._access.check_write(identity, key)
 
     def _keys_to_check(self, identity: Identity | None, lease_id: int) -> list[bytes]:
-        """Return a lease's keys; none for `root`, which skips a possibly long check."""
+        """Return the keys of a lease whose permissions must be checked.
+
+        The list is empty for `root`, which may write all keys; that saves a possibly
+        long check.
+        """
         lease = self._lessor.lookup(lease_id)
         if lease is None or not lease.key_count or self._access.is_root(identity):
             return []

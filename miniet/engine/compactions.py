@@ -33,7 +33,8 @@ class Compactions:
         self._proposals = proposals
         self._compactor = compactor
         self._batch_limit = batch_limit
-        # Accepted physical compactions, in order: revision, callback and result.
+        # Physical compactions whose clients wait for the end, oldest first: (revision,
+        # callback, result).
         self._waiting: deque[tuple[int, Answer, CompactionResult]] = deque()
 
     def answer_when_done(self, request_id: int, result: CompactionResult) -> None:
@@ -52,10 +53,11 @@ class Compactions:
 
     def step(self) -> bool:
         """Run one step; return True if there is more to do."""
-        # Leave commits to the periodic one, which runs on a thread. A commit per batch
-        # would block the event loop.
+        # Do not commit after each compaction batch, which would block the event loop.
+        # The periodic backend commit runs on a thread, and writes these deletions too.
         is_more = self._store.step_compaction(self._batch_limit, commit=False)
-        # Respond as each revision finishes, since new compactions may keep arriving.
+        # Respond to each client as soon as its revision is compacted. Waiting until no
+        # compaction is left could take forever, because new ones may keep arriving.
         finished, waiting = self._store.finished_compact_revision, self._waiting
         while waiting and (waiting[0][0] <= finished or not is_more):
             self._backend.commit()

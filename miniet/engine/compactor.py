@@ -28,7 +28,7 @@ class Compactor(Protocol):
         ...
 
     def record(self, current_revision: int) -> None:
-        """Sample the current revision; call this before the clock jumps."""
+        """Sample the current revision; call this before a test advances the clock."""
         ...
 
     def reset(self) -> None:
@@ -49,8 +49,9 @@ class PeriodicCompactor:
         self._interval_s = min(period_s, _HOUR_S)
         self._pause_s = self._interval_s / _SAMPLES_PER_INTERVAL
         self._period_s = period_s
-        # (expiry time, revision) samples, oldest first. Only the first may have
-        # expired.
+        # Samples of (time at which the revision leaves the retention period, revision),
+        # oldest first. Of the samples that have left the period, `record` keeps only
+        # the newest.
         self._revisions: deque[tuple[float, int]] = deque()
         self._last_s = self._wait_s = self._next_sample_s = 0.0
         self.reset()

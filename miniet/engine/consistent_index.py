@@ -71,7 +71,8 @@ class ConsistentIndex:
         if self.value < snapshot_index:
             reason = f"before the raft snapshot at {snapshot_index}"
         else:
-            # New entries would get the indexes of the lost entries and be skipped.
+            # The log has lost its end. New entries would reuse the lost entries'
+            # indexes, and be skipped as already applied.
             reason = f"beyond the end of the log at {last_index}"
         raise DataError(
             f"the backend ends at index {self.value}, {reason}",

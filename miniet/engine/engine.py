@@ -248,7 +248,7 @@ class Engine:
 
     @property
     def has_peers(self) -> bool:
-        """Whether the cluster has, or begins with, other members."""
+        """Whether the cluster has other members, or is being created with them."""
         return len(self.membership.members or self.config.founders) > 1
 
     @property
@@ -260,7 +260,10 @@ class Engine:
 
     @property
     def is_applying(self) -> bool:
-        """Whether work is unfinished; the backend may then hold part of an entry."""
+        """Whether an apply, snapshot installation or exclusive operation is running.
+
+        The backend may then contain part of an entry.
+        """
         return self._work is not None
 
     @property
@@ -426,8 +429,9 @@ class Engine:
         loading = self._state.replaced()
         self._lease_expiry.reset()
         self._renewals.reset()
-        # The database's own index may be lower: etcd 3.4 does not count membership
-        # changes there. It may be higher if an etcd sends it soon after its restart.
+        # The received database's consistent index may differ from the snapshot's index.
+        # It may be lower, because etcd 3.4 does not advance it for membership changes.
+        # It may be higher if an etcd sends the database soon after its restart.
         index = max(self._consistent_index.value, snapshot.index)
         self._consistent_index.value = self._replayed_index = index
         self._entry_revisions.forget(index)
@@ -456,7 +460,11 @@ class Engine:
             self.step_commit()
 
     def begin_exclusive(self, steps: Steps[None]) -> None:
-        """Start work in steps; nothing else may change the state until it ends."""
+        """Start an operation that pauses the applying of entries until it ends.
+
+        Nothing else may change the state meanwhile. This runs the first of `steps`;
+        `step_apply` runs the others.
+        """
         if self._work is not None:
             raise InvariantError(
                 "cannot start an exclusive operation while another one is running"
@@ -528,7 +536,8 @@ class Engine:
             elif not entry.data:
                 yield from self._begin_term_steps(entry.term)
             elif is_new:
-                yield 1 + self.watch.take_cost()  # pay for the previous entry's events
+                # Count the previous entry's watch events toward the size of this step.
+                yield 1 + self.watch.take_cost()
                 yield from self._apply_request(entry)
             self._applied_index = entry.index
             if is_new:
@@ -603,7 +612,8 @@ class Engine:
         now_s = self._clock.monotonic_s()
         self._read_points.tick(now_s)
         self._leader_checks.tick(now_s)
-        # A hung disk delays the Ready that would report this.
+        # Check for lost leadership here too, because a hung disk delays the Ready that
+        # would report it.
         if not self.serves_leases:
             self._leader_checks.demoted()
             self._renewals.demoted()
@@ -646,7 +656,7 @@ class Engine:
 
     @property
     def is_snapshot_due(self) -> bool:
-        """Whether enough entries or bytes were applied since `make_snapshot`."""
+        """Whether enough entries or bytes were applied since the last disk snapshot."""
         return self._snapshots.is_due(self._applied_index)
 
     def make_snapshot(self) -> Snapshot:
@@ -707,7 +717,10 @@ class Engine:
         return self._raft.status()
 
     def revision_of(self, index: int) -> int | None:
-        """Return the revision that an applied entry created, if any and if known."""
+        """Return the revision that an applied entry created, or None.
+
+        None means that the entry created no revision, or that it is no longer known.
+        """
         return self._entry_revisions.revision_of(
             index, self._applied_index, self.store.current_revision
         )
@@ -718,11 +731,17 @@ class Engine:
 
     @property
     def holds_entries(self) -> bool:
-        """Whether a `hold` may keep committed entries from being applied."""
+        """Whether `hold` has paused WAL writes or the applying of entries."""
         return self._holds_wal or self._holds_apply
 
     def hold(self, *, wal: bool, apply: bool, commit: bool) -> None:
-        """Stop writes before the WAL, before the apply, or before a periodic commit."""
+        """Pause the selected stages of the write path, and resume the others.
+
+        Args:
+            wal: do not write entries to the WAL.
+            apply: do not apply committed entries.
+            commit: skip the backend's periodic commits.
+        """
         if self._holds_apply and not apply and self._work is None:
             self._raft.resume_apply()
         self._holds_wal, self._holds_apply, self._holds_commit = wal, apply, commit

@@ -21,7 +21,9 @@ class EntryRevisions:
         """Record that the entry at `index` created no revision."""
         if len(self._skipped) == _REMEMBERED:
             self._known_after = self._skipped.popleft()
-        self._skipped.append(index + 0)  # a new int: the entry's belongs to raft
+        # Adding 0 creates a new int, because tracemalloc attributes the entry's own int
+        # to raft.
+        self._skipped.append(index + 0)
 
     def forget(self, index: int) -> None:
         """Mark the revisions of all entries up to `index` as unknown."""
@@ -29,7 +31,10 @@ class EntryRevisions:
         self._known_after = index
 
     def revision_of(self, index: int, applied_index: int, revision: int) -> int | None:
-        """Return the revision of an entry, given the current index and revision."""
+        """Return the revision that entry `index` created; None if none or unknown.
+
+        `applied_index` and `revision` are the member's current values.
+        """
         if not self._known_after < index <= applied_index or index in self._skipped:
             return None
         skipped = len([each for each in self._skipped if each > index])

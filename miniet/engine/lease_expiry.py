@@ -45,7 +45,11 @@ class LeaseExpiry:
         self._waiting.extend(each for each in expired if each not in self.deferred)
 
     def end_deferral(self) -> None:
-        """Queue expired deferred leases now, without waiting for the lessor's retry."""
+        """Stop deferring the expiry of the leases in `deferred`.
+
+        Those that have already expired are queued for revocation now, without waiting
+        for the lessor to return them again.
+        """
         for lease_id in sorted(self.deferred):
             left_s = self._lessor.expires_in_s(lease_id)
             if left_s is not None and left_s <= 0 and self._lessor.lookup(lease_id):
@@ -73,6 +77,7 @@ class LeaseExpiry:
     def _done(self, outcome: ApplyResult | RequestError) -> None:
         self._in_flight -= 1
         if not isinstance(outcome, LeaseRevokeResult | LeaseNotFoundError):
-            # The cause, such as a shutdown or a full log, would fail the other
-            # revocations too. The lessor returns these leases again later.
+            # This revocation failed, for example because of a shutdown or a full log,
+            # so the queued ones would fail too. The lessor returns their leases again
+            # later.
             self._waiting.clear()

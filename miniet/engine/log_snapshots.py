@@ -58,7 +58,8 @@ class LogSnapshots:
         self._needed_until_s = 0.0
         # The index of the last snapshot sent to each member, by member ID.
         self._sent_indexes: dict[int, int] = {}
-        # Size of the entries applied after `disk_index`; counted only with a limit.
+        # Bytes of the entries applied since the last on-disk snapshot; counted only if
+        # `log_bytes_max` is set.
         self._applied_bytes = 0
         self._peers = peers
         self._storage = storage
@@ -152,7 +153,9 @@ class LogSnapshots:
         storage = self._storage
         first_index, before_bytes = storage.first_index(), storage.payload_bytes
         storage.compact(index)
-        if index > 1:  # etcd drops entry 1 even if it keeps all catch-up entries
+        # Dropping only entry 1 does not count as a truncation: etcd drops that entry
+        # even when the whole log is within the catch-up entries.
+        if index > 1:
             self.truncations_total += 1
             self.truncated_entries_total += index + 1 - first_index
             self.truncated_bytes_total += before_bytes - storage.payload_bytes

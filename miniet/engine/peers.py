@@ -50,9 +50,10 @@ class Peers:
             self._raft.step(message)
 
     def sort_out(self, messages: list[Message]) -> list[Message]:
-        """Return the messages to send now, and set snapshot requests aside.
+        """Return the messages to send now; move `SNAP`s to `snapshot_requests`.
 
-        Only the last `APP_RESP` is sent, and messages to removed members are dropped.
+        Of several append responses (`APP_RESP`), only the last is sent. Messages to
+        removed members are dropped.
         """
         kept: list[Message] = []
         answered = False
@@ -104,7 +105,9 @@ class Peers:
             LearnerNotReadyError: the learner is too far behind, or is unknown.
         """
         progress = self._raft.status().progress
-        if self._own_id not in progress:  # a follower, or a leader that was removed
+        # Raft tracks this member's progress only while it is the leader and has not
+        # been removed.
+        if self._own_id not in progress:
             raise NotLeaderError
         if member_id not in progress:
             raise LearnerNotReadyError(member_id)

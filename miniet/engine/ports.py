@@ -42,7 +42,8 @@ class RequestObserver(Protocol):
     ) -> None:
         """Called with a request's result.
 
-        `range_total` is the store's count of ranges when the request arrived.
+        `range_total` is the store's counter of range reads, as it was when the request
+        arrived.
         """
         ...
 

@@ -175,7 +175,8 @@ class Proposals:
         """
         own = self._decoded.pop(entry.index, None)
         if not self._decoded:
-            self._decoded.clear()  # frees the table; see `Waiters.take`
+            # An emptied dict keeps its peak-size hash table until it is cleared.
+            self._decoded.clear()
         # A later leader may have replaced the entry.
         if own is not None and own[0] == entry.term:
             return own[1]

@@ -77,10 +77,10 @@ class Publication:
                 self._proposals.propose_own(request)
 
     def replaced(self) -> None:
-        """Propose again after a leader's snapshot.
+        """Propose this member's attributes again after installing a snapshot.
 
-        The snapshot may contain the first proposal's entry. This member would then
-        never apply that entry, and would wait 7 s for its timeout.
+        The leader's snapshot may cover the entry of the earlier proposal. This member
+        would then never apply that entry, and would wait 7 s for its timeout.
         """
         self._is_proposed = False
         self.step()

@@ -15,10 +15,10 @@ def put_cost_bytes(request: PutRequest) -> int:
 
 
 def txn_cost_bytes(request: TxnRequest, counts_nested: bool) -> int:
-    """Return the cost of the larger branch.
+    """Return the bytes that the puts of a txn's larger branch are assumed to add.
 
     Args:
-        counts_nested: whether nested txns cost anything; see `Release`.
+        counts_nested: whether to include the puts of nested txns; see `Release`.
     """
     return max(
         _puts_cost_bytes(request.success, counts_nested),

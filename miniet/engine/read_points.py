@@ -40,7 +40,8 @@ class ReadPoints:
         self._timeout_s = timeout_s
         self._waiting = _Question([])
         self._asked: dict[bytes, _Question] = {}
-        # Contexts in `_asked` that must be sent again.
+        # Contexts of the read index requests that got no response and must be sent
+        # again.
         self._unanswered: list[bytes] = []
         self._confirmed: list[tuple[int, list[ReadAnswer]]] = []
         self._stopped = False
@@ -60,10 +61,13 @@ class ReadPoints:
             self._waiting.readers.append(answer)
 
     def ask(self, context: bytes) -> bytes:
-        """Return the next read index request's context: a retry's, or else `context`.
+        """Return the context with which to send the next read index request.
 
-        A repeated request keeps its context, so that a late response to the first one
-        still counts. Otherwise no read would succeed while round trips are slow.
+        If an earlier request is due for a retry, this is that request's context.
+        Otherwise it is `context`, which then covers all queued reads.
+
+        A retry keeps its context, so that a late response to the first attempt still
+        counts. Otherwise no read would succeed while round trips are slow.
         """
         if self._unanswered:
             return self._unanswered.pop()

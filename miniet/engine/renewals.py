@@ -34,7 +34,8 @@ class Renewals:
         elif self._lessor.lookup(lease_id) is None:
             answer(0)
         elif self._lessor.needs_checkpoint_reset(lease_id):
-            # Otherwise the renewal would grant only the TTL of the last checkpoint.
+            # Clear the lease's checkpoint first. Otherwise the renewal would grant only
+            # the remaining TTL that the checkpoint recorded.
             self._proposals.propose_own(
                 LeaseCheckpointRequest([(lease_id, 0)]),
                 lambda outcome: self._renew_after_reset(lease_id, outcome, answer),

@@ -154,7 +154,8 @@ def _parse_field_by_field(data: bytes) -> raft_internal_pb2.InternalRaftRequest 
 def _decode_unusual_txn(data: bytes) -> tuple[int, Request, Identity | None]:
     """Decode a txn that etcd commits although `txn_request` cannot read it.
 
-    It is nested beyond protobuf's recursion limit, or has an unknown sort option.
+    Such a txn is nested beyond protobuf's recursion limit, or has an unknown sort
+    option.
 
     Raises:
         ValueError: `data` is not such a txn; the message gives the reason.
@@ -198,7 +199,8 @@ def _read_operation(data: memoryview, depth: int) -> TxnOp:
     try:
         return _operation(message)
     except InvalidSortOptionError:
-        # Sorting affects only the response, and the proposing etcd sends that.
+        # Ignore the unknown sort option. Sorting affects only the response, and the
+        # etcd member that proposed this entry sends the response.
         message.request_range.ClearField("sort_order")
         message.request_range.ClearField("sort_target")
         return _operation(message)
@@ -222,7 +224,8 @@ def read_put(body: bytes) -> tuple[bytes, PutRequest]:
             try:
                 value_bytes, start = read_varint(body, key_end + 1)
             except ValueError:
-                value_bytes = start = 0  # the library will raise the right error
+                # Leave the invalid message to protobuf, which raises the right error.
+                value_bytes = start = 0
             if start + value_bytes == size:
                 value: bytes | memoryview = (
                     body[start:]
@@ -262,7 +265,9 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
     order = _SORT_ORDERS.get(message.sort_order)
     target = _SORT_TARGETS.get(message.sort_target)
     if not key and (order is None or target is None):
-        return RangeQuery(key)  # etcd reports the empty key first; see `check_range`
+        # As in etcd, the empty key is reported before an invalid sort option;
+        # `check_range` raises that error.
+        return RangeQuery(key)
     if order is None:
         raise InvalidSortOptionError("sort order", message.sort_order)
     if target is None:
@@ -359,7 +364,8 @@ _CODECS: Final[dict[type, tuple[RequestKind, Callable[[Any], Request], Any]]] = 
         lambda m: CompactionRequest(m.revision, m.physical),
         lambda r: {"revision": r.revision, "physical": r.physical},
     ),
-    AlarmRequest: (  # numbers outside the enums are kept, as etcd does
+    # As in etcd, an unknown action or alarm type is kept as a plain number.
+    AlarmRequest: (
         RequestKind.ALARM,
         lambda m: AlarmRequest(m.action, m.memberID, m.alarm),
         lambda r: {"action": r.action, "memberID": r.member_id, "alarm": r.alarm},

@@ -36,7 +36,11 @@ class Space:
             raise NoSpaceError
 
     def answer(self, request_id: int, error: NoSpaceError) -> None:
-        """Fail a request only once the alarm is active, so the next write fails too."""
+        """Fail a request with `error`, after raising the NOSPACE alarm if needed.
+
+        The response waits until the alarm is active, so that the client's next write
+        fails too.
+        """
         if self._alarms.is_up(AlarmType.NOSPACE):
             self._proposals.resolve(request_id, error)
         else:

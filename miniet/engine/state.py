@@ -131,7 +131,8 @@ class State:
         try:
             yield from self.store.restore_steps(leases=self.lessor.restore_steps())
         except BaseException:
-            # Reads that waited for the load must not see an incomplete store.
+            # Mark the store as unusable, so that the reads that waited for it to load
+            # do not see incomplete data.
             self.store.is_poisoned = True
             raise
         self.watch.reset()

@@ -183,7 +183,8 @@ _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     CompareResult.LESS: operator.lt,
 }
 
-# Compare targets whose values are in the index, with their positions in a `Found`.
+# The compare targets that the keyIndex alone can evaluate, each with its position in
+# the `Found` tuple that an index lookup returns.
 _PLACES: Final[dict[int, int]] = {
     CompareTarget.MOD: MOD_REVISION,
     CompareTarget.CREATE: CREATE_REVISION,
@@ -224,8 +225,9 @@ class _Checks:
         self._view = view
         self._lessor = lessor
         self._lease_first = lease_first
-        # The start keys of earlier open-ended deletes. Validation has already rejected
-        # a txn in which any other delete covers a put.
+        # The start keys of the txn's earlier open-ended deletes (`--from-key`). Other
+        # deletes need no tracking: validation rejects a txn in which one overlaps a
+        # put.
         self._deleted_from: list[bytes] = []
 
     def run(self, branch: Branch, *, puts: bool = False, ranges: bool = False) -> None:
@@ -247,11 +249,13 @@ class _Checks:
         _check_put(self._view, request, self._lessor, self._lease_first)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and any(key <= request.key for key in self._deleted_from):
-            # etcd accepts such a put, finds no value or lease to keep, and panics.
+            # An earlier delete in this txn removes the key. etcd accepts the put, finds
+            # no value or lease to keep, and panics.
             raise KeyNotFoundError(request.key)
 
     def _check_revision(self, revision: int) -> None:
-        # Unlike in a plain range, a negative revision counts as compacted.
+        # In a txn, a range with a negative revision fails as compacted; outside a txn
+        # it does not.
         view = self._view
         if revision > view.revision:
             raise FutureRevisionError(revision, view.revision)

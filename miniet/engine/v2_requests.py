@@ -25,7 +25,8 @@ from miniet.engine.requests import (
 )
 
 _ID, _METHOD, _PATH, _VALUE = 1, 2, 3, 4
-# An `InternalRaftRequest` never begins with its field 1.
+# The tag of protobuf field 1, the ID with which a v2 request begins. A v3
+# `InternalRaftRequest` never begins with field 1.
 _ID_TAG: Final = b"\x08"
 _ATTRIBUTES: Final = re.compile(r"/0/members/([0-9a-f]{1,16})/attributes")
 

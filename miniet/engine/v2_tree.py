@@ -72,7 +72,7 @@ def _root(members: tuple[Member, ...], removed: tuple[int, ...], version: str) -
         "removed_members": _directory("/0/removed_members", gone),
     }
     if version:
-        # etcd panics if the version is there and empty.
+        # Omit an empty version: etcd panics on a version node with an empty value.
         cluster["version"] = _leaf("/0/version", version)
     roots = {"0": _directory("/0", cluster), "1": _directory("/1", {})}
     return go_json(_directory("/", roots))

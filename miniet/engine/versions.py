@@ -7,7 +7,7 @@ A downgrade lowers both by one minor release, so that members of the older relea
 open the data. It ends when the leader runs that release.
 
 Older releases reject data whose cluster version was raised, so a leader raises an
-existing version only with `may_raise`, or to undo a canceled downgrade.
+existing version only if the option `may_raise` is set, or to undo a canceled downgrade.
 
 etcd panics on an entry that it does not know: 3.4 reads names and versions only in the
 v2 form, and 3.7 only in the new one. Until the log has a cluster version, the versions
@@ -132,7 +132,7 @@ class Versions:
         self.downgrade_target = ""
 
     def expect_peers(self) -> None:
-        """Make `awaits_peers` true until `hear` is called."""
+        """Record that the other members have yet to report their versions to `hear`."""
         self._expects_peers = True
 
     def hear(self, versions: Iterable[str]) -> None:
@@ -202,16 +202,19 @@ class Versions:
         """Whether the cluster may have a member that ignores `hashedPassword`."""
         if self.oldest.logs_plaintext_passwords:
             return True
-        # Without a cluster version, a member that is down may be one release older.
+        # While the cluster version is unknown, assume that a member that is down runs
+        # the previous release.
         is_unknown = self._membership.cluster_version in ("", UNKNOWN_VERSION)
         previous = self._release.previous_cluster_version
         return is_unknown and release_of(previous).logs_plaintext_passwords
 
     def due_requests(self, others: Collection[str]) -> Iterator[OwnRequest]:
-        """Yield the requests that correct the versions; only the leader proposes them.
+        """Yield the requests that update the cluster version or end a downgrade.
+
+        Only the leader proposes them.
 
         Args:
-            others: each other member's version; empty if it did not respond.
+            others: each other member's version; "" for a member that did not respond.
         """
         target = self.downgrade_target
         if target == self._release.cluster_version:

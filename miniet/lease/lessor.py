@@ -110,7 +110,7 @@ class Lessor(DictLike[int, Lease]):
         self._checkpoint_heap: list[tuple[float, int]] = []
         self._keyed_lease_count = 0
         self._attached_key_bytes = 0
-        # Invariant: the largest sizes that the two maps have had.
+        # The peak sizes of `_leases` and `_holder_of_key`.
         self._lease_count_max = 0
         self._attached_key_count_max = 0
 
@@ -198,7 +198,8 @@ class Lessor(DictLike[int, Lease]):
                     "a lease was revoked before the lessor's range deleter was set"
                 )
             self.range_deleter.delete_keys(keys)
-            # Each deletion detached its key. Detach keys that did not exist, too.
+            # Deleting a key also detached it. Detach the remaining keys, which did not
+            # exist in the key store.
             for key in lease.sorted_keys():
                 self.detach(lease_id, key)
         del self._leases[lease_id]

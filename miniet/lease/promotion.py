@@ -10,7 +10,8 @@ REVOKE_RATE: Final = 1000
 """Maximum number of leases that may expire per second, or half as many per 500 ms."""
 
 _WINDOW_EXPIRIES: Final = 3 * REVOKE_RATE // 4
-"""Expiries allowed per window; below `REVOKE_RATE`, to leave room for other leases."""
+"""Leases that may expire in each `_WINDOW_S` after a leader change. This is below
+`REVOKE_RATE`, to leave room for other leases."""
 
 _WINDOW_S: Final = 1.0
 

@@ -88,7 +88,8 @@ _LIBRARIES = {
 }
 """Paths of modules that belong to no component, by the component that uses them most.
 
-"miniet/mvcc/" affects only `_CODECS`: the other mvcc modules already have a component.
+The path "miniet/mvcc/" affects only the encoding modules in `_CODECS`, because the
+other mvcc modules already have a component.
 """
 _claimed: dict[Component, tuple[str, ...]] = {}
 
@@ -126,21 +127,23 @@ SHARED = (
         "peer_queued_count",
     ),
 )
-"""The exceptions that the module's docstring lists."""
+"""The data that is attributed to the component that allocates it, although another
+component keeps it; see the module's docstring."""
 
 
 def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
-    """Find the component to which a block is attributed, and the line in it.
+    """Find the component and source line that an allocation is attributed to.
 
     Args:
-        frames: innermost first.
+        frames: the allocation's stack, innermost first.
     Returns:
         The component and its frame; None if no frame belongs to a component.
     """
     for frame in frames:
         component = component_of(frame[0])
         if frames[0][0] in _CODECS and frame[0] == _TXN:
-            component = Component.SERVER  # the record of a put
+            # The key-value pair that a put encodes belongs to the request, not to mvcc.
+            component = Component.SERVER
         if component is not None:
             return component, frame
         if _is_measuring(frame[0]) or frame[0].startswith("<frozen importlib."):
@@ -152,9 +155,11 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
 
 
 def claim_libraries() -> None:
-    """Attribute a library's blocks to its main user, if no frame names a component.
+    """Attribute otherwise unattributed library allocations, using `_LIBRARIES`.
 
-    Call this only in a process that runs nothing but a server.
+    From now on, an allocation with no component in its stack goes to the component that
+    uses the allocating library most. Call this only in a process that runs nothing but
+    a server.
     """
     _claimed.update(_LIBRARIES)
 

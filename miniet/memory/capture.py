@@ -37,15 +37,17 @@ class Source(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Past:
-    """What a running miniet knows about its history, and its counts do not show."""
+    """Facts about a running miniet's earlier activity that `Counts` does not show."""
 
     is_defragmented: bool = False
     """Whether the backend was defragmented since the startup."""
     unread_event_count: int = 0
     unread_event_bytes: int = 0
-    """Events that etcd would have read for slow watchers, and miniet has not."""
+    """Size of the events that etcd would already have read from the backend for slow
+    watchers, but that miniet has not read yet."""
     simulated_mapped_bytes: int | None = None
-    """etcd's mapped backend, if the explorer has simulated all requests so far."""
+    """Simulated size of the resident pages of a real etcd's backend file. None unless
+    the explorer has simulated all requests so far."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,7 +60,7 @@ class Capture:
     """
 
     label: str
-    """A note on the step before the capture, such as `loaded` or `compacted`."""
+    """What happened just before the capture, such as `loaded` or `compacted`."""
     time_s: float
     """Unix time of the capture."""
     product: str

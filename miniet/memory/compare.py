@@ -88,7 +88,8 @@ def compare(a: Capture, b: Capture) -> Growth:
         )
     before = a.traced
     if b.traced is None:
-        if b.go is None:  # a real etcd cannot be traced
+        # Suggest tracing only for miniet; a real etcd cannot be traced.
+        if b.go is None:
             notes.append(
                 "tracing was off in the second capture, so growth by component is "
                 "unavailable; start tracing with `miniet memory ENDPOINT --trace on`"
@@ -181,10 +182,13 @@ def untraced_frees(
 ) -> dict[Component, int]:
     """Estimate the bytes freed since capture `a` that tracemalloc could not see.
 
-    For each component, this is the traced growth minus the growth that the counts
-    predict. A leak causes the same difference, so two limits apply. A component cannot
-    have freed more untraced memory than it held. Growth beyond what the requests since
-    `a` can have allocated is never canceled out.
+    tracemalloc misses the frees of memory that was allocated before tracing began. For
+    each component, the estimate is the traced growth minus the growth that the counts
+    predict.
+
+    A leak causes the same difference, so two limits keep the estimate from hiding one.
+    The estimate is at most the component's untraced bytes at `a`. And traced growth
+    counts only up to what the requests since `a` can have allocated.
 
     Args:
         counts: the current counts.
@@ -206,7 +210,8 @@ def untraced_frees(
             is_significant = freed > abs(measured) // 50
         elif has_replaced_items(component, a.counts, counts):
             is_significant = freed > measured // 6
-        # Items may have been replaced, but a small difference is only estimation error.
+        # The counts prove no removal or replacement, although one may have happened.
+        # Treat a small difference as estimation error.
         else:
             is_significant = freed > measured // 2 + _NOISE_BYTES
         if freed > KIB and is_significant:

@@ -71,5 +71,8 @@ COUNTERPARTS = {
     Component.ENGINE: (),
     Component.SERVER: (GoComponent.CONNECTIONS, GoComponent.REQUESTS),
 }
-"""The Go components to compare with each component of miniet. `fixed` is compared with
-miniet's baseline; it includes Go's counterpart of the engine."""
+"""The Go components to compare with each component of miniet.
+
+The engine has none, because its Go counterpart is part of the Go component `fixed`.
+That component is compared with miniet's baseline, the RSS before the first request.
+"""

@@ -91,7 +91,8 @@ class _Member(_Child):
     def __init__(self, options: Options, pipe: socket.socket) -> None:
         super().__init__(options, pipe)
         self._may_begin = asyncio.Event()
-        # Do not disconnect the parent's clients: it may use them during the startup.
+        # Ignore requests to disconnect the parent's clients for now, because the parent
+        # may use those clients while this member starts.
         self._parents_clients.is_counting = False
 
     def begin(self) -> None:

@@ -78,7 +78,7 @@ class ChildLink(Link):
             raise TimeoutError(str(error) or paused) from None
 
     def begin(self) -> None:
-        """Let a member start, without waiting for its process."""
+        """Tell a cluster member's process to start serving; do not wait for a reply."""
         with suppress(OSError):  # the next call reports that the process has ended
             self._process.pipe.send(("begin", (), {}))
 
@@ -113,10 +113,11 @@ class ChildLink(Link):
         return result
 
     def _catch_up(self, wanted: Disconnects) -> None:
-        """Disconnect the clients, if the child has asked for it since the last time.
+        """Disconnect the clients if the child has requested it since the last reply.
 
-        Threads handle replies in any order. The lock and the counts keep an older reply
-        from closing a connection that was opened after a later call returned.
+        `wanted` counts the child's requests so far. Threads handle replies in any
+        order. The lock and the counts keep an older reply from closing a connection
+        that was opened after a later call returned.
         """
         with self._disconnecting:
             if wanted.total > (done := self._disconnects).total:
@@ -134,7 +135,8 @@ class ChildLink(Link):
             return
         try:
             self._adopt(value, self.call("read_block", block))
-        except NotRunningError:  # the last known state remains
+        # The server is paused or stopped, so keep the last fetched state.
+        except NotRunningError:
             if not self.is_open:
                 value.abandon()
             return
@@ -142,7 +144,8 @@ class ChildLink(Link):
             self._forget(block)
 
     def _adopt(self, value: Live, newer: Live) -> None:
-        with self._adopting:  # two threads would both append a recording's new calls
+        # Without the lock, two threads could both append a recording's new calls.
+        with self._adopting:
             value.adopt(newer)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
@@ -190,8 +193,11 @@ class ServerProcess(ChildLink, ServerLink):
         try:
             if self.is_open:
                 self._process.send_signal(signal.SIGCONT)
-                if self._values:  # so that recordings have each call's last status
-                    with suppress(MinietError):  # `shut_down` reports a failure
+                # End the clients' calls first, so that recordings get each call's final
+                # status.
+                if self._values:
+                    # Ignore a failure here; the `shut_down` call below reports it.
+                    with suppress(MinietError):
                         self.call("close_client_port")
                 self.update_values()
                 with suppress(NotRunningError):

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class HostedServer(AsyncServer):
-    """Adds what `Server` and `Cluster` need besides the public methods."""
+    """An `AsyncServer` with the private methods that `Server` and `Cluster` call."""
 
     def __init__(self, options: Options, clients: OwnClients) -> None:
         self._prepare(options, clients)
@@ -50,7 +50,10 @@ class HostedServer(AsyncServer):
     # ---- lifecycle
 
     async def start_up(self, previous: Listeners | None) -> tuple[Listeners, str]:
-        """Start, on any previous ports; return the listeners and the default user."""
+        """Start the server; return its listeners and the default user's name.
+
+        On a restart, pass the `previous` listeners to reuse their ports.
+        """
         if previous is not None:
             self._listen_client_urls = previous.client_urls
             self._listen_metrics_urls = previous.metrics_urls
@@ -60,7 +63,8 @@ class HostedServer(AsyncServer):
             raise StartError("the server was stopped during startup")
         starting.result()
         listeners = Listeners(metrics_urls=self.metrics_urls)
-        if urls := self.client_urls:  # an observer has none
+        # A member run by `miniet observe` has no client URLs.
+        if urls := self.client_urls:
             listeners = replace(
                 listeners,
                 client_urls=urls,
@@ -94,10 +98,10 @@ class HostedServer(AsyncServer):
         return tracemalloc.is_tracing()
 
     def traced_lines(self) -> "Lines":
-        """Return the traced lines of each component; none while tracing is off.
+        """Return each component's traced memory by source line; empty if not tracing.
 
-        Unlike `capture`, this pauses the server. A capture's subprocess has a low
-        priority, so on a busy machine the explorer would wait seconds for it.
+        This pauses the server, whereas `capture` uses a subprocess. That subprocess has
+        a low priority, so on a busy machine the explorer would wait seconds for it.
         """
         from miniet.memory import stacks
 
@@ -107,7 +111,7 @@ class HostedServer(AsyncServer):
         return stacks.attribute(stacks.sizes_by_stack(stacks.current_traces()))[0]
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Put the explorer's simulated size of etcd's mapped backend in captures."""
+        """Set `Past.simulated_mapped_bytes`, the explorer's estimate, for captures."""
         self._check_running()
         self._memory_reader().note_simulated(mapped_bytes)
 
@@ -136,9 +140,10 @@ class HostedServer(AsyncServer):
         return await _result_of(method(*arguments, **keywords))
 
     async def exit_block(self, block: int, has_failed: bool, wants_value: bool) -> Any:
-        """Exit a block, and optionally return its value.
+        """Exit a `with` block; return its `as` value if `wants_value` is set.
 
-        A `Live` value that is returned can be read until `forget_block`.
+        If the returned value is `Live`, `read_block` can still read it until
+        `forget_block` is called.
         """
         context, value = self._blocks[block]
         if not (wants_value and isinstance(value, Live)):
@@ -156,7 +161,10 @@ class HostedServer(AsyncServer):
         self._blocks.pop(block, None)
 
     def use_one_frame(self) -> None:
-        """Keep one frame per traced block, which is enough without user snapshots."""
+        """Make tracemalloc record one stack frame per allocation, which is cheaper.
+
+        That is enough unless the user takes tracemalloc snapshots.
+        """
         tracing.use_one_frame()
 
     def trace_only_marks(self) -> None:
@@ -170,7 +178,7 @@ class HostedServer(AsyncServer):
     def resume_recording(
         self, *methods: str, key: str | bytes | None, prefix: bool
     ) -> AbstractAsyncContextManager[Any]:
-        """Continue the recording of an earlier run; call this before the startup."""
+        """Continue a recording across a restart; call this before `start_up`."""
         return self._record(methods, key, prefix)
 
     # ---- controls of a cluster member, which bypass faults and authentication
@@ -188,7 +196,10 @@ class HostedServer(AsyncServer):
         }
 
     async def is_serving(self, timeout_s: float) -> bool:
-        """Return whether a linearizable read succeeds, or only a hold delays it."""
+        """Return whether a linearizable read succeeds within `timeout_s`.
+
+        While `Server.hold` blocks writes, return True without trying a read.
+        """
         if not self.is_running:
             return False
         if self._faults.holds.stop_writes:
@@ -214,7 +225,8 @@ class HostedServer(AsyncServer):
     async def commit_due(self, advanced_s: float) -> None:
         """Commit the backend if the clock has advanced by a whole batch interval.
 
-        The commit includes the entries that a follower has applied since the jump.
+        On a follower, the commit includes the entries applied since the clock was
+        advanced.
         """
         if self.is_running:
             self._commit_due(advanced_s)
@@ -226,7 +238,7 @@ class HostedServer(AsyncServer):
             await self._clear_faults()
 
     async def close_client_port(self) -> None:
-        """Clear faults and stop serving clients, so that recordings are final."""
+        """Clear faults and stop serving clients, so that all recorded calls end."""
         if self.is_running:
             await self._faults.clear()
             await self._grpc.stop(self._grace_s)

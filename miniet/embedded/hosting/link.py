@@ -39,15 +39,19 @@ class Link(ABC):
         return self.call(name, *arguments)
 
     def wait(self, block: int, count: int, timeout_s: float) -> None:
-        """Wait until a hold or a recording has `count` calls.
+        """Wait until a `holding_calls` or `recording` block has `count` calls.
 
         Raises:
-            TimeoutError: the time is up, even if the server was paused meanwhile.
+            TimeoutError: `timeout_s` has passed. Time during which the server was
+                paused counts too.
         """
         self.call("call_block", block, "wait", count, timeout_s=timeout_s)
 
     def update_values(self) -> None:  # noqa: B027
-        """Fetch the `as` values of open blocks before the server pauses or stops."""
+        """Refresh this process's copies of the `as` values of `with` blocks.
+
+        Call this before the server pauses or stops, when they can no longer be fetched.
+        """
 
     @contextmanager
     def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[int]:
@@ -71,7 +75,7 @@ class Link(ABC):
 
     @contextmanager
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
-        """Like `block`, but yield the value of the context."""
+        """Like `block`, but yield the `as` value instead of the block number."""
         with self.block(name, *arguments, **keywords) as block:
             yield self.value_of(block)
 
@@ -88,4 +92,4 @@ class ServerLink(Link):
 
     @abstractmethod
     def close(self) -> None:
-        """Stop the server and release everything; raise the error if a write failed."""
+        """Stop the server and free its resources; re-raise any disk write error."""

@@ -36,17 +36,20 @@ def _new_record(kind: type, values: dict[str, Any]) -> Any:
 
 
 def encode(number: int, value: object) -> bytes:
-    """Return the message with this value."""
+    """Return a message: a header with the call's `number`, then `value` pickled."""
     body = io.BytesIO()
     _Pickler(body).dump(value)
     return HEADER.pack(number, body.tell()) + body.getvalue()
 
 
 class Pipe:
-    """The blocking end of the socket pair; a waiting caller reads replies for all."""
+    """The blocking end of the socket pair; several threads may call through it.
+
+    One of the waiting threads reads the replies and passes them to the others.
+    """
 
     def __init__(self, end: socket.socket) -> None:
-        end.settimeout(None)  # the program may have set a default
+        end.settimeout(None)  # Override any timeout from `socket.setdefaulttimeout`.
         self._socket = end
         self._numbers = count()
         self._sending = threading.Lock()
@@ -130,7 +133,8 @@ class Pipe:
                 _wait_readable(self._socket, timeout_s)
             answered, reply = self.receive()
             with self._changed:
-                if answered in self._replies:  # else its caller has given up
+                # Drop the reply if its caller no longer waits for it.
+                if answered in self._replies:
                     self._replies[answered] = reply
         finally:
             with self._changed:

@@ -63,7 +63,8 @@ class Process:
         ours, theirs = map(keep_from_forks, socket.socketpair())
         self.pipe = Pipe(ours)
         with theirs:
-            # gevent forks to start a program, and makes its sockets non-blocking.
+            # Give the child a blocking duplicate of the socket. gevent starts a program
+            # by forking, and makes its own sockets non-blocking.
             stdin = os.dup(theirs.fileno())
             try:
                 os.set_blocking(stdin, True)
@@ -131,8 +132,10 @@ class Process:
             self.send_signal(signal.SIGCONT)  # a paused process does not see SIGTERM
             if number == signal.SIGKILL or not self.wait(STOP_S_MAX):
                 self._popen.kill()
-                # `Popen.wait` never returns if a signal's exception interrupted `poll`.
-                # Count the polls, because a test may have replaced the clock.
+                # Poll instead of calling `Popen.wait`, which never returns if an
+                # exception from a signal handler has interrupted `poll`. Count the
+                # polls instead of measuring time, because a test may have replaced the
+                # clock.
                 for _ in range(round(STOP_S_MAX / _POLL_S)):
                     if self._popen.poll() is not None:
                         break
@@ -143,8 +146,9 @@ class Process:
 class ProcessGroup:
     """A process group that is killed when this program ends, however it ends.
 
-    Its leader waits for the end of a pipe that only this process holds. Ctrl-C does not
-    reach the group, so the program can stop its members in order.
+    The group's leader is a shell that kills the group when a pipe from this process
+    closes. Ctrl-C does not reach the group, so the program can stop the group's
+    processes in order.
 
     id: for the `process_group` of a `Process`.
     """

@@ -57,8 +57,8 @@ class ThreadLink(ServerLink):
         try:
             with ThreadPoolExecutor() as pool:
                 loop.set_default_executor(pool)
-                # Start a thread now: Python 3.12 starts none while it exits, and a
-                # stop at that time needs one.
+                # Make the pool start a worker thread now. Stopping the server at
+                # interpreter exit needs one, and Python 3.12 cannot start threads then.
                 pool.submit(int)
                 try:
                     loop.run_until_complete(self._main())

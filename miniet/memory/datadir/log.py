@@ -160,7 +160,8 @@ class LogCounter:
             except WalMissingError:
                 continue  # the log begins after this snapshot, or has a gap
             except WalDamagedError:
-                return at  # `read_log` then reports the damage
+                # Use this snapshot anyway; `read_log` will report the damaged WAL.
+                return at
         return WalSnapshot()
 
     def _take(self, entries: Sequence[Entry]) -> None:
