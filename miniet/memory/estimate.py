@@ -143,9 +143,10 @@ def has_dropped_items(component: Component, before: Counts, after: Counts) -> bo
 
 
 def has_replaced_items(component: Component, before: Counts, after: Counts) -> bool:
-    """Return whether the counts prove that a component has rebuilt existing items.
+    """Return whether the counts prove that a component has reallocated existing items.
 
-    Deleting a key replaces its packed revisions with a longer copy.
+    This happens in the index: deleting a key replaces its packed revisions with a
+    longer copy.
     """
     return (
         component is Component.MVCC

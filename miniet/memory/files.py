@@ -40,7 +40,9 @@ class Files:
     """The damaged parts of the files; empty if everything was readable."""
     has_checksum: bool | None = None
     """Whether a bbolt snapshot file ends in a SHA-256; None for other files. A file
-    without one, such as a copy of `member/snap/db`, needs `--skip-hash-check`."""
+    without one, such as a copy of `member/snap/db`, can be restored only with
+    `--skip-hash-check`.
+    """
     data_dir: str = ""
     """Absolute path of the directory that contains `member/`; empty if none."""
     is_in_use: bool | None = None

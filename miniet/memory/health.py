@@ -79,7 +79,7 @@ class Member:
 
     @property
     def is_down(self) -> bool:
-        """Whether this member is unreachable from both here and the examined member."""
+        """Whether neither miniet nor the examined member can reach this member."""
         return self.is_silent and self.is_connected is False
 
     @property

@@ -22,7 +22,8 @@ ROWS_MAX = 1000
 KUBERNETES = (b"/registry/", b"/kubernetes.io/", b"/openshift.io/")
 """Values of kube-apiserver's --etcd-prefix: the default, and those of OpenShift."""
 _NESTED = b"services/"
-"""The only built-in Kubernetes resource that has a directory for each of its kinds."""
+"""The only built-in Kubernetes resource whose keys have an extra directory level, one
+directory for each kind."""
 _FEW = 10
 _MOST = 0.5
 
@@ -55,7 +56,8 @@ class PrefixTable:
     other_count: int = 0
     """Number of prefixes in `other`."""
     unseen: Sequence[str] = ()
-    """Fields of `PrefixCounts` that are unavailable. Their value of 0 means nothing."""
+    """Fields of `PrefixCounts` that are unavailable. They are 0, whatever the true
+    value is."""
     estimated: Mapping[str, str] = field(default_factory=dict)
     """Fields that were estimated, each with the source of its estimate."""
 
@@ -106,7 +108,10 @@ class _Part:
         return _text(node.prefix) + ("" if is_directory and self._is_whole else "*")
 
     def parts(self) -> "list[_Part]":
-        """Split the part into its subdirectories; return [] if it has none."""
+        """Return a candidate row per subdirectory, or [] if there is none.
+
+        Keys directly in the directory get a candidate row of their own.
+        """
         if not self._is_whole or not self.node.below:
             return []
         parts = [_Part(node) for node in self.node.below.values()]
@@ -115,7 +120,7 @@ class _Part:
         return parts
 
     def leaves(self) -> "Iterator[_Part]":
-        """Divide the part as far as possible."""
+        """Yield the candidate rows that result from splitting to the full depth."""
         parts = self.parts()
         if not parts:
             yield self
@@ -136,7 +141,7 @@ class _Part:
 
 
 def _divided(root: _Part) -> list[_Part]:
-    """Divide the largest parts until each part is a useful row."""
+    """Split the tree into table rows, by the rules in the module docstring."""
     done: list[_Part] = []
     parts = [root]
     while parts:
@@ -153,13 +158,16 @@ def _divided(root: _Part) -> list[_Part]:
 
 
 def _is_telling(part: _Part, below: Sequence[_Part]) -> bool:
-    """Return whether the few largest parts in `below` hold most of `part`."""
+    """Return whether the 10 largest sub-prefixes hold at least half of `part`."""
     weights = sorted((each.weight for each in below), reverse=True)
     return bool(below) and sum(weights[:_FEW]) >= _MOST * part.weight
 
 
 def _resources(part: _Part) -> Iterator[_Part]:
-    """Divide Kubernetes keys by resource, which is one level deeper in an API group."""
+    """Split Kubernetes keys into one row per resource.
+
+    The resources of an API group are one directory level deeper than the others.
+    """
     for resource in part.parts():
         name = resource.node.prefix.removeprefix(part.node.prefix)
         has_group = b"." in name or name == _NESTED
@@ -167,7 +175,7 @@ def _resources(part: _Part) -> Iterator[_Part]:
 
 
 def _text(prefix: bytes) -> str:
-    """Return bytes as text on one line; unprintable characters become `\\x00`."""
+    """Return bytes as one line of text, with escapes such as `\\x00` if unprintable."""
     text = prefix.decode("utf-8", "backslashreplace")
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode()

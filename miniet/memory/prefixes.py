@@ -28,12 +28,13 @@ parent."""
 _FIRST_WORD = re.compile(
     rb"(?!/?[0-9A-Fa-f]{8})/?[A-Za-z\x80-\xff]{0,64}[^0-9A-Za-z\x80-\xff]?", re.DOTALL
 )
-"""The first word of a key. It does not match a hash or a UUID."""
+"""Matches the first word of a key, such as `user:` in `user:1001`. A key that starts
+with a hash or a UUID does not match."""
 
 
 @dataclass(slots=True, kw_only=True)
 class PrefixCounts:
-    """Counts and sizes of a prefix's keys. Readers of keys increment them directly.
+    """Counts and sizes of a prefix's keys. Callers increment the fields directly.
 
     Sizes are the bytes of keys and values, without the overhead of a store or a log.
     """
@@ -86,8 +87,8 @@ class PrefixNode:
         self.prefix = prefix
         self.counts = PrefixCounts()
         self.below: dict[bytes, PrefixNode] | None = {}
-        """Child nodes by prefix. None once the node is closed, which merges its
-        children into `counts`."""
+        """Child nodes by prefix. None once the node is closed: its children were merged
+        into `counts` to bound memory, and it gets no new ones."""
 
     def walk(self) -> Iterator["PrefixNode"]:
         """Yield this node and all below it, parents first."""
@@ -126,11 +127,13 @@ class PrefixTally:
         self._rows: dict[bytes, PrefixCounts] = {}
         """Counts by directory, to find the counts of most keys without a tree walk."""
         self._closed: PrefixNode | None = None
-        """The closed node that the last tree walk ended at. It is checked first,
-        because the next key is often below it too."""
+        """The closed node (one whose children were merged into it) at which the last
+        tree walk ended. It is checked first, because the next key is often below it
+        too."""
         self._node_count = 0
         self._below_max = [prefixes_max] * (max(1, depth) + 1)
-        """By depth, the number of children that a node may have before it is closed."""
+        """For each depth, the maximum number of children of a node. A node that needs
+        more is closed: its children are merged into it."""
 
     def row(self, key: bytes) -> PrefixCounts:
         """Return the counts of the prefix that `key` belongs to.
@@ -141,10 +144,10 @@ class PrefixTally:
         return self._rows.get(key[: key.rfind(b"/") + 1]) or self._find(key)
 
     def note_value(self, key: bytes, value_bytes: int, version: int = 0) -> None:
-        """Hook for subclasses: a reader has measured the current value of a key."""
+        """Hook for subclasses, called with the size of a key's current value."""
 
     def note_history(self, key: bytes, value_bytes: int, count: int = 1) -> None:
-        """Hook for subclasses: a reader has found old revisions of a key."""
+        """Hook for subclasses, called for old revisions of a key."""
 
     def _find(self, key: bytes) -> PrefixCounts:
         """Walk down the tree to the node of a key; make the node if it is missing."""
@@ -166,7 +169,7 @@ class PrefixTally:
 
     def _prefixes(self, key: bytes) -> Iterator[bytes]:
         """Yield the prefixes of a key that may have a node, shortest first."""
-        end = key.find(b"/", 1) + 1  # a leading slash is part of the first name
+        end = key.find(b"/", 1) + 1  # a leading slash does not end a directory name
         if not end:
             yield b""
             word = _FIRST_WORD.match(key)
@@ -178,7 +181,7 @@ class PrefixTally:
             end = key.find(b"/", end) + 1
 
     def _add(self, node: PrefixNode, prefix: bytes, depth: int) -> PrefixNode:
-        """Make a node below `node`, or close `node` if it has too many already."""
+        """Add a child to `node`; if it has too many, merge them and return `node`."""
         assert node.below is not None
         if len(node.below) >= self._below_max[depth]:
             self._close(node)
@@ -188,9 +191,10 @@ class PrefixTally:
         return made
 
     def _close_widest(self) -> None:
-        """Shrink the tree by closing the largest parents of its widest level.
+        """Shrink the tree by merging children into their parents.
 
-        This halves the limit on children for those parents, and the new limit also
+        Find the depth with the most nodes, halve the number of children that their
+        parents may have, and close each parent that has more. The new maximum also
         applies to later keys. So two prefixes with equally many sub-prefixes are
         treated alike, whatever the order of their keys.
         """

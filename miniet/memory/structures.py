@@ -24,8 +24,8 @@ _PLACES = {
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
-# The constructors must accept the items alone, because `dataclasses.asdict` copies a
-# dict by calling its class with only the items.
+# The constructors of `Sizes` and its subclasses must work with only this argument,
+# because `dataclasses.asdict` copies a dict by calling its class with only the items.
 _Items = dict[str, int] | Iterable[tuple[str, int]]
 
 

@@ -27,15 +27,15 @@ from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_ke
 from miniet.mvcc.tree_index import TreeIndex
 
 _KEYS_PER_ITEM: Final = 2
-"""Number of index keys that count as one item of a step's budget. Compacting a key
-takes 1 to 5 microseconds."""
+"""Number of index keys that count as one item toward `step_items()`, the limit on
+uninterrupted work. Compacting a key takes 1 to 5 microseconds."""
 
 _HASH_SPEEDUP: Final = 4
 """Factor by which a step's byte budget is multiplied when the step hashes values."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
-    """Write a main revision as the value of `mark` into bucket `meta`."""
+    """Store a compaction's main revision under the key `mark` in bucket `meta`."""
     tx.put(META_BUCKET, mark, revision_key(revision, 0))
 
 
@@ -103,11 +103,11 @@ class CompactionJob:
 
     @property
     def keep_count(self) -> int:
-        """Number of revisions in `keep`."""
+        """Number of revisions that the compaction must not delete."""
         return len(self._keep)
 
     def step_index(self, index: TreeIndex) -> None:
-        """Compact the next keys of the index."""
+        """Compact the next batch of keys in the index."""
         if self._index_position is not None:
             limit = _KEYS_PER_ITEM * step_items()
             self._index_position = index.compact(

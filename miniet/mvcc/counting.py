@@ -55,7 +55,10 @@ class RangeCounter:
         self._deleted_keys.remove(key)
 
     def forget(self, main: int) -> None:
-        """Trim the logs, so that counts below revision `main` are unavailable."""
+        """Drop the logged creations and deletions up to revision `main`.
+
+        Ranges can then no longer be counted at earlier revisions.
+        """
         self._creations.forget(main)
         self._deletions.forget(main)
 

@@ -31,7 +31,7 @@ holds few of them. Copying 1 MiB values takes twice as long as hashing them."""
 
 
 def add_records(crc: int, records: list[Record]) -> int:
-    """Return the hash `crc` with one step's records added."""
+    """Return the hash `crc`, extended with a batch of records."""
     if len(records) > _IN_PLACE_RECORDS_MAX:
         return crc32c(b"".join(chain.from_iterable(records)), crc)
     for key, value in records:
@@ -58,6 +58,8 @@ class KvHash:
 
 class HashJob:
     """A HashKV computation that has its `keep` set, but has not read the records.
+
+    `keep` holds the backend keys of the puts that a read at the revision sees.
 
     Memory: `keep`, about 100 bytes per key that exists at the revision.
 
@@ -117,7 +119,7 @@ class HashJob:
         return crc
 
     def _kept(self, records: list[Record]) -> list[Record]:
-        """Of records at or below the compact revision, return those to hash."""
+        """Filter records at or below the compact revision down to those to hash."""
         keep, compacted = self._keep, self.compact_revision
         if keep:
             return [each for each in records if each[0].tobytes() in keep]

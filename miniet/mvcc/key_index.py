@@ -39,7 +39,8 @@ from miniet.mvcc.revision import revision_key, tombstone_key
 Found: TypeAlias = tuple[int, int, int, int]
 """What a read finds: (main revision, sub revision, create revision, version)."""
 
-# Positions in a `Found`. A named tuple would hide its allocation from traces.
+# Positions of the fields in a `Found`. It is a plain tuple, because a named tuple would
+# hide its allocation from tracemalloc's traces.
 MOD_REVISION: Final = 0
 CREATE_REVISION: Final = 2
 VERSION: Final = 3
@@ -122,7 +123,8 @@ class KeyIndex:
                 return self._newest().get(at)
         if not self.closed:
             return None
-        # Only the last generation that was created by then can have been live.
+        # Only the last generation that was created at or before `at` can be live at
+        # `at`.
         count = bisect_right(self.closed, at, key=lambda each: each.created_main)
         if not count:
             return None
@@ -148,7 +150,7 @@ class KeyIndex:
         # 1. Drop the generations that were deleted at or before `at`.
         closed = [each for each in self.closed or () if each.deleted_main > at]
 
-        # 2. In the oldest generation left, drop the puts that were overwritten by then.
+        # 2. In the oldest generation left, drop the puts overwritten at or before `at`.
         if closed:
             closed[0].revisions = _without_overwritten(closed[0].revisions, at)
         else:

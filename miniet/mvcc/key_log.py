@@ -12,8 +12,8 @@ from typing import Final
 from miniet.common.steps import step_items
 
 _LENGTH_PER_ITEM: Final = 64
-"""Maximum log length, as a multiple of `step_items()`, so that searching the whole log
-takes about one step."""
+"""Maximum log length, as a multiple of `step_items()`. It keeps a search of the whole
+log within about one step, the work that the server does without interruption."""
 
 
 class KeyLog:

@@ -44,7 +44,8 @@ class KeySpace:
         loads_like_etcd: bool = False,
     ) -> None:
         self.release = release
-        # Cache the release's rules, so that they are looked up only once.
+        # Copy these two settings from the release, so that they are looked up only
+        # once.
         self.keeps_deletes = release.keeps_deletes_at_compaction
         self.keys_are_in_index = not release.reads_values_for_keys
         self.returns_views = returns_views

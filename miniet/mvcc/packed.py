@@ -24,7 +24,8 @@ EMPTY: Final = b""
 _FORMAT: Final = struct.Struct(">QxQ")  # of `revision_key`
 REVISION_BYTES: Final = _FORMAT.size
 
-# A range reads the last revision of every key. A wrapper function would slow it by 10%.
+# An alias instead of a wrapper function, which would slow ranges by 10%: a range reads
+# the last revision of every key.
 read: Final = _FORMAT.unpack_from
 LAST: Final = -REVISION_BYTES
 """`read(revisions, LAST)` returns the last revision as (main, sub)."""

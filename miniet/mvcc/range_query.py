@@ -121,7 +121,7 @@ class RangeResult:
 
     @property
     def has_views(self) -> bool:
-        """Whether `kvs` holds memoryviews; only a result read in one step does."""
+        """Whether `kvs` holds memoryviews; only an uninterrupted read returns them."""
         kvs = self.kvs
         return isinstance(kvs, list) and bool(kvs) and isinstance(kvs[0], memoryview)
 

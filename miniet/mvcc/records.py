@@ -1,4 +1,4 @@
-"""Read the records of bucket `key` in batches that fit into one step."""
+"""Read the records of bucket `key` in batches too small to stall the server."""
 
 from collections.abc import Iterator, Sequence
 
@@ -16,7 +16,7 @@ Record = tuple[memoryview, memoryview]
 def scan_records(
     tx: ReadTx, start: bytes, end: bytes
 ) -> Iterator[tuple[list[Record], int]]:
-    """Yield views of the records of [start, end) in batches, each with its step cost.
+    """Yield views of the records in [start, end), as (batch, `steps.cost` of it).
 
     No cursor stays open between batches, so writes, commits and defragmentation may
     happen between them.

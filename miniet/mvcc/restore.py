@@ -88,8 +88,8 @@ def restore_steps(
     for view, pair in tx.range(KEY_BUCKET, b""):
         key = view.tobytes()
         if key <= last:
-            # An out-of-order record shows up in a range scan, but a lookup by key
-            # misses it.
+            # Reject an out-of-order record: a range scan finds it, but a lookup by key
+            # would miss it.
             raise StoreDamagedError("the key-value record is out of order", key)
         last = key
         keys.append(key)

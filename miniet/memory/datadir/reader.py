@@ -259,7 +259,8 @@ def _read_files(
     if place.log is not None:
         health = read_health(file, None if log is None else log.member_id)
     elif alarms := read_health(file, None).alarms:
-        # A restore replaces the members, but keeps the alarms.
+        # A snapshot file has no members that matter, because a restore replaces them.
+        # The restore keeps the alarms, so report only those.
         health = Health(alarms=alarms, member_id=None, has_leader=None)
     for bucket in file.buckets - {KEY_BUCKET, LEASE_BUCKET}:
         for _ in file.pairs(bucket):

@@ -170,7 +170,10 @@ class _FileScan:
                 lease.keys += (key,)
 
     def _add_key(self, key: bytes) -> None:
-        """Start a history for `key`, and drop any that can no longer be listed."""
+        """Track the revisions of `key` if the inspection may list it.
+
+        Drop the history of a key that `key` pushes off the list.
+        """
         is_full = len(self._first_keys) == self._selection.limit
         if is_full and key > self._first_keys[-1] and key not in self._recent_keys:
             return
@@ -196,7 +199,9 @@ class _FileScan:
         running = read_running_log(
             place.log,
             capture.health.member_id,
-            self._commit_index,  # the file's applied index lags by up to 100 ms
+            # Pass the commit index as the applied index, because the applied index in
+            # the database file lags by up to 100 ms.
+            self._commit_index,
             release_of(capture.profile).truncation(),
             log.add,
         )

@@ -25,7 +25,7 @@ class Amount:
 
 @dataclass(slots=True)
 class Holdings:
-    """Items and bytes of the selected keys in each structure but the raft log."""
+    """What the selected keys occupy in the index, backend, leases and watchers."""
 
     index_keys: Amount = field(default_factory=Amount)
     live: Amount = field(default_factory=Amount)

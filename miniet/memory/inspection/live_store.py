@@ -48,7 +48,7 @@ class _Sample:
             self._stride *= 2
 
     def measure_steps(self, backend: Backend) -> Steps[None]:
-        """Set the `Amount`'s size in bytes, extrapolated from the sampled records."""
+        """Extrapolate the total size of all counted records from the sample."""
         keys, total = self._keys, 0
         batch = max(1, step_items() // _LOOKUP_ITEMS)
         for first in range(0, len(keys), batch):
@@ -73,7 +73,10 @@ class StoreScan:
         self._next_leases: list[tuple[float, int]] = []  # (expiry time, lease ID)
 
     def count_steps(self, held: Holdings) -> Steps[None]:
-        """Add the selected keys to `held`; not needed if all keys are selected."""
+        """Count the selected keys' items and bytes in `held`.
+
+        Skip this call if all keys are selected.
+        """
         live, old = _Sample(held.live), _Sample(held.old)
         has_attached = self._lessor.statistics().attached_key_count > 0
         for batch in self._store.index.scan(*self._selection.range):
@@ -117,8 +120,8 @@ class StoreScan:
     def records_and_keys(self) -> tuple[tuple[Record, ...], tuple[KeyHistory, ...]]:
         """Return the newest records and the key histories to list.
 
-        The keys of those records are listed. If the limit allows more, the first
-        selected keys in sort order are added.
+        The histories are those of the records' keys. If these are fewer than the
+        selection's limit, the first selected keys in sort order fill the list.
         """
         index, selection = self._store.index, self._selection
         newest = self._newest

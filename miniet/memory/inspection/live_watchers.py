@@ -165,8 +165,9 @@ class WatcherScan:
 
 
 def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> None:
-    """Add to `backlog` the further events that etcd would put in the batches `read`."""
-    if not all(read):  # a very large batch is emptied while it is sent
+    """Add to `backlog` the events that etcd would read beyond those in `read`."""
+    # Sending a very large batch empties it, which leaves nothing to extrapolate from.
+    if not all(read):
         return
     revisions = sum(batch.revision_count for batch in read)
     unread = max(0, read[-1].history_end + 1 - next_revision)

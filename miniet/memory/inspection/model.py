@@ -22,7 +22,7 @@ _LABELS = {"raft_log": "raft log", "index": "keyIndex", "leases": "lease heap"}
 
 
 class Structure(StrEnum):
-    """The five structures; each value is a field of `Inspection`."""
+    """The data structures of a member; each value names a field of `Inspection`."""
 
     RAFT_LOG = "raft_log"
     INDEX = "index"
@@ -162,7 +162,8 @@ class Generation:
     """The revisions of a key from one creation to the next tombstone."""
 
     revisions: tuple[Revision, ...]
-    """Oldest first. A deleted key ends with an empty generation, as in etcd."""
+    """The revisions, oldest first. As in etcd, a deleted key's last generation has
+    none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -377,7 +378,8 @@ class FileGroup:
 
     size_bytes: int
     files: tuple[File, ...]
-    """The files whose names sort last: for the WAL and raft snapshots, the newest."""
+    """The listed files: those whose names sort last. For WAL segments and raft
+    snapshots, these are the newest."""
     omitted_count: int
 
 
@@ -405,7 +407,7 @@ class Disk:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Holder:
-    """A part of a structure that stores data for the selected keys."""
+    """Data of the selected keys that one structure stores, and what frees it."""
 
     structure: Structure
     count: int

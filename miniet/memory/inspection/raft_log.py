@@ -93,7 +93,7 @@ class LogScan:
         return cost(1 + len(writes), 0 if kind == "put" else len(data))
 
     def describe_steps(self) -> Steps[None]:
-        """Format the writes that `entries` returns; run this after the last `add`."""
+        """Format the kept entries' writes for `entries`; run after the last `add`."""
         for each in self._newest:
             each.described = tuple(
                 Write(key=key_text(key), range_end=key_text(end), value_bytes=size)

@@ -138,7 +138,7 @@ def _shortened(cell: str, width: int) -> str:
 
 
 def html(inspection: object) -> str:
-    """Return an HTML fragment that takes its colors from the notebook."""
+    """Return an inspection as HTML that inherits the notebook's colors."""
     page = lay_out(inspection)
     assert isinstance(page, Page)
     parts = [_element("p", page.heading, "font-weight:bold")]

@@ -70,8 +70,8 @@ def read_running_log(
         take(new)
 
     if first <= on_disk.index:
-        # If the start index has no snapshot, `read_log` passes on only the committed
-        # entries.
+        # If there is no snapshot at `first - 1`, `read_log` raises an error, and passes
+        # only the committed entries to `take_next`.
         before = {each.index: each for each in snapshots}.get(first - 1)
         with suppress(SnapshotNotFoundError):
             read_log(directory, before or WalSnapshot(first - 1), take_next)

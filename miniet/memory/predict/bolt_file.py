@@ -14,7 +14,8 @@ from miniet.memory.predict.mapped_pages import defragmented_length
 from miniet.releases import Release
 
 LEAF_VALUES = 3
-"""The last leaf has two to four values, however large: bbolt splits it at five."""
+"""Mean number of values in the B+ tree's last leaf. It has two to four, however large
+they are, because bbolt splits it at five."""
 REUSED_SHARE = 0.6
 """The share of a freed leaf that is reused, fitted to measurements. It is below 1
 because a leaf needs adjacent pages."""
@@ -24,7 +25,7 @@ runs of cached pages, not only the page that was read."""
 
 
 class BoltFile:
-    """The backend of a new member. Sizes are bytes."""
+    """Simulates the bbolt file of a member that starts empty. Sizes are in bytes."""
 
     def __init__(self, release: Release) -> None:
         self.size = 0.0
@@ -40,7 +41,7 @@ class BoltFile:
 
     @property
     def leaf(self) -> float:
-        """The size of the last leaf, to which each new revision is appended."""
+        """Bytes in the B+ tree's last leaf, which receives each new revision."""
         return sum(self._leaf)
 
     @property
@@ -51,7 +52,10 @@ class BoltFile:
         return round(least), round(most + fitted.FAULT_BYTES)
 
     def commit(self, values: Sequence[float]) -> None:
-        """Read the last leaf, and write it to other pages with the new values."""
+        """Model a commit, which rewrites the last leaf with `values` appended.
+
+        bbolt reads the leaf, and writes the new version to other pages.
+        """
         written = self.leaf + sum(values)
         reused = min(self._free, written)
         self.size += written - reused
@@ -67,7 +71,12 @@ class BoltFile:
         self._touch(min(1, share) * max(0, self.size - self.resident))
 
     def compact(self, in_use: float, read_share: float = 1) -> None:
-        """Read the records up to a revision, and free the pages of the old ones."""
+        """Model a compaction, which reads records and frees the old ones' pages.
+
+        Args:
+            in_use: bytes that remain in use afterwards.
+            read_share: the fraction of records at or below the compaction's revision.
+        """
         self.read(read_share)
         self._free = max(self._free, self.size - in_use)
         while self.leaf > in_use:
@@ -88,7 +97,8 @@ class BoltFile:
         """Map the whole file, even its unused end (`MAP_POPULATE`)."""
         self._opened_max = self.length
         if self._opened and not self._remembers_length:
-            # Any commit since it was last opened may have been the one to extend it.
+            # Any commit since the file was last opened may have extended it, so assume
+            # the latest one for the upper bound.
             self._opened_max = max(self.length, self.size + self._step)
         self.resident = self._opened = self.length
         self._known_length = self.length if self._remembers_length else 0

@@ -57,8 +57,9 @@ BLOCKED_RESPONSES = 4.0
 """Fit: number of encoded responses, including their copies, that a blocked stream holds
 if a response is larger than `SEND_QUOTA_BYTES`."""
 EVENT_COPIES = 1.3
-"""Fit: copies of an unsent event that several watchers have read from history. It is 1
-if they read it in the same pass, and otherwise up to 2.2."""
+"""Fit: mean number of copies of an unsent event that several watchers have read from
+history. There is 1 copy if etcd synced the watchers in the same pass, and otherwise up
+to 2.2."""
 PEER_BYTES = 5_900_000
 """Source: bytes per peer, for four channels of 4,096 messages and their buffers."""
 
@@ -70,16 +71,17 @@ HEAP_MIN_BYTES = 4 * MIB
 SPAN_SHARE = (1.0, 1.08, 1.6)
 """Fit: ratio of heap in use to live heap, right after a garbage collection."""
 SPAN_BYTES = 1_300 * KIB
-"""Fit: heap in use beyond `SPAN_SHARE` in an empty server."""
+"""Fit: heap in use in an empty server, in addition to live heap x `SPAN_SHARE`."""
 LOADED_SHARE = (0.78, 1.00, 1.25)
 """Fit: ratio of the resident heap under load to the heap goal, which is live heap x (1
 + GOGC / 100)."""
 LOADED_BYTES = 40 * MIB
-"""Fit: maximum extra bytes, beyond `LOADED_SHARE`, when small objects are spread over
-many spans."""
+"""Fit: most bytes by which the resident heap exceeds heap goal x `LOADED_SHARE`. This
+happens when small objects are spread over many spans."""
 BURST_SHARE = (0.85, 1.15)
-"""Fit: fraction of an allocation burst that stays resident afterwards, as (low,
-likely). The high value is instead the heap goal for the live heap plus the burst."""
+"""Fit: bytes that stay resident per byte of a brief allocation burst, as (low, likely).
+There is no high factor: the high estimate is the heap goal for the live heap plus the
+burst."""
 QUIET_SHARE = (1.0, 1.16, 1.35)
 """Fit: ratio of resident heap to live heap after minutes of idle time, when freed pages
 have been returned to the OS."""
@@ -96,8 +98,8 @@ STACK_BYTES = 700 * KIB
 """Fit: bytes of goroutine stacks in an empty server."""
 CONNECTION_STACK_BYTES = (14_000, 9_800)
 STREAM_STACK_BYTES = (17_500, 25_600)
-"""Fit: stack bytes of the three goroutines of a connection or a stream; residual 8
-%."""
+"""Fit: stack bytes of a stream's three goroutines. `CONNECTION_STACK_BYTES` is the same
+for a connection's three. Residual 8 %."""
 FORCED_COLLECTION_S = 120.0
 """Source: Go's runtime forces a garbage collection after this many seconds without
 one."""
@@ -135,7 +137,8 @@ encodes it into the response."""
 BATCH_S = 0.1
 """Source: time between two commits of the backend."""
 BATCH_OPERATIONS = 10_000
-"""Source: number of operations after which the backend commits before `BATCH_S`."""
+"""Source: number of pending operations at which the backend commits without waiting for
+`BATCH_S`."""
 REQUEST_S = 0.000_06
 """Fit: seconds per request while many are in flight, excluding the request's puts."""
 PUT_S = 0.000_01

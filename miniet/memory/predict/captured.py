@@ -87,7 +87,8 @@ def step_capture(
     if "backend_opened_bytes" in capture.unseen and _is_restarted(capture):
         counts = replace(counts, backend_opened_bytes=counts.backend_size_bytes)
     mapped = past.simulated_mapped_bytes
-    # A real etcd; miniet's LMDB file is not comparable.
+    # Use the measured resident pages only for a real etcd, because miniet's LMDB file
+    # is not comparable to bbolt's.
     if capture.go and capture.process:
         mapped = capture.process.mapped_bytes
     elif capture.files and capture.files.store == "bbolt":

@@ -12,12 +12,13 @@ from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.heap_pages import heap_goal
 
 EARLY_SHARE = 0.07
-"""A small heap peaks this share below its goal, because Go collects concurrently with
-the program and so starts early. Measured with `GODEBUG=gctrace=1`."""
+"""Fraction of the heap goal by which a small heap peaks below that goal. Go collects
+concurrently with the program, and so starts early. Measured with `GODEBUG=gctrace=1`.
+"""
 EARLY_BYTES_MAX = fitted.HEAP_MIN_BYTES
-"""The most bytes by which a heap peaks below its goal. Values contain no pointers, so
-Go scans a large heap as quickly as a small one, and starts collecting as late as it may
-(`maxTrigger`)."""
+"""Upper bound on how far below its goal the heap peaks, in bytes. Stored values contain
+no pointers, so Go scans a large heap as quickly as a small one, and starts collecting
+as late as its `maxTrigger` allows."""
 RETAINED_SHARE = 1.1
 """The scavenger keeps a tenth more than the goal (`retainExtraPercent`)."""
 RETURNED_SHARE = 0.2
@@ -29,14 +30,15 @@ PAGE_SHARE = fitted.SPAN_SHARE[1] + fitted.RUNTIME_SHARE
 
 
 class Collector:
-    """The heap of a new process. Sizes are bytes."""
+    """Simulates Go's heap, starting from a new process. Sizes are in bytes."""
 
     def __init__(self, gogc: int = 100) -> None:
         self._gogc = gogc
         self.size = 0.0
-        """Live objects and garbage."""
+        """Bytes of live objects and garbage."""
         self.resident = 0.0
-        """`size`, and the freed pages that Go has not returned to the OS."""
+        """Resident bytes: those of `size`, plus the freed pages that Go has not
+        returned to the OS."""
         self.goal = self._retained = heap_goal(0, gogc)
 
     @property
@@ -45,7 +47,7 @@ class Collector:
         return self.size >= self.goal - min(EARLY_SHARE * self.goal, EARLY_BYTES_MAX)
 
     def allocate(self, size: float) -> None:
-        """Take freed pages first, and then new ones from the OS."""
+        """Allocate `size` bytes; reuse freed pages before taking new ones."""
         self.size += size
         self.resident = max(self.resident, PAGE_SHARE * self.size)
 
@@ -58,6 +60,6 @@ class Collector:
         self.scavenge()
 
     def scavenge(self, share: float = RETURNED_SHARE) -> None:
-        """Release to the OS a share of the pages that this cycle will not need."""
+        """Return to the OS a share of the pages that this GC cycle will not need."""
         needed = max(PAGE_SHARE * self.size, self._retained)
         self.resident -= share * max(0, self.resident - needed)

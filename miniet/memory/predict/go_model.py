@@ -24,7 +24,8 @@ from miniet.memory.predict.process import (
 from miniet.memory.predict.profiles import Profile
 
 PROFILE_NOISE = 0.15
-"""Relative sampling error of a component's size in a heap profile, for 20 MiB."""
+"""Relative sampling error of a component's size in a heap profile. The value is that
+for a component of 20 MiB, and is used for all sizes."""
 _POWERS = {None: 0, "K": 10, "M": 20, "G": 30, "T": 40}
 WIDTH_MAX = 2.4
 """Maximum ratio of high to low in an RSS band. A wider band would be uninformative."""

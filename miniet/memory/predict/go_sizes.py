@@ -33,7 +33,8 @@ class Go:
     doubles_below: int
     """A slice with a capacity below this doubles when it grows."""
     growth_offset: int
-    """A slice with a larger capacity grows by (capacity + `growth_offset`) / 4."""
+    """A slice with a capacity of `doubles_below` or more grows by (capacity +
+    `growth_offset`) / 4."""
     has_swiss_maps: bool = False
     """Whether maps consist of groups of eight entries and a control word (since Go
     1.24)."""

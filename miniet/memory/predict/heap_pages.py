@@ -122,11 +122,11 @@ class HeapPages:
         return self._peak
 
     def _fresh(self, live: Band, dropped: Band, burst: Band, now: Band) -> Band:
-        """Estimate the bytes that the heap needed since the last forced collection.
+        """Estimate the heap's peak size since the last forced collection.
 
         The heap grows with the allocations, up to the heap goal. `now` is the bytes
-        allocated in this step, and the low value assumes that a collection ended just
-        before them.
+        allocated since the previous call of `step`. The low estimate assumes that a
+        collection ended just before those allocations.
         """
         low, likely, high = fitted.LOADED_SHARE
         churn = self._churn
@@ -151,7 +151,7 @@ class HeapPages:
         )
 
     def _left(self, live: Band, kept: float, idle_s: float) -> Band:
-        """Estimate the bytes of the earlier peak still resident after a collection."""
+        """Estimate how much of the heap's earlier peak is resident after a GC."""
         peak = self._peak
         if self._keeps_freed:
             return peak

@@ -139,7 +139,7 @@ class History:
         )
 
     def _see_index(self, counts: Counts, is_restarted: bool) -> bool:
-        """Update the average key's array; return whether a compaction has run."""
+        """Update the average key's revision array; return True after a compaction."""
         is_compacted = counts.compact_revision > max(0, self._compact_revision or 0)
         empty = counts.index_key_count - counts.key_count
         self.array_count = max(0, counts.index_generation_count - empty)
@@ -166,9 +166,9 @@ class History:
     def _see_batches(self, counts: Counts, is_compacted: bool, rested_s: float) -> None:
         """Update the backend's buffers, which retain the largest batch's contents.
 
-        A commit without puts frees the retained key-value pairs. The counts still
-        describe the last commit that had puts, so they are ignored until the next
-        write.
+        A commit without puts frees the retained key-value pairs. After it, `counts`
+        still describes the last commit that had puts, so this method ignores `counts`
+        until the next write.
         """
         is_written = counts.current_revision != self._revision
         self._revision = counts.current_revision

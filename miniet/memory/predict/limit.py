@@ -47,7 +47,8 @@ STEP_BYTES = 16 << 20
 LEARNT_ENTRIES = 100
 """Minimum number of raft entries whose mean size predicts the size of later entries."""
 LEARNT_BYTES = 32 << 20
-"""A raft log of this many bytes predicts later entries, even if it has few entries."""
+"""Total size of raft entries that is enough to predict the size of later entries, even
+if there are fewer than `LEARNT_ENTRIES`."""
 _KEPT_SHARE = 1.1
 """Heap bytes per byte of a raft entry, including size class rounding and runtime
 tables."""
@@ -88,15 +89,15 @@ class Term(StrEnum):
     """Live heap and stacks, without the raft log."""
     RAFT_LOG = "raft-log"
     OPERATION = "operation"
-    """Memory that the largest `Need` requires beyond the normal load."""
+    """Extra live memory of the costliest `Situation`, beyond that of normal load."""
     GARBAGE = "garbage"
     PROGRAM = "program"
     CACHE = "cache"
     PINNED = "pinned"
     """Files on tmpfs and locked pages."""
     PEAK = "peak"
-    """Memory that the observed peak or the advised fixes require beyond all other
-    terms."""
+    """Bytes added to all other terms, so that the limit also covers the observed peak
+    RSS and the fixes that the doctor advises."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,8 +121,8 @@ class Observed:
     fills_log: bool = True
     """Whether to assume that writes continue until the raft log is full."""
     advised_flags: Mapping[str, int] | None = None
-    """The result of `advise_flags`, if the caller can compute it from more than the
-    counts."""
+    """The raft log flags to recommend, as from `advise_flags`. The caller sets this if
+    it knows more than the counts show; with None, they are computed from the counts."""
     batch_bytes: int = 0
     """Bytes that defragmentation copies per batch. Used if larger than the estimate
     from the counts."""
@@ -146,20 +147,20 @@ class Saving:
     flags: Mapping[str, int]
     """Flag values by flag name, without the leading dashes."""
     saved_bytes: int
-    """Bytes by which these flags lower the limit; 0 if the peak RSS or the advised
-    fixes determine the limit."""
+    """Bytes by which these flags lower the memory limit. It is 0 if the limit is
+    determined by the observed peak RSS, or by the fixes that the doctor advises."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemoryLimit:
-    """The limit that a member needs, and the needs that it was calculated from."""
+    """A member's container memory limit, and the memory peaks that determine it."""
 
     profile: str
     """The etcd release, such as `3.5.14`."""
     needs: tuple[Need, ...]
-    """One need for each situation."""
+    """The peak live memory in each `Situation`."""
     limit_bytes: int
-    """The container's limit: enough for the largest need."""
+    """The container's memory limit: enough for the highest peak in `needs`."""
     go_limit_bytes: int | None
     """GOMEMLIMIT to set together with the limit; None if the release's Go version does
     not support it."""
@@ -168,16 +169,16 @@ class MemoryLimit:
     file_bytes: int
     """Additional page cache that would keep the backend's whole file in memory."""
     longest_log: Need | None
-    """The need under load once the raft log reaches its full length, assuming that
-    later entries are as large as the current ones. `limit_bytes` includes this need
-    only if the limit is based on measurements. None if the log has already reached its
-    full length."""
+    """Peak live memory under load once the raft log reaches its full length, assuming
+    that later entries are as large as the current ones. `limit_bytes` covers this peak
+    only if the limit is based on measurements (`Observed`). None if the log has already
+    reached its full length, or has too few entries to predict their size."""
     paging_saved_bytes: int = 0
-    """Always 0, because the saving from pagination depends on the clients' page
-    size."""
+    """Bytes by which paginated lists would lower the limit. Always 0, because the
+    saving depends on the clients' page size."""
     compacting_saved_bytes: int = 0
-    """Always 0, because a defragmentation may begin before a compaction has
-    finished."""
+    """Bytes by which a compaction would lower the limit. Always 0, because a
+    defragmentation may begin before a compaction has finished."""
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
     """Components whose size is unknown. If there are any, the limit is a lower
@@ -202,12 +203,12 @@ class MemoryLimit:
 
     @property
     def largest(self) -> Need:
-        """The largest need, which decides the limit."""
+        """The highest peak in `needs`, which decides the limit."""
         return max(self.needs, key=lambda need: need.live_bytes)
 
 
 def is_learnt(entry_count: int, size_bytes: int) -> bool:
-    """Return whether this sample of raft entries predicts the size of later ones."""
+    """Return whether there are enough raft entries to predict later entries' size."""
     return entry_count >= LEARNT_ENTRIES or size_bytes >= LEARNT_BYTES
 
 
@@ -270,7 +271,7 @@ def memory_limit(
 
 @dataclass(frozen=True, kw_only=True)
 class _Member:
-    """Calculates a member's needs and limits for one length of its raft log."""
+    """Calculates a member's peak memory and limits under one set of raft log flags."""
 
     counts: Counts
     profile: Profile
@@ -283,7 +284,7 @@ class _Member:
 
     @property
     def replication(self) -> Replication:
-        """The inputs that decide how much raft log the member's followers need."""
+        """The inputs that decide how many log entries to keep for followers."""
         return Replication(
             has_peers=self.peer_count > 0,
             database_bytes=self.counts.backend_size_bytes,
@@ -312,9 +313,9 @@ class _Member:
         return self._live(self.log_count)
 
     def needs(self, listing_clients: int) -> Iterator[Need]:
-        """Yield the need in each situation."""
-        # Assume the worst case for a restart. One right after a snapshot would replay
-        # fewer entries.
+        """Yield the peak live memory in each `Situation`."""
+        # Assume the worst case: a restart just before a snapshot, which replays the
+        # most entries.
         replayed = self.length.snapshot_count
         if not (self.has_full_log and self.observed and self.observed.fills_log):
             replayed = min(replayed, self.counts.raft_last_index)
@@ -348,7 +349,7 @@ class _Member:
         return round(self.load + DEFRAGMENTED_COPIES * max(copied, least_bytes))
 
     def longest_log(self) -> Need | None:
-        """Return the need under load once the raft log has its full length.
+        """Return the peak live memory under load with a full-length raft log.
 
         Returns:
             None if the log has already reached its full length, or has too few entries
@@ -393,8 +394,8 @@ class _Member:
             **self._beside_go,
             Term.PEAK: limit - modelled,
         }
-        # Omit zero terms, but always keep `PEAK`. It varies between readings, and the
-        # JSON keys must not.
+        # Omit zero terms, except `PEAK`. It is zero in only some readings, and the JSON
+        # must have the same keys in all of them.
         return {term: n for term, n in terms.items() if n or term is Term.PEAK}
 
     @property
@@ -445,7 +446,11 @@ class _Member:
 
 
 def _savings(member: _Member, listing_clients: int, peak: int) -> Iterator[Saving]:
-    """Yield the flags that keep the raft log shorter, if they save enough."""
+    """Yield flags that keep the raft log shorter, if they save enough.
+
+    They must lower the memory limit or the peak live memory by at least
+    `SAVED_SHARE_MIN` of the limit.
+    """
     counts = member.counts
     flags = member.observed.advised_flags if member.observed else None
     if flags is None:

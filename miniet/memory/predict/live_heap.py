@@ -29,7 +29,7 @@ REVISION_BYTES = 16
 GENERATION_BYTES = 48
 KEY_INDEX_BYTES = 64
 BACKEND_KEY_BYTES = 18
-"""Capacity of an encoded revision."""
+"""Capacity of the byte slice that holds an encoded revision."""
 PAIR_EXTRA_BYTES = 12
 """Bytes of tags, lengths and revisions in an encoded key-value pair."""
 LEASE_BYTES = 112 + 48 + 96

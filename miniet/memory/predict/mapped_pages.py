@@ -19,7 +19,8 @@ FRESH_BYTES = 5 * 4096
 def defragmented_length(size: int, step_bytes: int) -> int:
     """Return the length of a new file to which one commit has written `size` bytes.
 
-    bbolt doubles a small file, and grows a large one by a step beyond its last page.
+    bbolt doubles a small file, and grows a large one to `step_bytes` beyond its last
+    page.
     """
     if size < step_bytes:
         return 1 << size.bit_length()
@@ -42,7 +43,7 @@ class MappedPages:
         self.restart()
 
     def restart(self) -> None:
-        """Reset for a new process, whose first step uses `backend_opened_bytes`."""
+        """Reset for a new process, which has no resident pages of the file yet."""
         self._pages = self._file = NOTHING
         self._before = Counts()
 
@@ -97,7 +98,8 @@ class MappedPages:
 
         The file grows in increments of `step_bytes`, which new pages then fill. If the
         pages take less than one increment, the file has grown once, at the first
-        startup. If it was defragmented, it has grown to a power of two instead.
+        startup. If such a small file was defragmented, its length is a power of two
+        instead.
         """
         step = self._step_bytes
         if size <= FRESH_BYTES or not step:

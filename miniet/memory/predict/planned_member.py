@@ -55,9 +55,11 @@ class PlannedMember:
         """
         self._rule = profile.release.truncation(snapshot_count or None, catch_up)
         self._keeps_deletes = profile.release.keeps_deletes_at_compaction
-        self._log: deque[list[int]] = deque()  # runs of [entry count, bytes per entry]
-        # Runs of entries after the last snapshot on disk that were truncated from
-        # memory. A restart loads them again.
+        # Groups of consecutive entries of equal size, as [entry count, bytes per
+        # entry].
+        self._log: deque[list[int]] = deque()
+        # Entries after the last snapshot on disk that were truncated from memory,
+        # grouped as in `_log`. A restart loads them again.
         self._on_disk: list[list[int]] = []
         self._first_index = 1
         self._last_index = 0
@@ -86,7 +88,7 @@ class PlannedMember:
 
     @property
     def is_cut_open(self) -> bool:
-        """Whether it is uncertain if a real member would have truncated its log yet.
+        """Whether a raft log truncation is due, but may not have happened yet.
 
         A member checks whether to truncate once per batch of applied entries. So a
         truncation can be up to `in_flight` entries late.
@@ -172,7 +174,8 @@ class PlannedMember:
         """Compact at the latest revision.
 
         Some releases keep the keys that the latest revision deleted. These keys stay in
-        the index with their tombstones, and their arrays are only re-sliced.
+        the index with their tombstones, and their revision arrays keep their size,
+        because Go only re-slices them.
         """
         kept = self._deleted_last if self._keeps_deletes else 0
         of_kept = round(self._dead_revisions * kept / max(1, self._dead_keys))

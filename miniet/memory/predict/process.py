@@ -73,10 +73,10 @@ def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
 def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) -> int:
     """Estimate the bytes of `work` allocated after old log entries were truncated.
 
-    `work` is the result of `churn`. Most releases truncate the raft log at a snapshot,
-    which drops all old entries together. A release with `memory_snapshot_count`
-    truncates often, and the old entries are gone once the log's first entry is newer
-    than `before`.
+    `work` is all bytes allocated between `before` and `counts` (see `churn`). Most
+    releases truncate the raft log at a snapshot, which drops all old entries together.
+    A release with `memory_snapshot_count` truncates often, so the old entries are gone
+    once the log starts after the last entry of `before`.
     """
     new = counts.raft_last_index - before.raft_last_index
     if new <= 0 or counts.raft_first_index <= before.raft_first_index:
@@ -171,10 +171,10 @@ def _since_truncation(counts: Counts, rule: Truncation) -> int:
 def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
     """Estimate the memory of range responses that were built and sent.
 
-    A response takes twice its size, for the decoded values and their encoding. If the
-    peak size of concurrent responses has not risen, the counts do not show whether
-    later reads were concurrent. They also do not show this for values that were read by
-    keys-only requests.
+    A response takes twice its size, for the decoded values and their encoding. The band
+    is wide where the counts do not show whether reads were concurrent. That is the case
+    if the peak size of concurrent responses has not risen since `before`, and for
+    values that keys-only requests have read.
     """
     most = counts.response_in_flight_bytes_max
     gone = max(0, 2 * most - counts.response_in_flight_bytes)

@@ -166,8 +166,8 @@ class Replication:
         if not self.has_peers or rate is None or not rate.entries_per_s:
             return 0
         paused = rate.entries_per_s * (self.transfer_s + SNAPSHOT_HOLD_S)
-        # A snapshot is sent only after a truncation. It costs no memory if the delay
-        # ends before the next truncation.
+        # A snapshot is sent only after a truncation. The transfer costs no memory if
+        # the leader may truncate again by the time the next truncation is due.
         if paused + rate.entries_per_s * self.restart_s < length.interval:
             return 0
         skipped = ceil(paused / length.interval) * length.interval

@@ -64,7 +64,8 @@ class Sample:
     """RSS by part: the `LIVE_PARTS`, `garbage`, `freed` (heap), `backend` (mapped
     pages) and `idle` (the program and Go's runtime)."""
     goal: int
-    """Go's heap goal plus the program's size, on which the graph stacks the heap."""
+    """Go's heap goal plus the program's size. The sum lines up with the memory graph,
+    which draws the heap on top of the program."""
     is_collection: bool
     """Whether a garbage collection begins at this sample."""
 
@@ -75,7 +76,7 @@ def write_seconds(size: float, peer_count: int = 0) -> float:
 
 
 class Simulation:
-    """One member, from its first startup on. Call its methods as the requests come."""
+    """Simulates one member from its first startup. Call a method for each request."""
 
     def __init__(
         self, profile: Profile, rule: Truncation, peer_count: int = 0, gogc: int = 100
@@ -87,17 +88,21 @@ class Simulation:
         self.position = LogPosition()
         self.is_leader = True
         self.is_log_held = False
-        """A leader does not truncate its log soon after it has sent a snapshot."""
+        """Whether raft log truncation is suspended, as on a leader that has recently
+        sent a snapshot."""
         self._profile, self._rule, self._peer_count = profile, rule, peer_count
         self._gogc = gogc
         self._forced_count = 0  # collections in a row without an allocation
-        self._log: deque[tuple[int, float]] = deque()  # index and size
-        self._dropped: list[tuple[int, float]] = []  # since the last snapshot on disk
+        # (raft index, heap bytes) of each entry.
+        self._log: deque[tuple[int, float]] = deque()
+        # Entries truncated from memory since the last snapshot on disk. A restart loads
+        # them again.
+        self._dropped: list[tuple[int, float]] = []
         self._allocated = self._wal_bytes = self._idle_s = 0.0
         self._start()
 
     def entry_bytes(self, size: float) -> float:
-        """Return the heap that the raft log needs for a value of `size`."""
+        """Return the heap bytes of a raft entry with a value of `size` bytes."""
         return size_class(size + REQUEST_BYTES, self._profile.go)
 
     # ---- requests
@@ -113,7 +118,8 @@ class Simulation:
         self._live["raft_log"] += entry
         self._wal_bytes += size
         if size:
-            # The buffers keep the values of earlier batches until they are overwritten.
+            # The backend's buffers keep the values of earlier batches until new values
+            # overwrite them.
             slot = len(self._batch)
             self._live["buffers"] += size - self._slots.get(slot, 0)
             self._slots[slot] = size
@@ -130,12 +136,15 @@ class Simulation:
         self._in_flight = 0
 
     def pause(self) -> None:
-        """End a series of writes. The next series starts midway between commits."""
+        """End a series of writes by committing the backend's batch.
+
+        The next series starts halfway through a batch interval.
+        """
         self._commit()
         self._batch_s = fitted.BATCH_S / 2
 
     def read(self, size: float, stored: float, count: int = 1) -> None:
-        """Decode `size` bytes out of the `stored` total, and encode a response.
+        """Read `size` of the backend's `stored` bytes, and encode a response.
 
         This simulates a range, or a watcher that catches up. `count` is the number of
         concurrent readers. Each drops its decoded values once it has encoded them.
@@ -214,7 +223,7 @@ class Simulation:
         """
         due, left_s = divmod(self._idle_s + seconds, fitted.FORCED_COLLECTION_S)
         forced_count = self._forced_count + int(due)
-        for _ in range(min(2, int(due))):  # further ones would find nothing
+        for _ in range(min(2, int(due))):  # further collections would free nothing
             self._collect()
         self._idle_s, self._forced_count = left_s, forced_count
         if forced_count != 1:
@@ -284,7 +293,7 @@ class Simulation:
         self.sample()
 
     def _commit(self) -> None:
-        """Write the batch to the file. Its pages are built on the heap."""
+        """Commit the backend's batch, whose pages bbolt builds on the heap."""
         if self._batch:
             pages = self.file.leaf + sum(self._batch)
             self._allocate(pages, held=pages)
@@ -304,7 +313,10 @@ class Simulation:
             self._dropped.clear()
 
     def _truncate(self, first_kept: int) -> list[tuple[int, float]]:
-        """Drop and return entries. They are garbage now, so RSS does not change."""
+        """Drop and return the raft entries before `first_kept`.
+
+        They become garbage, so RSS does not change.
+        """
         dropped = []
         while self._log and self._log[0][0] < first_kept:
             dropped.append(self._log.popleft())

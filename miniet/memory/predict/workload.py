@@ -39,7 +39,7 @@ class PlannedStage:
     name: str
     counts: Counts
     idle_s: float = 0.0
-    """Idle seconds immediately before the counts."""
+    """Seconds for which the server was idle just before `counts` was taken."""
     is_restarted: bool = False
     """Whether the server was restarted in this stage."""
     needed_flags: Mapping[str, int] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class PlannedStage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """A client load. In order: lease, put, watch, range, delete, compact, rest.
+    """A client load, in stages: lease, put, watch, range, delete, compact, idle.
 
     Sizes are in bytes. A stage whose setting is 0 or False is skipped.
 
@@ -68,7 +68,8 @@ class Workload:
     """etcd's --snapshot-count; 0 for the release's default."""
     catch_up: int = CATCHUP_ENTRIES
     quota_backend_bytes: int = QUOTA_BYTES
-    """etcd would reject puts beyond the quota, but the counts still include them."""
+    """etcd's --quota-backend-bytes. etcd would reject puts beyond the quota, but the
+    predicted counts still include them."""
     leases: int = 0
     """Leases granted before the puts; the keys are attached to them."""
     connections: int = 1

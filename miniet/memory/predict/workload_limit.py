@@ -40,7 +40,7 @@ def workload_limit(
     peer_count: int = 0,
     writes_per_s: int | None = None,
 ) -> MemoryLimit:
-    """Calculate the limit; the other arguments are those of `memory_limit`."""
+    """Calculate the memory limit for `load`; see `memory_limit` for the arguments."""
     release, put_bytes = profile.release, load.key_size + load.value_size
     entries = -(-load.puts // load.puts_per_txn)
     request = request_bytes(put_bytes, min(load.puts, load.puts_per_txn))
