@@ -135,9 +135,10 @@ class HeldCalls:
     def release(self) -> None:
         """End the hold: run the held calls in arrival order, and hold no new calls.
 
-        Each held call starts when the previous call has finished, or after at most
-        10 s. It does not wait if the previous call is a Lock or Campaign, or is blocked
-        by another fault or hold. This method returns once the last call has started.
+        Each held call starts when the previous call has finished. It does not wait if
+        the previous call is a Lock or Campaign, or is blocked by another fault or hold.
+        After 10 s in total, all remaining calls start concurrently. This method returns
+        once the last call has started.
         """
         if not self.has_ended and self._link.is_open:
             self._link.call_or_queue("call_block", self._block, "release")
