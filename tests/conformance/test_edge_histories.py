@@ -36,12 +36,12 @@ def require_etcd(release):
         pytest.skip(f"needs etcd {release}")
 
 
-def test_check_history_has_no_false_positives_on_a_node():
+def test_history_checker_reports_no_false_violation_on_the_node_class():
     require_no_fault("node", range(40))
 
 
 @pytest.mark.extended
-def test_check_history_has_no_false_positives_on_a_server():
+def test_history_checker_reports_no_false_violation_on_a_server():
     require_no_fault("server", range(40, 80))
 
 
@@ -75,7 +75,7 @@ def test_ignore_value_crash_is_reported_as_a_known_etcd_bug(release):
 
 
 @pytest.mark.etcd
-def test_hash_mismatch_from_a_replayed_txn_names_the_known_bug():
+def test_hash_mismatch_after_replaying_a_failed_txn_cites_the_known_etcd_issue():
     require_etcd("3.4")
     failing = Txn(success=(Put("a"), Range("a", revision=9)))
     with (
@@ -86,7 +86,7 @@ def test_hash_mismatch_from_a_replayed_txn_names_the_known_bug():
 
 
 @pytest.mark.etcd
-def test_watch_that_waits_for_a_lost_value_names_the_known_bug():
+def test_error_for_a_watch_on_a_lost_value_cites_the_known_etcd_issue():
     require_etcd("3.6")
     txn = Txn(success=(DeleteRange("a", "\0"), Put("a")))
     history = [Put("a"), txn, Compact(3, True), Watch("a", "", 3, no_delete=True)]

@@ -136,7 +136,9 @@ def test_miniet_serves_or_exits_naming_the_invalid_flag(tmp_path, case):
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCD is None, reason="needs etcd 3.6")
 @pytest.mark.parametrize("case", CASES)
-def test_etcd_serves_all_but_the_listed_cases(tmp_path, case):
+def test_etcd_works_with_every_extreme_flag_value_except_the_listed_ones(
+    tmp_path, case
+):
     if case in RACY_ON_ETCD:
         pytest.skip("etcd's result varies")
     serves = False

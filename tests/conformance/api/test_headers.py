@@ -19,7 +19,7 @@ def test_fresh_store_is_at_revision_one(server: Target) -> None:
     assert server.revision() == 1
 
 
-def test_put_carries_its_own_revision(server: Target) -> None:
+def test_put_response_header_has_the_revision_of_the_put(server: Target) -> None:
     assert server.call("Put", key=b"a").header.revision == 2
     assert server.call("Put", key=b"a").header.revision == 3
 
@@ -49,7 +49,7 @@ def test_txn_carries_the_revision_after_its_writes(server: Target) -> None:
     assert server.call("Txn").header.revision == 2
 
 
-def test_compaction_carries_the_current_revision(server: Target) -> None:
+def test_compaction_response_header_has_the_current_revision(server: Target) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     assert server.call("Compact", revision=2).header.revision == 3
 
@@ -156,7 +156,7 @@ def test_nested_txn_has_an_empty_header(server: Target) -> None:
     assert nested.responses[0].response_put.header.revision == 2
 
 
-def test_keep_alive_carries_the_current_revision(server: Target) -> None:
+def test_keep_alive_response_header_has_the_current_revision(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.put_all((b"a", b"1"))
     stream = server.keep_alive()

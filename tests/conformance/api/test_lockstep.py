@@ -180,7 +180,7 @@ def test_commands_round_trip_through_script_text() -> None:
     assert parse_script("\n".join(map(str, drawn))) == drawn
 
 
-def test_seed_ranges_are_split_at_block_boundaries() -> None:
+def test_blocks_of_splits_a_range_of_seeds_at_multiples_of_20() -> None:
     assert list(lockstep.blocks_of(15, 30)) == [
         range(15, 20),
         range(20, 40),

@@ -38,7 +38,7 @@ def test_metrics_match_etcd_except_for_listed_omissions(release: str) -> None:
 
 
 @pytest.mark.parametrize("beginning", MISSING)
-def test_each_listed_omission_matches_an_etcd_metric(beginning: str) -> None:
+def test_each_metric_listed_as_omitted_exists_in_etcd(beginning: str) -> None:
     assert any(re.match(beginning, m) for m in recorded()["3.7"])
 
 

@@ -93,7 +93,7 @@ def test_only_older_etcds_append_a_raft_entry_for_a_failed_promote(
     assert (entries("MemberUpdate"), entries("MemberRemove")) == (1, 1)
 
 
-def test_only_miniet_cancels_negative_watch_after_compaction_at_zero(
+def test_only_miniet_cancels_a_watch_from_a_negative_revision_after_compacting_at_0(
     server: Target,
 ) -> None:
     if server.release.refuses_negative_watches:

@@ -223,7 +223,9 @@ def test_range_compare_must_hold_for_every_key(server: Target) -> None:
     assert not holds(server, compare("LEASE", b"\x00", "EQUAL", 7, b"\x00"))
 
 
-def test_empty_range_compares_as_zeros(server: Target) -> None:
+def test_compare_on_a_range_without_keys_sees_create_revision_zero(
+    server: Target,
+) -> None:
     assert holds(server, compare("CREATE", b"a", "EQUAL", 0, b"z"))
     assert not holds(server, compare("CREATE", b"a", "GREATER", 0, b"z"))
 

@@ -196,7 +196,7 @@ def test_watch_from_the_compact_revision_receives_retained_events(
 
 
 @pytest.mark.parametrize("start", [-2, -(2**63)])
-def test_negative_start_fails_as_compacted_before_any_compaction(
+def test_negative_start_revision_fails_as_compacted_even_before_any_compaction(
     server: Target, start: int
 ) -> None:
     stream = server.watch(key=b"a", start_revision=start)

@@ -75,7 +75,9 @@ def test_memory_freed_by_gc_is_not_reported_as_unexplained(capture: Capture) -> 
     assert ledger_of(Evidence(capture=capture)).size(Part.UNEXPLAINED) < 8 * MIB
 
 
-def test_heap_profile_attributes_the_log_to_raft(capture: Capture) -> None:
+def test_heap_profile_attributes_raft_log_memory_to_the_raft_component(
+    capture: Capture,
+) -> None:
     assert capture.go is not None
     assert capture.go.is_collected
     sizes = capture.go.bytes_by_component

@@ -292,7 +292,9 @@ def test_collected_log_keeps_everything_the_doctor_reads(
 @pytest.mark.parametrize(
     ("scope", "runtime"), [("docker", "docker"), ("libpod", "podman")]
 )
-def test_failed_command_is_a_warning(cluster, script, tmp_path, scope, runtime):
+def test_collector_warns_and_continues_when_a_command_fails(
+    cluster, script, tmp_path, scope, runtime
+):
     pid, cgroup = cluster[0][0].pid, tmp_path / "cgroup"
     cgroup.write_text(f"0::/system.slice/{scope}-{'ab' * 32}.scope\n")
     # In a private mount namespace, the member looks like a container.
@@ -311,7 +313,9 @@ def test_failed_command_is_a_warning(cluster, script, tmp_path, scope, runtime):
         assert warning in done.stderr
 
 
-def test_member_without_a_name_flag_is_read_without_notes(cluster, script, tmp_path):
+def test_archive_of_a_member_without_a_name_flag_is_read_without_warnings(
+    cluster, script, tmp_path
+):
     files = contents(run(script, cluster[0][0].pid, tmp_path)[0])
     files["host.txt"] = re.sub(
         rb"\|--(name|advertise-client-urls)=.*\n", b"", files["host.txt"]
@@ -319,7 +323,9 @@ def test_member_without_a_name_flag_is_read_without_notes(cluster, script, tmp_p
     assert not collect(pack(files, tmp_path / "unpacked")).notes
 
 
-def test_host_is_collected_when_etcd_rejects_the_client(cluster, script, tmp_path):
+def test_collector_saves_host_files_even_if_etcd_rejects_its_requests(
+    cluster, script, tmp_path
+):
     members, credentials = cluster
     archive, done = run(script, members[0].pid, tmp_path, ETCDCTL_KEY=credentials.key)
     assert "cannot read the metrics" in done.stderr

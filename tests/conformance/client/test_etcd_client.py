@@ -44,7 +44,9 @@ def test_put_all_with_no_keys_returns_zero(client: EtcdClient) -> None:
     assert client.put_all(()) == 0
 
 
-def test_put_together_makes_one_revision(client: EtcdClient) -> None:
+def test_put_together_method_writes_all_keys_in_one_revision(
+    client: EtcdClient,
+) -> None:
     before = client.put(b"a")
     revision = client.put_together((b"t%d" % number, b"") for number in range(100))
     assert revision == before + 1

@@ -85,14 +85,14 @@ def test_local_collection_has_host_data_and_round_trips_as_json(etcd):
     assert Evidence.from_json(json.loads(saved)) == evidence
 
 
-def test_remote_view_finds_the_hot_key(etcd):
+def test_remote_collection_finds_the_most_written_key(etcd):
     evidence = collect(etcd.client_url, remote=True, pprof=False, interval_s=0)
     assert (evidence.process, evidence.wal, evidence.heap) == (None, None, None)
     assert evidence.keys.hottest[0].key == evidence.keys.largest[0].key == HOT
     assert evidence.keys.history_bytes == pytest.approx(40 * 120_000, rel=0.05)
 
 
-def test_metrics_only_port_gives_counts_and_a_note(etcd):
+def test_collection_from_a_metrics_only_port_gets_the_key_count_and_warns(etcd):
     evidence = collect(f"{etcd.metrics_url}/metrics", interval_s=0)
     assert (evidence.endpoint, evidence.capture.counts.key_count) == ("", 301)
     assert "serves only metrics" in evidence.notes[0]
@@ -133,7 +133,9 @@ def test_binary_and_text_profiles_agree(etcd, tmp_path):
 
 
 @pytest.mark.parametrize("form", ["table", "simple", "json", "fields"])
-def test_status_output_is_linked_to_the_log(etcd, tmp_path, form):
+def test_saved_etcdctl_status_and_server_log_are_combined_into_one_member(
+    etcd, tmp_path, form
+):
     (tmp_path / "status").write_bytes(etcdctl(etcd, "endpoint", "status", "-w", form))
     evidence = collect(tmp_path / "status", etcd.log_path)
     with EtcdClient(etcd.client_url) as client:
@@ -160,7 +162,7 @@ def test_rejected_token_is_renewed(tmp_path):
 
 @needs_proc
 @pytest.mark.extended
-def test_cluster_is_read_with_and_without_a_leader(tmp_path):
+def test_collection_works_on_a_cluster_with_or_without_a_leader(tmp_path):
     servers = {name: RealEtcd(tmp_path / name, binary=BINARY) for name in "ab"}
     peers = ",".join(f"{name}={each.peer_url}" for name, each in servers.items())
     options = {"credentials": Credentials(user="root", password="pw"), "interval_s": 0}
@@ -181,7 +183,7 @@ def test_cluster_is_read_with_and_without_a_leader(tmp_path):
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
-def test_plain_and_intermediate_cas_are_trusted(tmp_path, monkeypatch):
+def test_client_accepts_a_root_or_an_intermediate_ca_as_cacert(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name, issuer in (("ca", ""), ("mid", "ca"), ("own", "mid")):
         command = (

@@ -123,7 +123,9 @@ def test_keys_command_stays_within_its_stated_worst_case(tmp_path, monkeypatch):
     assert 16 * MIB < max(added) <= 48 * MIB
 
 
-def test_key_scan_uses_few_requests_and_16_samples_per_txn(tmp_path, monkeypatch):
+def test_key_scan_sends_few_requests_and_batches_16_reads_per_txn(
+    tmp_path, monkeypatch
+):
     keys = generate_keys("kubernetes", 6000, seed=0)
     samples, send = [], EtcdClient.txn
 

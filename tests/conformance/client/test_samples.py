@@ -28,7 +28,9 @@ def test_lease_key_totals_are_extrapolated_from_a_sample(client: EtcdClient) -> 
 
 
 @pytest.mark.etcd
-def test_leases_and_their_keys_are_not_listed_above_the_limit(tmp_path, monkeypatch):
+def test_collection_sends_no_lease_queries_if_there_are_too_many_leases(
+    tmp_path, monkeypatch
+):
     if not (binary := find_binary("etcd", "3.6")):
         pytest.skip("needs etcd 3.6")
     monkeypatch.setattr(etcd_counts, "_LISTED_MAX", 10)

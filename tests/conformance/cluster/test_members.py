@@ -92,7 +92,9 @@ def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
     assert len(client.call("MemberList").members) == 3
 
 
-def test_learner_at_another_peer_url_catches_up_and_warns(tmp_path, caplog):
+def test_learner_added_with_the_wrong_peer_url_catches_up_and_logs_a_warning(
+    tmp_path, caplog
+):
     added_url, url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     with ServerCluster(tmp_path, 2, strict_reconfig_check=False, **STEADY) as cluster:
         client = cluster.clients[cluster.leader()]

@@ -18,7 +18,9 @@ RECEIVED = "etcd_network_peer_received_bytes_total"
 @pytest.mark.parametrize(
     "product", [MINIET, pytest.param(ETCD, marks=pytest.mark.etcd)]
 )
-def test_posted_message_counts_as_received(product, tmp_path):
+def test_raft_message_sent_by_http_post_increases_the_received_bytes_metric(
+    product, tmp_path
+):
     kind = Kind(product, "3.6")
     if not kind.is_here:
         pytest.skip(f"no {kind}")

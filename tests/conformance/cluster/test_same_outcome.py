@@ -53,7 +53,7 @@ def assert_in_sync(pair):
 
 
 @pytest.mark.parametrize("member", ["etcd", "miniet"])
-def test_password_changes_have_the_same_outcome(pair, member):
+def test_etcd_and_miniet_apply_password_changes_identically(pair, member):
     client = getattr(pair, member)
     client.call("UserAdd", name=member, password="old")
     assert_password(pair, member, "old")
@@ -63,7 +63,7 @@ def test_password_changes_have_the_same_outcome(pair, member):
     assert_password(pair, member, "" if pair.is_old else None)
 
 
-def test_hashed_password_change_has_the_same_outcome(pair):
+def test_etcd_and_miniet_apply_a_hashed_password_change_identically(pair):
     pair.miniet.call("UserAdd", name="ann", password="old")
     hashed = b64encode(bcrypt.hashpw(b"new", bcrypt.gensalt(4, b"2a"))).decode()
     change = {"name": "ann", "hashedPassword": hashed}
@@ -99,7 +99,7 @@ def test_deeply_nested_txn_from_etcd_is_applied_by_miniet(pair):
     assert pair.miniet.get(b"deep") == b""
 
 
-def test_requests_only_old_releases_accept_keep_members_in_sync(pair):
+def test_members_stay_in_sync_after_requests_that_only_old_releases_accept(pair):
     unknown_order = {"request_range": {"key": b"a", "sort_order": 7}}
     with suppress(CallRefused):
         pair.etcd.call("Txn", success=[unknown_order, {"request_put": {"key": b"a"}}])

@@ -39,7 +39,9 @@ def stop(member):
 
 
 @pytest.mark.parametrize("stage", [None, "wal", "apply"])
-def test_leadership_is_transferred_even_while_a_write_is_held(cluster, stage):
+def test_stopping_leader_transfers_leadership_even_while_a_write_is_paused(
+    cluster, stage
+):
     leader, _ = roles(cluster)
     cluster.load({"leased": "1"}, lease=cluster.client().lease(60))
     with leader.hold(stage) if stage else nullcontext() as held:

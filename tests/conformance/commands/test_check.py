@@ -140,7 +140,7 @@ def test_search_continues_after_a_violation_and_saves_it_for_replay(
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("txn_ops_max", "reads"), [(128, 2), (64, 0)])
-def test_tenth_history_has_many_keys_unless_the_server_rejects_it(
+def test_every_tenth_history_writes_many_keys_unless_the_server_rejects_large_txns(
     monkeypatch, embedded, txn_ops_max, reads
 ):
     embedded(max_txn_ops=txn_ops_max)
@@ -152,7 +152,9 @@ def test_tenth_history_has_many_keys_unless_the_server_rejects_it(
     assert found.checks[Property.READS] == reads
 
 
-def test_history_with_many_keys_gets_the_default_batch_limit(monkeypatch):
+def test_history_with_many_keys_runs_with_the_default_compaction_batch_limit(
+    monkeypatch,
+):
     def new_server(command):
         raise LookupError(command)
 
@@ -166,7 +168,9 @@ def test_history_with_many_keys_gets_the_default_batch_limit(monkeypatch):
 
 
 @pytest.mark.extended
-def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
+def test_bug_passed_to_the_accept_option_is_listed_once_and_check_exits_0(
+    histories, embedded
+):
     embedded(emulate="3.4")
     through_open_watcher = [
         *LOST_EVENT[:-1],
@@ -191,7 +195,7 @@ def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
         ([], [LOST_DELETION, None], "violated", "etcd issue 18089, an unknown bug"),
     ],
 )
-def test_property_reason_lists_only_the_issues_behind_its_status(
+def test_reason_for_a_property_status_cites_only_the_etcd_issues_that_caused_it(
     accepted, issues, status, reason
 ):
     found, watches = Search(["etcd"], accepted), Property.WATCHES
@@ -232,7 +236,7 @@ def slow_machine(monkeypatch, embedded):
         (["--histories=8", "--time-limit=150"], 2, "inconclusive", 2),
     ],
 )
-def test_too_few_exercises_make_a_property_inconclusive(
+def test_property_is_inconclusive_if_too_few_histories_exercise_it(
     slow_machine, arguments, played, status, exit_code
 ):
     result = check("--json", *arguments)
@@ -242,7 +246,9 @@ def test_too_few_exercises_make_a_property_inconclusive(
     assert (restarts["status"], restarts["exercises"]) == (status, played // 3)
 
 
-def test_search_stops_when_a_property_is_never_exercised(slow_machine, monkeypatch):
+def test_check_gives_up_with_status_2_if_no_history_exercises_a_property(
+    slow_machine, monkeypatch
+):
     monkeypatch.setattr(search, "HISTORIES_MAX", 2)
     result = check()
     assert (result.exit_code, "Too few have run" in result.stdout) == (2, True)
@@ -317,7 +323,7 @@ def test_replay_passes_across_process_kills_and_restarts(tmp_path):
         ("Defragment", "INTERNAL", "defragmentation", "violated", 1),
     ],
 )
-def test_failing_rpc_sets_the_status_of_its_property(
+def test_failing_rpc_changes_the_verdict_of_the_property_that_uses_it(
     histories, embedded, monkeypatch, method, code, name, status, exit_code
 ):
     embedded(lambda server: server.failing(method, code))
@@ -369,7 +375,7 @@ def test_server_whose_compaction_deletes_nothing_fails(
 
 @pytest.mark.extended
 @pytest.mark.patching
-def test_server_that_skips_the_last_batch_of_a_compaction_fails(
+def test_check_detects_a_compaction_that_skips_its_last_batch_of_keys(
     embedded, monkeypatch, tmp_path
 ):
     embedded()
@@ -388,7 +394,7 @@ def test_server_that_skips_the_last_batch_of_a_compaction_fails(
     assert statuses(check(*replay))["space"] == "violated"
 
 
-def test_low_request_size_limit_marks_the_space_check_unsupported(histories, embedded):
+def test_space_property_is_unsupported_if_max_request_bytes_is_low(histories, embedded):
     embedded(max_request_bytes=100_000)
     histories.append([PUT, LARGE, Compact(3, True), MeasureSpace()])
     result = check("--json")
@@ -439,13 +445,15 @@ def test_results_saved_by_earlier_releases_can_be_replayed(embedded, release):
     }
 
 
-def test_watchers_that_could_exhaust_memory_are_rejected(tmp_path):
+def test_replay_file_is_rejected_if_its_watchers_could_exhaust_memory(tmp_path):
     history = [OpenWatcher(1, b"a", count=900), Put(b"a", b"v" * 300_000)]
     result = check("--replay", save(tmp_path / "saved.json", history))
     assert (result.exit_code, "more than 256 MiB" in result.stderr) == (2, True)
 
 
-def test_unshrunk_replay_does_not_blame_defragmentation(tmp_path, embedded):
+def test_replay_does_not_blame_unrelated_defragmentations_for_a_lost_event(
+    tmp_path, embedded
+):
     embedded(emulate="3.4")
     path = save(tmp_path / "saved.json", [*[Defragment()] * 20, *LOST_EVENT])
     found = statuses(check("--replay", path, "--json", "--histories=1"))
@@ -510,7 +518,7 @@ def test_invalid_replay_file_is_rejected(tmp_path, text, problem):
 
 
 @pytest.mark.extended
-def test_delivery_does_not_pass_without_a_watcher(tmp_path):
+def test_event_delivery_property_does_not_pass_if_no_watcher_was_opened(tmp_path):
     (path := tmp_path / "saved.json").write_text(with_request({"type": "ReadEvents"}))
     result = check("--replay", path, "--json", "--histories=1")
     assert statuses(result).get("delivery") != "held"
@@ -544,7 +552,9 @@ def test_endpoint_argument_is_rejected(etcd, form):
         ("echo waiting; exec sleep 60", "its last output: waiting"),
     ],
 )
-def test_command_that_does_not_serve_shows_its_last_output(monkeypatch, script, error):
+def test_check_prints_the_last_output_of_a_server_that_never_becomes_ready(
+    monkeypatch, script, error
+):
     ticks = iter(range(10**6))
 
     def clock():  # the timeout passes only after the output is there
@@ -558,7 +568,7 @@ def test_command_that_does_not_serve_shows_its_last_output(monkeypatch, script, 
     assert error in result.stderr
 
 
-def test_missing_program_is_an_error(tmp_path):
+def test_check_exits_with_status_2_if_the_server_binary_is_missing(tmp_path):
     result = check("--", tmp_path / "etcd")
     assert result.exit_code == 2
     assert "No such file" in result.stderr
@@ -639,7 +649,7 @@ def shrunk(histories, release, left_out, total=12):
 
 @pytest.mark.etcd
 @pytest.mark.extended
-def test_lost_deletion_of_etcd_3_4_is_found_and_reproduces(histories):
+def test_check_finds_and_reproduces_the_lost_delete_event_bug_of_etcd_3_4(histories):
     [found] = shrunk(histories, "3.4", (HashKV, Txn, *get_args(StreamRequest)), 30)
     assert (found["etcd_issue"], found["confirmed"]) == (18089, True)
     assert len(found["history"]) <= 8
@@ -652,7 +662,7 @@ def test_lost_deletion_of_etcd_3_4_is_found_and_reproduces(histories):
 
 @pytest.mark.etcd
 @pytest.mark.extended
-def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
+def test_check_finds_and_reproduces_the_lost_value_bug_of_etcd_3_6(histories):
     [found] = shrunk(histories, "3.6", (HashKV, *WATCHES))
     assert (found["etcd_issue"], found["confirmed"]) == (22376, True)
     assert len(found["history"]) <= 8
@@ -663,7 +673,7 @@ def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
+def test_check_finds_and_reproduces_the_early_watch_progress_bug_of_etcd_3_4(histories):
     left_out = HashKV, Txn, Watch, Compact, StopReading
     # The bug is a race with etcd's 100 ms pass, which a busy machine can lose.
     searches = (shrunk(histories, "3.4", left_out, total) for total in (4, 12, 30))
@@ -695,7 +705,9 @@ def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
         ),
     ],
 )
-def test_commands_leave_the_same_keys_and_revision_as_their_requests(release, seed):
+def test_printed_shell_commands_produce_the_same_store_as_the_original_requests(
+    release, seed
+):
     generator, random = (
         # From 3.5 on, a compaction can lose a key that one txn wrote twice.
         Generator(restarts=False, all_fields=True, double_writes=release == "3.4"),

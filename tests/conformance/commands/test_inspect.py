@@ -142,7 +142,9 @@ def test_bad_input_is_reported(arguments, message):
 @pytest.mark.etcd
 @pytest.mark.extended
 @pytest.mark.parametrize("release", ["3.5", "3.6"])
-def test_directory_of_a_running_etcd_shows_the_log_on_its_heap(release, tmp_path):
+def test_raft_log_size_from_the_files_of_a_running_etcd_matches_its_heap_profile(
+    release, tmp_path
+):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
     flags = ["--snapshot-count=20", "--enable-pprof", "--unsafe-no-fsync"]
     real = RealEtcd(tmp_path / "data", *flags, binary=binary)
@@ -169,7 +171,9 @@ def test_directory_of_a_running_etcd_shows_the_log_on_its_heap(release, tmp_path
 
 @pytest.mark.etcd
 @pytest.mark.extended
-def test_running_etcd_3_6_has_dropped_entries_that_a_restart_would_load(tmp_path):
+def test_inspect_separates_entries_in_etcd_3_6_memory_from_those_a_restart_loads(
+    tmp_path,
+):
     binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
     flags = ["--enable-pprof", "--unsafe-no-fsync"]
     real = RealEtcd(tmp_path / "data", *flags, binary=binary)
@@ -186,7 +190,7 @@ def test_running_etcd_3_6_has_dropped_entries_that_a_restart_would_load(tmp_path
         assert "a restart would load 7,007 entries" in found.notes[-1]
 
 
-def test_directory_of_a_running_miniet_is_labelled(tmp_path):
+def test_inspect_notes_that_a_member_is_running_on_the_data_directory(tmp_path):
     with miniet.Server(tmp_path, unsafe_no_fsync=True):
         assert "A member is running on these files" in run(tmp_path).stdout
     assert "running" not in run(tmp_path).stdout

@@ -125,7 +125,9 @@ def test_hot_key_is_reported_with_control_characters_escaped(
 
 
 @pytest.mark.extended
-def test_backend_directory_and_snapshot_agree(server: Target, tmp_path: Path) -> None:
+def test_key_counts_agree_for_a_server_its_data_directory_and_its_snapshot(
+    server: Target, tmp_path: Path
+) -> None:
     snapshot = tmp_path / "backup.db"
     with EtcdClient(server.endpoint) as client:
         snapshot.write_bytes(b"".join(part.blob for part in client.snapshot()))
@@ -206,7 +208,7 @@ def test_scan_survives_compactions(own_server: Target) -> None:
             assert node.counts.value_bytes == node.counts.key_count * size
 
 
-def test_revision_is_known_after_a_compaction_before_the_last_sample() -> None:
+def test_scan_reports_the_new_revision_after_a_last_minute_compaction() -> None:
     with Server() as server, EtcdClient(server.endpoint) as client:
         first = client.put(b"key", b"1")
 

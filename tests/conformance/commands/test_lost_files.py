@@ -53,7 +53,7 @@ def damage_in(path):
 
 
 @pytest.mark.parametrize("zeros", [0, 1 << 20])
-def test_wal_that_ends_before_the_database_is_damage(tmp_path, zeros):
+def test_wal_that_ends_before_the_database_is_reported_as_damage(tmp_path, zeros):
     data_dir = stopped_member(tmp_path).data_dir
     (segment,) = data_dir.glob("member/wal/*.wal")
     os.truncate(segment, 1024)
@@ -66,7 +66,7 @@ def test_wal_that_ends_before_the_database_is_damage(tmp_path, zeros):
     [(None, "file is missing"), (b"", "file is empty"), (bytes(1 << 16), "meta pages")],
     ids=["missing", "empty", "zeros"],
 )
-def test_lost_database_is_damage(tmp_path, content, problem):
+def test_lost_database_is_reported_as_damage(tmp_path, content, problem):
     data_dir = stopped_member(tmp_path).data_dir
     database = data_dir / "member/snap/db"
     database.unlink()
@@ -78,7 +78,7 @@ def test_lost_database_is_damage(tmp_path, content, problem):
     assert (keys.exit_code, problem in keys.stderr) == (2, True)
 
 
-def test_blank_database_of_a_failed_startup_is_damage(tmp_path):
+def test_empty_database_left_by_a_failed_startup_is_reported_as_damage(tmp_path):
     etcd = stopped_member(tmp_path)
     (etcd.data_dir / "member/snap/db").unlink()
     with pytest.raises(NotReady), etcd:
@@ -99,7 +99,7 @@ def test_database_that_etcd_recovers_needs_no_restore(tmp_path, snapshot_count):
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6"])
-def test_healthy_members_are_not_damaged(tmp_path, release):
+def test_no_damage_is_reported_for_a_healthy_member(tmp_path, release):
     wal = tmp_path / "wal"
     flags = ("--snapshot-count=10", "--unsafe-no-fsync", f"--wal-dir={wal}")
     with server(tmp_path / "data", release, *flags) as etcd:
@@ -112,7 +112,7 @@ def test_healthy_members_are_not_damaged(tmp_path, release):
         assert not read(path, wal_dir=wal).files.damages
 
 
-def test_restored_member_is_not_damaged(tmp_path):
+def test_no_damage_is_reported_for_a_member_restored_from_a_snapshot(tmp_path):
     backup = stopped_member(tmp_path).data_dir / "member/snap/db"
     restore = [find_binary("etcdutl", "3.5"), "snapshot", "restore", backup]
     flags = ["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"]

@@ -152,7 +152,9 @@ def test_report_shows_the_keys_stored_in_the_cluster(etcd: EtcdClient) -> None:
 
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCD is None, reason="there is no etcd 3.6 here")
-def test_the_headline_names_a_raft_log_that_the_learner_lacks(tmp_path):
+def test_headline_reports_the_leaders_large_raft_log_although_the_learner_lacks_it(
+    tmp_path,
+):
     flags = "--snapshot-catchup-entries=100", "--unsafe-no-fsync"
     with (
         RealEtcd(tmp_path / "etcd", *flags, binary=ETCD) as server,
@@ -280,7 +282,7 @@ def test_tls_cluster_requires_a_peer_certificate(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
-def test_observer_leaves_the_cluster_after_its_endpoint_member_stops(
+def test_observer_leaves_the_cluster_even_if_the_member_it_contacted_has_stopped(
     tmp_path: Path,
 ) -> None:
     with ServerCluster(tmp_path, **STEADY) as cluster:
@@ -332,7 +334,9 @@ def test_the_command_printed_before_joining_removes_the_member(etcd, closed_url)
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("resource", ["disk", "memory"])
-def test_low_resources_prevent_and_end_an_observation(etcd, monkeypatch, resource):
+def test_observer_refuses_to_join_or_continue_when_host_resources_are_low(
+    etcd, monkeypatch, resource
+):
     with joined(etcd) as observer:
         monkeypatch.setattr(resources, f"{resource.upper()}_RESERVE_BYTES", 1 << 60)
         with pytest.raises(ObserveError, match=f"not enough {resource}"):
@@ -351,7 +355,9 @@ def test_an_invalid_peer_url_is_rejected(etcd, url):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("key", [b"k3s/apiaddresses", b"rke2/etcd/learnerProgress"])
-def test_a_cluster_that_promotes_learners_needs_force(tmp_path, key):
+def test_observe_requires_force_if_the_cluster_promotes_learners_automatically(
+    tmp_path, key
+):
     with (
         ServerCluster(tmp_path, 1) as cluster,
         EtcdClient(cluster.servers["m1"].endpoint) as client,

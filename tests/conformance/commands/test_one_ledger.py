@@ -69,7 +69,7 @@ def test_commands_show_the_same_memory_breakdown(saved, kind):
 
 
 @pytest.mark.parametrize("kind", ["profiled", "scraped"])
-def test_commands_advise_the_same_flags_and_limit(saved, kind):
+def test_doctor_and_predict_advise_the_same_flags_and_memory_limit(saved, kind):
     pages = [
         run("doctor", saved / kind, "--verbose"),
         run("predict", "--data", saved / kind, "--limit"),

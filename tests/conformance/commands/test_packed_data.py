@@ -36,7 +36,9 @@ def summary(evidence):
 
 @pytest.mark.parametrize("form", ["tar.gz", "zip"])
 @pytest.mark.parametrize("lost", ["nothing", "/db", ".wal"])
-def test_packing_changes_no_finding(files, form, lost, tmp_path, monkeypatch):
+def test_archived_data_directory_gives_the_same_evidence_as_one_on_disk(
+    files, form, lost, tmp_path, monkeypatch
+):
     files = without(files, lost) | {"etcd/member/wal/0.tmp": bytes(1024)}
     (temporary := tmp_path / "temporary").mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(temporary))

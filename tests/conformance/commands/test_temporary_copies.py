@@ -76,7 +76,9 @@ def run(source, tmp_path):
         ("predict --data db.gz", "", "SIGTERM", 143),
     ],
 )
-def test_signals_delete_the_copy(run, tmp_path, command, on_read, on_delete, status):
+def test_temporary_copy_is_deleted_when_a_signal_arrives(
+    run, tmp_path, command, on_read, on_delete, status
+):
     assert run(command, on_read, on_delete) == status
     assert [*tmp_path.iterdir()] == []
 

@@ -88,7 +88,9 @@ def test_inherited_etcd_variables_reach_neither_server_nor_command():
 
 
 @pytest.mark.etcd
-def test_etcdctl_keeps_its_certificates_for_a_server_with_tls(tmp_path):
+def test_traced_etcdctl_inherits_its_certificate_variables_if_the_server_uses_tls(
+    tmp_path,
+):
     if not (etcdctl := find_binary("etcdctl", "3.6")):
         pytest.skip("needs etcdctl 3.6")
     files = Files(tmp_path / "tls")
@@ -104,12 +106,12 @@ def test_etcdctl_keeps_its_certificates_for_a_server_with_tls(tmp_path):
     assert done.stdout.startswith("OK\n"), done.stderr
 
 
-def test_leftover_processes_are_counted():
+def test_trace_reports_how_many_processes_the_command_left_running():
     done = trace("--", "sh", "-c", "sleep 600 & sleep 600 &")
     assert "ending 2 processes that the command left behind" in done.stderr
 
 
-def test_config_file_directories_and_advertised_url_are_ignored():
+def test_trace_ignores_directories_and_the_advertised_url_in_a_config_file():
     Path("etcd.yaml").write_text(
         "data-dir: data\nwal-dir: wal\nlisten-client-urls: http://127.0.0.1:0\n"
         "advertise-client-urls: http://127.0.0.1:1\n"
@@ -178,7 +180,7 @@ def test_signal_prints_the_trace_and_ends_every_process(number):
     assert not Path(f"/proc/{orphan}").exists()
 
 
-def test_command_reads_the_terminal_and_handles_its_ctrl_c():
+def test_traced_command_can_read_the_terminal_and_handle_ctrl_c():
     script = (
         "trap 'exit 5' INT; read word </dev/tty; echo $word; while :; do sleep 1; done"
     )
@@ -226,7 +228,7 @@ def test_signal_ends_the_wait_for_a_compaction_and_keeps_the_trace(number):
         assert process.wait() == 0
 
 
-def test_closed_pipe_changes_neither_the_status_nor_the_report():
+def test_trace_exits_0_and_writes_its_report_even_if_stdout_is_closed():
     with tracing("--html=t.html", "--", "cat", stdin=subprocess.PIPE) as process:
         process.stdout.close()
         process.stdin.close()

@@ -83,7 +83,7 @@ def test_etcd_data_directory_is_traced_through_a_temporary_copy(release, tmp_pat
     assert (fingerprint(real), os.listdir(scratch)) == (before, [])
 
 
-def test_wrong_path_or_release_is_rejected_before_copying(tmp_path):
+def test_trace_rejects_a_wrong_data_path_or_etcd_release_before_copying_data(tmp_path):
     data, wal = tmp_path / "data", tmp_path / "wal"
     with etcd_with_keys(data, f"--wal-dir={wal}") as (_, client):
         (tmp_path / "saved").write_bytes(b"".join(p.blob for p in client.snapshot()))
@@ -141,7 +141,9 @@ def test_directory_with_a_peer_recorded_only_in_the_wal_is_rejected(peer, tmp_pa
     assert_refused(etcd.data_dir, peer, "--force-new-cluster", *DELETE)
 
 
-def test_miniets_directory_is_used_in_place_unless_it_has_peers(peer, tmp_path):
+def test_miniet_data_directory_is_traced_in_place_but_rejected_if_it_has_peers(
+    peer, tmp_path
+):
     server = miniet.Server(tmp_path, listen_peer_urls="http://127.0.0.1:0")
     with server:
         server.client().put("/key")
@@ -152,7 +154,9 @@ def test_miniets_directory_is_used_in_place_unless_it_has_peers(peer, tmp_path):
     assert_refused(tmp_path, peer, *DELETE)
 
 
-def test_server_warns_of_the_conversion_without_any_logging_setup(tmp_path):
+def test_server_warns_of_converting_etcd_data_even_if_logging_is_not_configured(
+    tmp_path,
+):
     with etcd_with_keys(tmp_path / "data") as (etcd, _):
         pass
     code = "import miniet, sys\nwith miniet.Server(sys.argv[1]): pass"
@@ -161,7 +165,7 @@ def test_server_warns_of_the_conversion_without_any_logging_setup(tmp_path):
     assert "etcd can no longer open" in output
 
 
-def test_cluster_warns_of_the_conversion(tmp_path, caplog):
+def test_cluster_warns_when_it_converts_an_etcd_data_directory(tmp_path, caplog):
     with miniet.Cluster(1, tmp_path, command=[program("etcd", "3.6")]):
         assert "etcd can no longer open" not in caplog.text
     with miniet.Cluster(1, tmp_path):

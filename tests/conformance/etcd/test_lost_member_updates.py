@@ -32,7 +32,9 @@ def store_member(database, member):
 
 
 @pytest.mark.parametrize("snapshot_count", [5, 1000], ids=["in_snapshot", "in_log"])
-def test_takeover_recovers_urls_and_names(tmp_path, snapshot_count):
+def test_miniet_recovers_current_member_names_and_urls_from_etcd_3_5_data(
+    tmp_path, snapshot_count
+):
     flags = (*SOON, f"--snapshot-count={snapshot_count}")
     etcd = RealEtcd(tmp_path / "data", *flags, binary=program("etcd", "3.5"))
     with etcd, ApiClient(etcd.client_url.removeprefix("http://")) as client:

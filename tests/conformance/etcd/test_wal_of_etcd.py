@@ -164,7 +164,9 @@ def test_resaved_snapshot_file_is_byte_identical_to_etcds(
     assert path.read_bytes() == (member / "snap" / path.name).read_bytes()
 
 
-def test_log_of_a_running_etcd_can_be_read_but_not_opened(tmp_path: Path) -> None:
+def test_wal_of_a_running_etcd_can_be_read_but_not_opened_for_writing(
+    tmp_path: Path,
+) -> None:
     with RealEtcd(tmp_path / "data") as etcd:
         etcd.post("/v3/kv/put", {"key": "YQ==", "value": "MQ=="})
         directory = tmp_path / "data" / "member" / "wal"

@@ -59,7 +59,9 @@ def differences(wanted: Sequence[Step], got: Sequence[Step]) -> str:
 
 
 @pytest.mark.parametrize("path", PATHS, ids=name_of)
-def test_script_wait_steps_match_their_output_line_count(path: Path) -> None:
+def test_each_wait_step_in_a_script_expects_as_many_lines_as_were_recorded(
+    path: Path,
+) -> None:
     for step in Script.read(path).steps:
         if step.sign == "." and step.text:
             assert int(step.text) == len(step.output), step.command

@@ -76,7 +76,7 @@ def test_observer_of_an_election_gets_each_leader(server: Target) -> None:
         assert line_of(response)["result"]["kv"]["value"] == b64("two")
 
 
-def test_message_has_the_same_limit_as_over_grpc(server: Target) -> None:
+def test_gateway_enforces_the_grpc_message_size_limit(server: Target) -> None:
     put = {"key": b64("large"), "value": b64(MESSAGE_BYTES_MAX * "x")}
     size = rpc_pb2.PutRequest(key=b"large", value=bytes(MESSAGE_BYTES_MAX)).ByteSize()
     status, answer = Gateway(server.endpoint).post("kv/put", put)

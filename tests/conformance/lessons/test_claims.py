@@ -126,7 +126,7 @@ def test_large_values_do_not_trigger_an_early_backend_commit(release):
         assert metric(etcds.leader, commits) == before
 
 
-def test_restart_resets_the_ttl_and_expiry_appends_a_raft_entry(release):
+def test_restart_resets_a_lease_ttl_and_lease_expiry_appends_a_raft_entry(release):
     with running(release) as etcds:
         member, client = etcds.leader, etcds.client
         client.put("lock", lease=(lease := client.grant(60)))
@@ -250,7 +250,7 @@ def test_compaction_is_replicated_and_defragmentation_is_not(release):
         assert is_small == [False, True, False]
 
 
-def test_auto_compaction_needs_a_retention_and_keeps_the_file_size(release):
+def test_auto_compaction_is_off_by_default_and_does_not_shrink_the_db_file(release):
     with (
         running(release) as default,
         running(release, "--auto-compaction-retention=1s") as periodic,
@@ -330,7 +330,9 @@ def test_slow_watcher_gets_1000_revisions_in_a_response_or_is_cancelled(release)
 
 
 @pytest.mark.parametrize(("size", "count"), [("64KiB", "100"), ("256KiB", "40")])
-def test_stalled_watchers_of_one_key_share_its_events(release, size, count):
+def test_explorer_matches_etcd_memory_for_stalled_watchers_of_the_same_key(
+    release, size, count
+):
     steps = [{"action": "watch", "key": "job"}] * 4
     steps += [{"action": "stall", "watcher": number} for number in "1234"]
     steps += [{"action": "put", "key": "job", "size": size, "count": count}] * 2
@@ -347,7 +349,7 @@ def test_stalled_watchers_of_one_key_share_its_events(release, size, count):
     assert shown == pytest.approx(measured, abs=0.15 * measured + noise)
 
 
-def test_unread_go_client_buffers_watch_events_itself(release):
+def test_blocked_etcdctl_watch_buffers_events_in_the_client_not_the_server(release):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("no etcdctl 3.6")
     with running(release) as etcds:
         member = etcds.leader

@@ -172,7 +172,9 @@ def safe_settings_of(seed):
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", SAFE_SEEDS)
-def test_safe_settings_survive_the_load_and_a_restart(binary, tmp_path, seed):
+def test_etcd_is_not_oom_killed_with_settings_that_the_explorer_predicts_are_safe(
+    binary, tmp_path, seed
+):
     settings = safe_settings_of(seed)
     outcome = project(settings, has_restart=True)["outcome"]
     sys.stdout.write(f"\n{settings}: {outcome}")

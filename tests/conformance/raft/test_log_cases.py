@@ -258,11 +258,11 @@ def test_scan_stops_when_its_caller_raises(case: Case) -> None:
 
 
 @FILE.rows("TestScan", keep=lambda case: "want_page_lengths" in case)
-def test_scan_fills_pages(case: Case) -> None:
+def test_scan_returns_as_many_entries_per_page_as_etcd(case: Case) -> None:
     log = log_of(case["setup"])
     pages = log.scan(case["lo"], case["hi"], case["page_size"])
     assert [len(page) for page in pages] == case["want_page_lengths"]
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

@@ -157,5 +157,5 @@ def test_clear_resets_the_inflights_count_and_bytes() -> None:
     assert (len(inflights), inflights.payload_bytes) == (0, 0)
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

@@ -252,7 +252,7 @@ def _full_window() -> Raft:
     return raft
 
 
-def test_full_window_pauses_replication() -> None:
+def test_full_inflight_window_pauses_replication() -> None:
     raft = _full_window()
     _propose(raft, 10)
     assert _kinds(raft) == []
@@ -475,5 +475,5 @@ def test_confirmed_read_is_removed_from_the_queue() -> None:
     assert len(raft.read_only) == 0
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

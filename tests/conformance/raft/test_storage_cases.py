@@ -98,5 +98,5 @@ def test_apply_snapshot_matches_etcd(case: Case) -> None:
     check_invariants(storage)
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

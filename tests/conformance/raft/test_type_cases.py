@@ -65,5 +65,5 @@ def test_entry_text_matches_etcd(case: Case) -> None:
     assert entry_text(entry, formatters[case["formatter"]]) == case["want"]
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

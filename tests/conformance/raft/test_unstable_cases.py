@@ -93,5 +93,5 @@ def test_truncate_and_append_matches_etcd(case: Case) -> None:
     check_invariants(unstable)
 
 
-def test_every_case_is_run() -> None:
+def test_no_etcd_test_case_is_left_out() -> None:
     assert FILE.left_out() == {}

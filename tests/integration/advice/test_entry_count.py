@@ -47,7 +47,7 @@ def covers_full_log(evidence):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_follower_counts_each_txn_as_one_entry(release, tmp_path):
+def test_doctor_counts_each_txn_as_one_raft_entry_on_a_follower(release, tmp_path):
     with cluster_of(3, release, "--snapshot-count=1000") as cluster:
         follower = next(each for each in cluster.members if each is not cluster.leader)
         cluster.client().put_all([(b"small", b"")] * 700)
@@ -94,7 +94,7 @@ def guarded_txn(compare_count, key_count, size_bytes, *, succeeds, lease=0):
 
 @pytest.mark.parametrize("release", RELEASES[1:])  # 3.4 does not log its revision
 @pytest.mark.parametrize(("compare_count", "key_count"), [(2, 20), (1, 20), (2, 1)])
-def test_log_distinguishes_failed_txns_from_writes(
+def test_advised_memory_limit_does_not_treat_failed_txns_as_writes(
     release, compare_count, key_count, tmp_path
 ):
     write = guarded_txn(compare_count, key_count, TXN_BYTES, succeeds=True)
@@ -122,7 +122,7 @@ def test_log_distinguishes_failed_txns_from_writes(
 @pytest.mark.parametrize("release", RELEASES[1:])
 @pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("is_leased", [False, True])
-def test_deletes_do_not_turn_failed_txns_into_writes(
+def test_doctor_does_not_mistake_revisions_from_deletes_for_successful_txns(
     release, is_restarted, is_leased, tmp_path
 ):
     """Each delete creates a revision, which could be taken for that of a txn."""
@@ -146,7 +146,7 @@ def test_deletes_do_not_turn_failed_txns_into_writes(
     assert not miniet.diagnose(evidence).limits
 
 
-def test_follower_of_3_4_does_not_count_the_deletes_as_writes():
+def test_doctor_does_not_count_deletes_as_writes_on_an_etcd_3_4_follower():
     """It has no metric for the requests that other members have received."""
     with cluster_of(3, "3.4", "--unsafe-no-fsync") as cluster:
         leader = cluster.leader

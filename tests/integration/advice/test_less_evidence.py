@@ -43,14 +43,18 @@ def slow(seeds):
 
 
 @pytest.mark.parametrize("seed", [119, *slow(SEEDS)])
-def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(seed, tmp_path):
+def test_removing_evidence_never_lowers_the_advised_limit_or_improves_the_verdict(
+    seed, tmp_path
+):
     assert violations(record(seed, tmp_path)) == []
 
 
 @pytest.mark.skipif(not can_create_cgroups(), reason="cannot create a cgroup")
 @pytest.mark.skipif(not ETCDCTL, reason="needs etcdctl 3.6")
 @pytest.mark.parametrize("seed", [133, *slow([*BULK_SEEDS, *MIXED_SEEDS])])
-def test_defragmentation_fits_in_the_limit_advised_from_remote_data(seed, tmp_path):
+def test_defragmentation_fits_in_the_memory_limit_advised_from_remote_evidence(
+    seed, tmp_path
+):
     with new_cgroup() as cgroup, filled_etcd(seed, tmp_path, cgroup) as etcd:
         etcd.flags = [*etcd.flags, "--unsafe-no-fsync=false"]
         restart(etcd)
@@ -90,7 +94,7 @@ def short_log(tmp_path):
         yield etcd, client
 
 
-def test_limit_covers_entries_that_only_a_restart_reads(short_log):
+def test_advised_memory_limit_includes_wal_entries_that_only_a_restart_loads(short_log):
     etcd, client = short_log
     for _ in range(30):
         client.put_all(
@@ -104,7 +108,9 @@ def test_limit_covers_entries_that_only_a_restart_reads(short_log):
         assert 300 * MIB < limit.largest.live_bytes < 500 * MIB
 
 
-def test_restart_does_not_hide_history_among_keys_from_txns(short_log):
+def test_doctor_does_not_overlook_old_revisions_after_multi_key_txns_and_a_restart(
+    short_log,
+):
     etcd, client = short_log
     for batch in range(30):
         client.put_together((b"/small/%d/%d" % (batch, n), b"") for n in range(100))

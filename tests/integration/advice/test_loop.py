@@ -146,7 +146,7 @@ def test_raft_flags_are_advised_once(release, tmp_path):
         assert raft_log() is None
 
 
-def test_transaction_is_not_blamed_on_its_first_key(tmp_path):
+def test_wal_bytes_of_a_multi_key_txn_are_not_attributed_to_its_first_key(tmp_path):
     require("3.6")
     with Patient("3.6", tmp_path) as patient, patient.client() as client:
         client.put_together((b"/batch/%d" % n, bytes(4000)) for n in range(20))
@@ -180,7 +180,9 @@ def test_replayed_wal_is_explained_after_the_advised_restart(release, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.6", "3.7"])
-def test_replayed_wal_in_a_heap_profile_is_not_the_raft_log(release, tmp_path):
+def test_memory_spike_from_wal_replay_is_not_counted_as_live_raft_log(
+    release, tmp_path
+):
     require(release)
     with Patient(release, tmp_path, "--snapshot-catchup-entries=100") as patient:
         with patient.client() as client:

@@ -65,7 +65,7 @@ def test_pasted_commands_fix_only_the_examined_cluster(cluster, tmp_path, monkey
     assert status.leader == status.header.member_id
 
 
-def test_compaction_finds_the_revision_that_a_status_table_lacks(tmp_path):
+def test_advised_compaction_works_even_if_the_status_table_shows_no_revision(tmp_path):
     with Patient("3.6", tmp_path) as patient:
         for _ in range(3):
             patient.write()
@@ -75,7 +75,7 @@ def test_compaction_finds_the_revision_that_a_status_table_lacks(tmp_path):
         assert patient.capture().counts.compact_revision == 4
 
 
-def test_corrupt_alarm_for_member_0_advises_only_backup_and_disarm(cluster):
+def test_doctor_advises_only_backup_and_disarm_for_a_corrupt_alarm_on_member_0(cluster):
     cluster.raise_alarm("CORRUPT", 0)
     backup, disarm = cluster.diagnose()["corrupt"]["steps"]
     cluster.follow(backup)
@@ -91,7 +91,9 @@ def test_cluster_option_reads_every_member(cluster):
     assert all(member["ledger"]["resident_bytes"] for member in members)
 
 
-def test_member_with_an_unreachable_client_url_is_not_down(tmp_path):
+def test_member_is_not_reported_down_just_because_its_client_url_is_unreachable(
+    tmp_path,
+):
     found = {}
 
     def is_down():  # a later diagnosis could fall into an election

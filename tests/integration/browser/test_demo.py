@@ -35,7 +35,9 @@ def drawn_during(page, name, step):
     return [n for at, n in zip(times, sizes, strict=True) if begin <= at <= end]
 
 
-def test_each_tab_has_its_conclusion_and_drops_only_when_freed(page, tmp_path):
+def test_each_tab_shows_its_conclusion_and_a_curve_that_falls_when_memory_is_freed(
+    page, tmp_path
+):
     path = tmp_path / "demo.html"
     done = CliRunner().invoke(demo.command, ["--scale=0.02", f"--html={path}"])
     assert done.exit_code == 0, done.output

@@ -74,7 +74,7 @@ def logged_puts(explorer):
     return sum(text.startswith(PUT) for text in explorer.texts("raft_log", ".tile"))
 
 
-def test_first_screen_has_two_boxes_and_few_words_until_free_play(explorer):
+def test_first_screen_shows_two_boxes_and_free_play_mode_shows_all_seven(explorer):
     def shown(selector):
         return explorer.page.locator(f"{selector} >> visible=true").all_inner_texts()
 
@@ -138,7 +138,7 @@ def test_raft_log_lesson_shows_why_memory_is_retained(command_url, page):
     check_views(explorer)
 
 
-def test_sliders_change_the_graph_from_free_play(explorer):
+def test_settings_sliders_update_the_simulated_memory_graph(explorer):
     page = explorer.page
     graph, command = page.locator("#projection"), page.locator("#settings pre")
     explorer.play("keyIndex")
@@ -170,7 +170,7 @@ def test_sliders_change_the_graph_from_free_play(explorer):
 
 
 @pytest.mark.parametrize("size", [DESKTOP, PHONE])
-def test_verdict_does_not_shift_the_plot(explorer, url, size):
+def test_plot_keeps_its_position_when_the_verdict_text_changes(explorer, url, size):
     page, offsets = explorer.page, set()
     page.set_viewport_size(size)
     for limit, verdict in {
@@ -209,7 +209,7 @@ def test_reload_and_link_keep_the_sliders(explorer, url, place):
 
 
 @pytest.mark.parametrize(("lesson", "step"), [("raft-log", 4), ("range", 4)])
-def test_graph_is_enlarged_in_steps_about_rss(explorer, lesson, step):
+def test_rss_graph_is_enlarged_in_lesson_steps_that_explain_rss(explorer, lesson, step):
     explorer.act("open", {"lesson": lesson, "step": step})
     plot = explorer.page.locator(".focus .plot").bounding_box()
     assert (plot["width"] > 700, plot["height"] > 200) == (True, True)
@@ -526,7 +526,7 @@ def test_crash_lesson_shows_what_survives(explorer):
     check_views(explorer)
 
 
-def test_graph_marks_gc_runs_and_each_point_opens_its_state(explorer):
+def test_rss_graph_marks_gc_runs_and_clicking_a_point_shows_that_moment(explorer):
     explorer.play("Raft log")
     explorer.press("Put", count=16)
     loaded = explorer.rss()["total"]
@@ -542,7 +542,7 @@ def test_graph_marks_gc_runs_and_each_point_opens_its_state(explorer):
     )
 
 
-def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):
+def test_user_can_view_earlier_actions_and_then_resume_the_lesson(explorer):
     explorer.play("keyIndex")
     explorer.next(2)
     step = heading(explorer)
@@ -562,7 +562,7 @@ def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):
     assert explorer.texts("backend", ".number") == ["2", "3", "4", "5"]
 
 
-def test_enter_performs_an_action_that_uses_the_field(explorer):
+def test_enter_key_in_an_input_field_runs_the_action_that_uses_the_field(explorer):
     explorer.play("Raft log")
     for field, done in [
         ("revision", "range"),
@@ -597,7 +597,7 @@ def test_selecting_a_revision_highlights_all_its_copies(explorer):
     assert heading(explorer) == "Your own experiment"
 
 
-def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
+def test_key_with_binary_bytes_and_html_is_shown_as_text_and_fits_a_phone(explorer):
     explorer.page.set_viewport_size({"width": 360, "height": 740})
     explorer.play("Raft log")
     key = MARKUP + r"\xff\x00\\" + "W" * 80
@@ -678,7 +678,7 @@ def check_list(drawn, before, now):
     return len(removed) if drawn["ghosts"] else 0
 
 
-def test_drawing_agrees_with_the_complete_store(explorer):
+def test_diagram_matches_the_server_state_after_random_actions(explorer):
     rng = Random(1)
     explorer.play("Raft log")
     with EtcdClient(explorer.endpoint) as client:
@@ -734,7 +734,7 @@ def watchers_of(store):
     return rows
 
 
-def test_drawn_watchers_agree_with_the_complete_store(explorer):
+def test_watchers_in_the_diagram_match_the_server_state_after_random_actions(explorer):
     def is_drawn():
         nonlocal store
         store = client.inspect(limit=1_000)

@@ -26,7 +26,9 @@ def share(page, text):
     return width / page.locator("#flame").bounding_box()["width"]
 
 
-def test_trace_report_draws_the_peak_and_the_estimated_frees(page, tmp_path):
+def test_flame_graph_shows_memory_at_the_peak_and_an_estimate_of_freed_memory(
+    page, tmp_path
+):
     with miniet.Server() as etcd:
         client = etcd.client()
         etcd.load({f"/large/{n}": bytes(500_000) for n in range(20)})
@@ -119,7 +121,7 @@ def test_chart_margin_shows_the_final_sizes(page, tmp_path, width):
         assert box["x"] + box["width"] <= chart["x"] + chart["width"]
 
 
-def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
+def test_zoom_reveals_crowded_labels_and_selecting_a_component_rescales_the_chart(
     page, tmp_path
 ):
     with miniet.Server(process=True) as etcd, etcd.trace_memory() as trace:
@@ -151,7 +153,7 @@ def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
     assert top_kib * 1024 == pytest.approx(max(trace.timeline["leases"]), rel=0.1)
 
 
-def test_source_text_of_a_capture_is_not_markup(page, tmp_path):
+def test_flame_graph_escapes_html_in_source_lines(page, tmp_path):
     source = '<a href="http://127.0.0.1/">x</a> & %{label}'
     lines = {
         Component.RAFT: (Line("miniet/raft/<b>.py", 7, 3000, 1, source),),

@@ -15,7 +15,7 @@ expect = pytest.importorskip("playwright.sync_api").expect
 MARKUP = "<b>bold</b><img src=x onerror=console.log(1)>"
 
 
-def test_report_shows_the_conclusion_the_peak_and_each_stage(page, tmp_path):
+def test_report_shows_the_conclusion_the_peak_and_each_experiment_stage(page, tmp_path):
     with miniet.Server() as server, server.client() as client:
         empty = server.inspect()
         client.put(b"some-key", b"value")

@@ -105,7 +105,7 @@ def test_doctor_report_matches_its_json_and_commands_can_be_copied(page, tmp_pat
     assert_fits_a_phone(page)
 
 
-def test_moments_and_members_can_be_selected(page, show):
+def test_doctor_report_lets_the_user_select_a_time_and_a_member(page, show):
     name, healthy = f"</script>{MARKUP}", scraped(rss=44)
     members = [killed_member(name), MemberReport(healthy, miniet.diagnose(healthy))]
     show(write_page(diagnosis_page(members)))

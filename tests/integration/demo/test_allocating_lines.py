@@ -108,7 +108,9 @@ TOP_LINES = {
 
 
 @pytest.mark.parametrize("name", [name for name in SCREENS if SCREENS[name].component])
-def test_demo_allocation_lines_state_what_frees_them(etcd, name):
+def test_comments_on_the_demos_top_allocating_lines_explain_what_frees_the_memory(
+    etcd, name
+):
     screen = SCREENS[name]
     steps = next(load for title, load, _ in STRUCTURES if title == screen.name)(etcd)
     next(step for step in steps if step.label)
@@ -132,7 +134,7 @@ def member(directory, name, peer_urls, **settings):
     )
 
 
-def test_follower_raft_log_line_states_that_truncation_frees_it(tmp_path):
+def test_source_comment_explains_that_truncation_frees_a_followers_raft_log(tmp_path):
     """The follower is a learner, because a voter may get elected on a busy machine."""
     first, second = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     joining = {"initial_cluster_state": "existing", "process": True, **SHORT_LOG}
@@ -151,7 +153,7 @@ def test_follower_raft_log_line_states_that_truncation_frees_it(tmp_path):
                 truncate_log(leader)
 
 
-def test_replayed_raft_log_line_states_that_truncation_frees_it(tmp_path):
+def test_source_comment_explains_that_truncation_frees_a_replayed_raft_log(tmp_path):
     with miniet.Server(data_dir=tmp_path) as etcd:
         etcd.client().put("key", VALUE)
     with (
@@ -165,7 +167,9 @@ def put_keys(etcd, count, value=b""):
     etcd.client().put_together([(b"/k/%03d" % n, value) for n in range(count)])
 
 
-def test_deleted_key_index_lines_state_which_compaction_frees_them(etcd):
+def test_source_comments_explain_which_compaction_frees_a_deleted_keys_index_entry(
+    etcd,
+):
     put_keys(etcd, KEYS)
     put_keys(etcd, KEYS)
     etcd.delete("/k/", prefix=True)
@@ -177,7 +181,7 @@ def test_deleted_key_index_lines_state_which_compaction_frees_them(etcd):
         etcd.compact()
 
 
-def test_revoked_lease_lines_state_what_frees_them(etcd):
+def test_source_comments_explain_when_a_revoked_lease_is_freed(etcd):
     leases, popped = range(2, 200), "it is popped"
     etcd.client().grant(30, lease=1)  # stays at the top of the heap
     etcd.client().grant_all(60, leases)
@@ -189,7 +193,9 @@ def test_revoked_lease_lines_state_what_frees_them(etcd):
 
 
 @pytest.mark.parametrize("lease_count", [1, 100])
-def test_leased_keys_line_states_that_detaching_frees_it(etcd, lease_count):
+def test_source_comment_explains_that_detaching_all_keys_frees_a_leases_key_set(
+    etcd, lease_count
+):
     etcd.client().grant_all(60, range(1, lease_count + 1))
     for n in range(100):
         etcd.client().put(f"/k/{n}", lease=1 + n % lease_count)
@@ -203,7 +209,7 @@ def test_leased_keys_line_states_that_detaching_frees_it(etcd, lease_count):
     [(5, VALUE, False), (5, VALUE, True), (KEYS, bytes(500), False)],
     ids=["large values", "fragments allowed", "many events"],
 )
-def test_watch_response_line_states_that_reading_frees_it(
+def test_source_comment_explains_that_a_watch_response_is_freed_once_read(
     etcd, key_count, value, fragment
 ):
     def is_encoded():
@@ -225,7 +231,7 @@ def test_watch_response_line_states_that_reading_frees_it(
     assert "range" not in top.source, failure("a comment holds for each caller", top)
 
 
-def test_small_range_response_line_states_that_reading_frees_it(etcd):
+def test_source_comment_explains_that_a_small_range_response_is_freed_once_read(etcd):
     put_keys(etcd, 4, VALUE)
     with SlowClient(etcd.endpoint) as slow:
         read = slow.send_range(rpc_pb2.RangeRequest(key=b"/k/", range_end=b"/k0"))

@@ -11,7 +11,7 @@ from miniet.tools.lab.scenarios import case_study
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
 
-def test_cause_is_printed_even_if_the_run_with_the_fix_fails(monkeypatch):
+def test_demo_prints_the_cause_even_if_demonstrating_the_fix_fails(monkeypatch):
     def fail(lab):
         raise OSError("the disk is full")
 
@@ -24,7 +24,7 @@ def test_cause_is_printed_even_if_the_run_with_the_fix_fails(monkeypatch):
     assert done.exit_code == 2
 
 
-def test_demo_server_samples_only_at_marks_and_trace_boundaries():
+def test_demo_samples_memory_only_at_trace_start_trace_end_and_mark_calls():
     with new_server() as etcd:
         trace_only_marks(etcd)
         with etcd.trace_memory() as trace:

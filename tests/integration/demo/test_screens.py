@@ -82,7 +82,7 @@ def test_readme_names_every_screen():
         ("expensive-request", "range"),
     ],
 )
-def test_etcd_structure_name_selects_its_screen(name, structure, monkeypatch):
+def test_demo_accepts_etcds_own_name_for_a_data_structure(name, structure, monkeypatch):
     monkeypatch.setattr(demo.screens, "draw", lambda screen: screen.name)
     assert CliRunner().invoke(demo.command, [name]).output == f"{structure}\n"
 
@@ -96,7 +96,9 @@ def test_etcd_structure_name_selects_its_screen(name, structure, monkeypatch):
         ("leases", "leases"),
     ],
 )
-def test_lab_accepts_the_demos_names(name, experiment, monkeypatch, tmp_path):
+def test_lab_run_accepts_the_same_structure_names_as_the_demo(
+    name, experiment, monkeypatch, tmp_path
+):
     def refuse(scenario, options):
         raise LabError(f"chose {scenario.NAME}")
 

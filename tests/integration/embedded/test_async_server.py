@@ -66,7 +66,7 @@ def test_two_servers_share_a_loop() -> None:
     run(main)
 
 
-def test_server_on_a_thread_is_used_from_a_loop() -> None:
+def test_asyncio_client_can_use_a_server_that_runs_on_a_thread() -> None:
     async def main() -> None:
         with miniet.Server() as etcd:
             async with grpc.aio.insecure_channel(etcd.endpoint) as channel:

@@ -39,12 +39,12 @@ def test_write_with_a_lost_response_is_applied(frozen):
     assert lost.count == 1
 
 
-def test_losing_responses_also_drops_error_responses(frozen):
+def test_losing_responses_fault_also_drops_error_responses(frozen):
     with frozen.losing_responses("Put"), pytest.raises(ClientError, match="timed out"):
         frozen.client().put("a", lease=123)
 
 
-def test_losing_responses_rejects_streaming_methods(frozen):
+def test_losing_responses_fault_rejects_streaming_methods(frozen):
     with (
         pytest.raises(ValueError, match="black_hole"),
         frozen.losing_responses("Watch"),
@@ -66,7 +66,7 @@ def test_black_hole_times_out_old_and_new_grpc_connections(frozen):
             assert old.result(reading).count == 1
 
 
-def test_black_hole_holds_back_events_and_requests(frozen):
+def test_black_hole_fault_delays_events_and_requests_until_it_ends(frozen):
     with gateway(frozen) as watch, gateway(frozen) as put:
         watch.request("POST", "/v3/watch", '{"create_request": {"key": "YQ=="}}')
         events = watch.getresponse()
@@ -95,7 +95,7 @@ def test_black_hole_stalls_tls_connections(etcd_factory):
         assert (next(events).value, client.result(reading).count) == (b"1", 1)
 
 
-def test_held_back_write_does_not_arrive_after_a_reset(frozen):
+def test_reset_discards_a_write_delayed_by_the_black_hole_fault(frozen):
     with gateway(frozen) as put, frozen.black_hole():
         put.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
         assert is_silent(put.sock)
@@ -118,7 +118,7 @@ def test_cancelled_watchers_get_the_reason_and_no_more_events(frozen):
         assert frozen.statistics().watch.watcher_count == 0
 
 
-def test_delete_and_compact_work_while_unreachable(frozen):
+def test_server_delete_and_compact_methods_work_during_the_unreachable_fault(frozen):
     frozen.load({"a/1": "", "a/2": "", "b": "", "bb": ""})
     with frozen.unreachable():
         assert (frozen.delete("a/", prefix=True), frozen.delete("b")) == (2, 1)

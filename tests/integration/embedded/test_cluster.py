@@ -93,7 +93,7 @@ def test_partitioned_member_stops_serving_until_the_partition_heals(
     assert keys(alone) == [b"meanwhile"]
 
 
-def test_without_quorum_leader_raises_and_start_does_not_block(
+def test_leader_property_raises_without_quorum_and_members_can_restart_one_by_one(
     cluster: miniet.Cluster,
 ) -> None:
     first, second, third = cluster.members

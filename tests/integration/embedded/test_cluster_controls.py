@@ -66,7 +66,7 @@ def test_users_and_tls_survive_a_failover_on_real_etcd(release):
             cluster.advance(1)
 
 
-def test_advance_expires_leases_on_every_member(cluster):
+def test_advancing_the_clock_expires_leases_on_every_member(cluster):
     cluster.load({"a": ""}, lease=cluster.client().lease(60))
     paused = follower_of(cluster)
     paused.pause()
@@ -100,7 +100,9 @@ def test_pause_returns_after_all_threads_have_stopped(cluster):
         member.resume()
 
 
-def test_fault_and_recording_blocks_survive_a_pause_or_a_crash(cluster):
+def test_fault_and_recording_contexts_exit_cleanly_on_a_paused_or_killed_member(
+    cluster,
+):
     member = follower_of(cluster)
     with member.failing("Put"):
         member.pause()
@@ -115,7 +117,7 @@ def test_fault_and_recording_blocks_survive_a_pause_or_a_crash(cluster):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("control", ["recording", "holding_calls"])
-def test_wait_times_out_if_the_member_is_paused_meanwhile(
+def test_waiting_for_a_call_times_out_if_the_member_process_is_paused(
     cluster, monkeypatch, control
 ):
     member = follower_of(cluster)

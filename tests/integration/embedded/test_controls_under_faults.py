@@ -80,7 +80,9 @@ def refused_controls(etcd, path):
     ("stage", "refused"),
     [("wal", WRITING), ("apply", WRITING | {"save"}), ("commit", set())],
 )
-def test_controls_work_or_are_rejected_under_a_hold(etcd, tmp_path, stage, refused):
+def test_server_methods_work_or_raise_while_hold_pauses_writes(
+    etcd, tmp_path, stage, refused
+):
     with etcd.hold(stage) as held:
         held.put("new", "1")
         assert refused_controls(etcd, tmp_path) == refused
@@ -90,14 +92,14 @@ def test_controls_work_or_are_rejected_under_a_hold(etcd, tmp_path, stage, refus
 
 @pytest.mark.extended
 @pytest.mark.parametrize("fault", FAULTS)
-def test_controls_work_under_a_fault(etcd, tmp_path, fault):
+def test_server_methods_work_during_every_injected_fault(etcd, tmp_path, fault):
     with getattr(etcd, fault)(*FAULTS[fault]):
         assert refused_controls(etcd, tmp_path) == set()
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
 @pytest.mark.parametrize("control", ["reset", "restart"])
-def test_reset_and_restart_end_a_hold(etcd, stage, control):
+def test_reset_and_restart_resume_writes_paused_by_hold(etcd, stage, control):
     with etcd.hold(stage) as held:
         held.put("new", "1")
         getattr(etcd, control)()
@@ -110,7 +112,7 @@ def test_dump_omits_unapplied_writes(etcd):
         assert etcd.dump() == {"old": "1"}
 
 
-def test_no_space_may_end_inside_a_hold(etcd):
+def test_no_space_fault_can_end_while_hold_pauses_wal_writes(etcd):
     with ExitStack() as full:
         full.enter_context(etcd.no_space())
         with etcd.hold("wal"):
@@ -118,7 +120,7 @@ def test_no_space_may_end_inside_a_hold(etcd):
     etcd.load({"a": "1"})
 
 
-def test_hold_rejects_writes_only_from_the_holding_task():
+def test_write_raises_only_in_the_asyncio_task_that_called_hold():
     async def run():
         async with miniet.AsyncServer() as etcd:
             async with etcd.hold("wal"):
@@ -140,7 +142,9 @@ def cluster():
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
 @pytest.mark.extended
-def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
+def test_cluster_clock_can_advance_while_hold_pauses_a_followers_writes(
+    cluster, monkeypatch, stage
+):
     monkeypatch.setattr("miniet.embedded.cluster.cluster.ELECTION_S_MAX", 600)
     cluster.reset()
     leader = cluster.leader
@@ -154,14 +158,14 @@ def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
 
 
 @pytest.mark.extended
-def test_member_is_captured_under_a_black_hole(cluster):
+def test_memory_capture_works_during_the_black_hole_fault(cluster):
     cluster.reset()
     with cluster.leader.black_hole():
         assert cluster.leader.capture().process.resident_bytes
 
 
 @pytest.mark.extended
-def test_advance_fails_when_held_followers_leave_no_quorum(cluster):
+def test_advancing_the_clock_fails_if_hold_pauses_the_wal_of_all_followers(cluster):
     cluster.reset()
     leader = cluster.leader
     leader.client().lease(60)
@@ -174,7 +178,7 @@ def test_advance_fails_when_held_followers_leave_no_quorum(cluster):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("end", ["kill", "stop"])
-def test_no_space_is_cleared_when_its_member_stops(cluster, end):
+def test_no_space_fault_is_cleared_when_its_member_stops(cluster, end):
     cluster.reset()
     member = next(each for each in cluster.members if each is not cluster.leader)
     with member.no_space():
@@ -183,7 +187,7 @@ def test_no_space_is_cleared_when_its_member_stops(cluster, end):
 
 
 @pytest.mark.extended
-def test_timeout_behind_the_hold_of_another_thread_names_the_hold():
+def test_timeout_error_explains_that_another_thread_paused_writes_with_hold():
     with (
         miniet.Server(election_timeout_ms=500) as etcd,
         etcd.hold("wal"),

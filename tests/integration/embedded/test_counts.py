@@ -75,7 +75,9 @@ def test_peak_lease_counts_remain_after_revocation(
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_compaction_is_counted_and_reads_values_only_for_its_hash(release: str) -> None:
+def test_compaction_updates_index_counts_and_reads_values_only_on_etcd_3_6(
+    release: str,
+) -> None:
     with (
         miniet.Server(emulate=release, config=SETTINGS) as etcd,
         ApiClient(etcd.endpoint) as client,
@@ -103,7 +105,7 @@ def test_backend_read_bytes_counts_only_reads_since_startup(tmp_path: Path) -> N
     assert 1000 < now.backend_read_bytes < 1100
 
 
-def test_last_commit_size_and_count_are_reported(
+def test_counts_include_the_size_and_write_count_of_the_last_backend_commit(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     client.commit()

@@ -96,7 +96,7 @@ def test_unusable_snapshot_error_names_the_file(frozen, tmp_path):
             miniet.Server(snapshot=path).start()
 
 
-def test_second_compaction_reports_that_nothing_was_written(frozen):
+def test_repeated_compaction_error_explains_that_nothing_was_written_since(frozen):
     frozen.load({"a": "1"})
     revision = frozen.compact()
     with pytest.raises(miniet.RequestError, match=r"compacted\nnothing was written"):

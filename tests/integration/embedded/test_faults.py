@@ -81,22 +81,22 @@ def server(request, frozen):
         yield RealFaults(real.members[0])
 
 
-def test_unreachable_fails_calls_as_unavailable(server):
+def test_unreachable_fault_makes_calls_fail_as_unavailable(server):
     with server.unreachable():
         assert status(server).startswith("UNAVAILABLE")
 
 
-def test_slow_makes_calls_exceed_their_deadline(server):
+def test_slow_fault_makes_calls_exceed_their_deadline(server):
     with server.slow(30):
         assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
 
 
-def test_black_hole_makes_calls_exceed_their_deadline(server):
+def test_black_hole_fault_makes_calls_exceed_their_deadline(server):
     with server.black_hole():
         assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
 
 
-def test_no_space_rejects_puts_but_allows_reads_and_deletes(server):
+def test_no_space_fault_rejects_puts_but_allows_reads_and_deletes(server):
     with server.no_space():
         assert (
             status(server)
@@ -117,7 +117,7 @@ def test_drop_connections_ends_watches_and_allows_new_calls(server):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["miniet", ON_ETCD])
-def test_without_quorum_fails_puts_until_the_block_ends(kind):
+def test_puts_fail_until_the_without_quorum_fault_ends(kind):
     stale = rpc_pb2.RangeRequest(key=b"a", serializable=True).SerializeToString()
     with miniet.Cluster(
         command=etcd_command() if kind == "etcd" else MINIET
@@ -139,7 +139,7 @@ def test_without_quorum_fails_puts_until_the_block_ends(kind):
         assert status(member) == "OK"
 
 
-def test_failing_counts_calls_and_does_not_run_them(frozen):
+def test_failing_fault_counts_matching_calls_and_does_not_execute_them(frozen):
     with frozen.failing("Put", code="UNAVAILABLE", times=2) as failure:
         assert status(frozen, "Range") == "OK"
         for _ in range(2):
@@ -162,7 +162,7 @@ def test_failing_counts_calls_and_does_not_run_them(frozen):
         (["Put", "OK"], "UNAVAILABLE"),
     ],
 )
-def test_failing_rejects_unknown_names(frozen, fault, hint):
+def test_failing_fault_rejects_an_unknown_method_or_status_code(frozen, fault, hint):
     with pytest.raises(ValueError, match=hint), frozen.failing(*fault):
         pass
 
@@ -176,7 +176,7 @@ def test_delayed_calls_complete(frozen):
     assert client.result(reading).count == 1
 
 
-def test_built_in_client_reconnects_immediately(frozen):
+def test_built_in_client_reconnects_immediately_after_a_dropped_connection(frozen):
     client = frozen.client()
     events = client.watch("a")
     frozen.drop_connections()
@@ -191,7 +191,7 @@ def test_built_in_client_reconnects_immediately(frozen):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("fault", FAULTS, ids=str)
-def test_faults_nest_and_are_always_undone(frozen, fault):
+def test_faults_can_be_nested_and_end_on_an_exception_a_reset_or_a_stop(frozen, fault):
     def inject():
         return getattr(frozen, fault[0])(*fault[1:])
 

@@ -106,7 +106,9 @@ wait(pid)
     "target",
     ["Server()", "Server(process=True)", "Cluster(1, election_timeout_ms=500)"],
 )
-def test_faults_and_stop_work_while_a_child_lives(target: str) -> None:
+def test_drop_connections_and_stop_work_while_a_forked_child_is_alive(
+    target: str,
+) -> None:
     printed = run(f"""
 from http.client import HTTPConnection
 

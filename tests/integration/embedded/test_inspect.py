@@ -32,7 +32,7 @@ def holders(inspection):
     return [(each.structure, each.what) for each in inspection.holders]
 
 
-def test_compaction_and_defragmentation_leave_the_copies_in_the_raft_log(frozen):
+def test_raft_log_keeps_old_values_after_compaction_and_defragmentation(frozen):
     client = frozen.client()
     client.put("foo", bytes(MIB))
     client.put("foo", bytes(MIB))
@@ -59,7 +59,9 @@ def test_compaction_and_defragmentation_leave_the_copies_in_the_raft_log(frozen)
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("release", "count"), [("3.4", 30), ("3.6", 10_000)])
-def test_log_drops_a_key_after_the_predicted_number_of_writes(release, count):
+def test_raft_log_drops_an_entry_after_the_number_of_writes_that_inspect_predicts(
+    release, count
+):
     settings = {"snapshot_count": count, "snapshot_catchup_entries": 45}
     with miniet.Server(emulate=release, **settings) as etcd:
         etcd.client().put("foo", "bar")
@@ -71,7 +73,7 @@ def test_log_drops_a_key_after_the_predicted_number_of_writes(release, count):
         wait_until(lambda: not etcd.inspect("foo").raft_log.entries, "the truncation")
 
 
-def test_revisions_of_replayed_entries_are_unknown(tmp_path):
+def test_inspect_shows_no_revision_for_raft_entries_replayed_from_the_wal(tmp_path):
     etcd = miniet.Server(tmp_path)
     with etcd:
         etcd.client().put("foo", "1")
@@ -102,7 +104,7 @@ def test_server_and_its_directory_list_the_same_files(tmp_path, frozen):
     assert frozen.inspect().disk is None
 
 
-def test_revision_is_unknown_after_many_entries_without_a_revision(frozen):
+def test_inspect_shows_no_revision_for_a_put_followed_by_many_lease_grants(frozen):
     client = frozen.client()
     client.put("foo")
     client.grant_all(60, range(1, 301))
@@ -121,7 +123,9 @@ def test_inspect_does_not_make_large_values_resident(frozen):
 
 
 @pytest.mark.parametrize("process", ["thread"], indirect=True)  # it patches the server
-def test_size_of_many_records_is_sampled_and_marked(frozen, monkeypatch):
+def test_size_of_many_backend_records_is_sampled_and_shown_as_an_estimate(
+    frozen, monkeypatch
+):
     for first in range(0, 3_000, 100):
         pairs = ((b"k%04d" % n, bytes(n % 7 * 100)) for n in range(first, first + 100))
         frozen.client().put_together(pairs)
@@ -137,7 +141,7 @@ def test_size_of_many_records_is_sampled_and_marked(frozen, monkeypatch):
     assert f"~{round(sampled.size_bytes / KIB, -1):.0f} KiB" in str(found)
 
 
-def test_revoked_lease_stays_in_the_heap_until_it_is_at_the_top(frozen):
+def test_revoked_lease_stays_in_the_expiry_queue_until_it_reaches_the_front(frozen):
     client = frozen.client()
     client.revoke(client.grant(90, lease=3))
     frozen.advance(0)
@@ -268,7 +272,7 @@ def where(inspection):
     )
 
 
-def test_holds_step_a_put_through_every_stage(tmp_path):
+def test_hold_method_can_pause_a_put_before_wal_write_apply_and_commit(tmp_path):
     with miniet.Server(tmp_path) as etcd:
         with etcd.hold("commit"):
             with etcd.hold("apply"):
@@ -285,7 +289,7 @@ def test_holds_step_a_put_through_every_stage(tmp_path):
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
-def test_client_gets_its_response_when_the_hold_ends(frozen, stage):
+def test_put_paused_by_hold_gets_its_response_once_resumed(frozen, stage):
     with ThreadPoolExecutor(1) as pool:
         with frozen.hold(stage):
             put = pool.submit(frozen.client().put, "foo", "bar")
@@ -294,7 +298,7 @@ def test_client_gets_its_response_when_the_hold_ends(frozen, stage):
         assert put.result() == 2
 
 
-def test_defragmentation_does_not_end_a_hold(frozen):
+def test_defragmentation_does_not_resume_writes_paused_by_hold(frozen):
     with frozen.hold("apply") as held:
         held.put("foo")
         frozen.client().defragment()
@@ -303,7 +307,7 @@ def test_defragmentation_does_not_end_a_hold(frozen):
     assert frozen.inspect().revision == 3
 
 
-def test_holds_may_end_in_any_order(frozen):
+def test_nested_hold_contexts_can_exit_in_any_order(frozen):
     with ExitStack() as apply:
         held = apply.enter_context(frozen.hold("apply"))
         held.put("foo")
@@ -313,7 +317,7 @@ def test_holds_may_end_in_any_order(frozen):
     assert where(frozen.inspect("foo"))[0] == ["applied"] * 2
 
 
-def test_reset_and_stop_end_a_hold():
+def test_reset_and_stop_work_while_hold_pauses_writes():
     with miniet.Server() as etcd:
         with etcd.hold("wal") as held:
             held.put("foo")
@@ -324,7 +328,7 @@ def test_reset_and_stop_end_a_hold():
             etcd.stop()
 
 
-def test_invalid_stage_and_put_are_rejected(frozen):
+def test_hold_method_rejects_an_unknown_stage_an_empty_key_and_a_put_after_exit(frozen):
     with pytest.raises(ValueError, match='"wal", "apply" or "commit"'):
         frozen.hold("disk").__enter__()
     with frozen.hold("wal") as held, pytest.raises(miniet.RequestError, match="key"):
@@ -334,7 +338,9 @@ def test_invalid_stage_and_put_are_rejected(frozen):
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
-def test_put_rejected_on_apply_is_raised_when_the_hold_ends(frozen, stage):
+def test_hold_context_raises_on_exit_if_a_paused_put_is_rejected_when_applied(
+    frozen, stage
+):
     with ExitStack() as block:
         held = block.enter_context(frozen.hold(stage))
         held.put("foo", lease=404)
@@ -348,7 +354,7 @@ def test_put_rejected_on_apply_is_raised_when_the_hold_ends(frozen, stage):
     assert frozen.inspect().revision == 3
 
 
-def test_rejected_put_does_not_hide_an_error_of_the_block(frozen):
+def test_rejected_put_does_not_mask_an_exception_raised_in_the_hold_context(frozen):
     with pytest.raises(KeyError), frozen.hold("apply") as held:  # noqa: PT012
         held.put("foo", lease=404)
         raise KeyError
@@ -357,7 +363,7 @@ def test_rejected_put_does_not_hide_an_error_of_the_block(frozen):
 
 
 @pytest.mark.extended
-def test_hold_works_on_a_follower_in_another_process():
+def test_hold_method_pauses_writes_on_a_follower_in_another_process():
     with miniet.Cluster(3) as cluster:
         leader = cluster.leader
         follower = next(each for each in cluster.members if each is not leader)
@@ -401,7 +407,7 @@ def test_tombstone_that_survives_a_compaction_is_explained(frozen):
     assert frozen.inspect("foo").index.keys == frozen.inspect().notes == ()
 
 
-def test_async_server_holds_and_inspects():
+def test_async_server_supports_the_hold_and_inspect_methods():
     async def main():
         async with miniet.AsyncServer() as etcd, etcd.hold("wal") as held:
             await held.put("foo", "bar")

@@ -122,7 +122,7 @@ def test_raft_log_experiment_shows_truncated_and_untruncated_logs(target: str) -
 
 @pytest.mark.slow
 @TARGETS
-def test_write_path_traces_one_put_and_attributes_its_python_memory(
+def test_write_path_experiment_shows_the_memory_that_one_put_adds(
     target: str,
 ) -> None:
     result = run(write_path, target, 0.1)
@@ -151,7 +151,7 @@ def test_scenario_runs_on_three_members(name):
 
 @pytest.mark.slow
 @TARGETS
-def test_expensive_range_shows_peaks_and_savings_of_smaller_requests(
+def test_expensive_range_experiment_compares_peak_memory_across_request_options(
     target: str,
 ) -> None:
     result = run(expensive_range, target, 0.05)
@@ -166,7 +166,7 @@ def test_expensive_range_shows_peaks_and_savings_of_smaller_requests(
 
 
 @pytest.mark.extended
-def test_ledger_and_diagram_give_the_raft_log_the_same_size():
+def test_memory_breakdown_and_inspection_report_the_same_raft_log_size():
     lab = Lab(Options())
     with lab.running:
         for subject in lab.subjects([Setup("small values")]):
@@ -285,7 +285,9 @@ def test_rejected_flag_skips_only_its_variant() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # four clusters, and etcd's 30 s wait after a snapshot
 @TARGETS
-def test_slow_follower_reports_the_entries_a_member_missed(target: str) -> None:
+def test_slow_follower_experiment_reports_how_many_entries_a_member_missed(
+    target: str,
+) -> None:
     result = run(slow_follower, target, 0.05)
     few, many = result.tables[0].rows[:2]
     assert few[0] == many[0]

@@ -44,7 +44,9 @@ def defragmentation_peak(result):
 
 @pytest.mark.slow
 @TARGETS
-def test_compaction_frees_half_and_mapped_size_is_predicted_not_copied(target):
+def test_compaction_frees_half_the_db_and_mapped_memory_is_predicted_independently(
+    target,
+):
     (variant,) = run(backend, target, 0.02).variants
     counts = stage_of(variant, "compacted").capture.counts
     assert counts.backend_in_use_bytes < 0.6 * counts.backend_size_bytes

@@ -43,7 +43,7 @@ def test_highest_point_of_each_chart_is_the_measured_peak(name):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_report_has_a_short_verdict_charts_and_inspections(name):
+def test_each_experiment_has_a_short_verdict_charts_and_an_inspection_per_stage(name):
     result = experiment(name)
     assert len(result.verdict[0].split()) <= 70
     assert result.charts
@@ -83,7 +83,7 @@ def test_leader_keeps_its_log_after_sending_a_snapshot():
     assert "the leader stops truncating" in result.verdict[0]
 
 
-def test_case_study_attributes_the_raft_log_in_every_variant():
+def test_case_study_attributes_entry_payloads_to_the_raft_log_in_every_variant():
     for variant in experiment("case-study").variants:
         # Between stages, writes go on while a sample reads RSS and then the counts.
         for moment in (each for each in moments(variant) if each.stage):

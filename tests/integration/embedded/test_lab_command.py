@@ -41,7 +41,7 @@ def test_list_shows_each_scenario_with_its_question_and_requirements() -> None:
     assert "GiB of memory" in text
 
 
-def test_list_fits_80_columns() -> None:
+def test_lab_list_output_fits_in_80_columns() -> None:
     assert max(map(len, lab("list").output.splitlines())) <= 80
 
 
@@ -78,7 +78,7 @@ def test_existing_server_is_not_written_to_without_confirmation(
     assert not list(directory.iterdir())
 
 
-def test_harmless_scenario_needs_neither_consent_nor_matplotlib(
+def test_harmless_scenario_runs_without_confirmation_or_matplotlib(
     directory, server, monkeypatch
 ):
     monkeypatch.setitem(sys.modules, "matplotlib", None)

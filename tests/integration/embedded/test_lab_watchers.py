@@ -12,7 +12,7 @@ SCALE = 0.05
 
 @pytest.mark.slow
 @TARGETS
-def test_watchers_experiment_fits_costs_and_shows_a_bounded_backlog(
+def test_watchers_experiment_estimates_memory_costs_and_shows_a_bounded_backlog(
     target: str,
 ) -> None:
     result = run(watchers, target, SCALE)

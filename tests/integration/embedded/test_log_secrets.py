@@ -41,7 +41,7 @@ def test_debug_log_has_no_credentials(caplog):
     assert not [each for each in caplog.records if each.name.startswith("hpack")]
 
 
-def test_other_users_of_hpack_keep_their_log(caplog):
+def test_hpack_debug_logging_still_works_for_code_outside_miniet(caplog):
     caplog.set_level(logging.DEBUG)
     with miniet.Server() as etcd:
         etcd.client().put("k", "v")

@@ -118,7 +118,9 @@ def test_connection_to_a_vanished_client_closes_after_the_ack_timeout(
         expect_new_sockets(1, before, "no acknowledgment")
 
 
-def test_end_of_the_response_does_not_wait_for_a_poll(link, server, monkeypatch):
+def test_client_sees_end_of_stream_even_while_the_server_waits_for_acks(
+    link, server, monkeypatch
+):
     monkeypatch.setattr(closing, "unsent_bytes", lambda *_, **__: 100)
     with link.far.run(connect, server, PUT) as client:
         client.settimeout(10)

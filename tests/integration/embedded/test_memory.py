@@ -96,7 +96,7 @@ def fill(client: ApiClient, keys: int) -> None:
 
 
 @needs_proc
-def test_capture_holds_counts_process_and_flags(
+def test_capture_includes_the_label_version_flags_and_counts(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     client.put(b"k", bytes(MIB))

@@ -29,7 +29,7 @@ def test_trace_attributes_growth_to_the_server_only(frozen):
 
 @pytest.mark.traced
 @pytest.mark.parametrize("error", [KeyError("mine"), KeyboardInterrupt()], ids=repr)
-def test_failed_block_keeps_its_trace_and_its_exception(frozen, error):
+def test_trace_memory_keeps_its_result_and_reraises_if_the_block_raises(frozen, error):
     def fail():
         frozen.load({"key": bytes(500_000)})
         raise error
@@ -57,7 +57,7 @@ def test_exception_is_unchanged_if_the_trace_cannot_end(control):
 
 @pytest.mark.traced
 @pytest.mark.extended
-def test_cancelled_block_keeps_its_trace_and_does_not_wait_for_a_compaction():
+def test_cancelled_trace_keeps_its_result_and_does_not_wait_for_a_compaction():
     slow = {"compaction_batch_limit": 1, "compaction_sleep_interval_s": 3600}
 
     async def run():
@@ -83,7 +83,7 @@ def test_compiled_build_rejects_tracing_at_startup(monkeypatch):
         miniet.Server(memory_trace=True).start()
 
 
-def test_budget_names_the_prefix_of_compacted_writes(frozen):
+def test_memory_budget_error_names_the_key_prefix_even_after_compaction(frozen):
     def write():
         frozen.load({f"/jobs/{n}": bytes(100_000) for n in range(20)})
         frozen.client().delete("/jobs/", prefix=True)
@@ -99,7 +99,7 @@ def test_budget_names_the_prefix_of_compacted_writes(frozen):
         write()
 
 
-def test_interrupted_budget_does_not_pass(etcd_factory):
+def test_memory_budget_raises_if_the_server_is_reset_or_stopped_inside_it(etcd_factory):
     etcd = etcd_factory()
     with pytest.raises(RuntimeError, match="reset"), etcd.memory_budget(1):
         etcd.reset()
@@ -152,7 +152,7 @@ def test_etcd_memory_marker_enforces_a_budget(pytester):
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_other_growth_of_a_trace_agrees_with_its_snapshots(frozen):
+def test_growth_outside_the_components_matches_the_tracemalloc_snapshots(frozen):
     with frozen.trace_memory() as trace:
         frozen.load({f"/app/{n}": "" for n in range(200)})
     before, after = (sum(each.size for each in s.traces) for s in trace.snapshots)
@@ -163,7 +163,7 @@ def test_other_growth_of_a_trace_agrees_with_its_snapshots(frozen):
     assert any(line.function.startswith("TreeIndex.") for line in lines)
 
 
-def test_function_name_of_each_line_matches_the_ast():
+def test_function_name_reported_for_a_source_line_matches_the_ast():
     def visit(node, names):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             names = [*names, node.name]

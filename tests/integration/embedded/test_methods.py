@@ -26,7 +26,9 @@ def table() -> dict[str, Method]:
     return {method.path: method for method in asyncio.run(methods())}
 
 
-def test_the_table_has_every_method_of_its_services(table: dict[str, Method]) -> None:
+def test_rpc_method_table_matches_the_proto_service_definitions(
+    table: dict[str, Method],
+) -> None:
     assert set(table) == set(DEFINED)
 
 

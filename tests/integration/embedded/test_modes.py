@@ -556,13 +556,13 @@ def server(_running):
     [pytest.param(each, marks=getattr(each, "pytestmark", ())) for each in CHECKS],
 )
 @pytest.mark.parametrize("_running", MINIET, indirect=True)
-def test_control_works_in_every_server_mode(server, run):
+def test_each_test_kit_method_works_in_every_server_mode(server, run):
     run(server)
 
 
 @pytest.mark.parametrize("run", ON_ETCD)
 @pytest.mark.parametrize("_running", [REAL], indirect=True)
-def test_control_works_on_a_real_etcd(server, run):
+def test_supported_test_kit_methods_work_on_a_real_etcd(server, run):
     run(server)
 
 
@@ -583,7 +583,9 @@ def test_reset_ends_a_recording(_running):
     ("method", "key"), [("Watch", None), ("Watch", "a"), ("LeaseKeepAlive", None)]
 )
 @pytest.mark.parametrize("_running", MINIET, indirect=True)
-def test_controls_select_and_count_the_same_calls(server, method, key, kind, age):
+def test_recording_and_fault_methods_match_and_count_the_same_stream_requests(
+    server, method, key, kind, age
+):
     path, request = "Watch/Watch", rpc_pb2.WatchRequest(create_request={"key": b"a"})
     if method == "LeaseKeepAlive":
         path, request = "Lease/LeaseKeepAlive", rpc_pb2.LeaseKeepAliveRequest(ID=1)
@@ -629,7 +631,7 @@ def test_controls_select_and_count_the_same_calls(server, method, key, kind, age
         assert failure.count == 1
 
 
-def test_table_covers_every_control():
+def test_every_public_test_kit_method_has_a_check_in_this_file():
     controls = {name for name in vars(Controls) if not name.startswith("_")}
     assert {name for names in CHECKS.values() for name in names} == controls
 

@@ -56,7 +56,7 @@ def run_pytest(directory, source, *, is_child):
     subprocess.run(command, cwd=directory, env=environment, check=True, timeout=100)
 
 
-def test_mock_tests_cover_every_control():
+def test_mock_tests_call_every_public_test_kit_method():
     public = [name for name in vars(Controls) if not name.startswith("_")]
     assert [name for name in public if f"etcd.{name}(" not in USES] == []
 
@@ -74,7 +74,7 @@ def test_mock_tests_cover_every_control():
         pytest.param("etcd_cluster_factory(1, tls=True)", True, marks=pytest.mark.slow),
     ],
 )
-def test_no_control_imports_a_native_library(tmp_path, start, is_child):
+def test_no_test_kit_method_imports_a_native_library(tmp_path, start, is_child):
     fixture = start.partition("(")[0]
     source = EVERY_CONTROL.format(fixture=fixture, start=start, uses=USES)
     run_pytest(tmp_path, source, is_child=is_child)
@@ -142,7 +142,7 @@ def test_preload_skips_a_missing_library(monkeypatch):
         pytest.param("patch.dict(sys.modules)", "python", marks=pytest.mark.slow),
     ],
 )
-def test_first_use_under_a_mock_breaks_no_later_use(
+def test_server_first_used_under_a_mock_still_works_after_the_mock_ends(
     tmp_path, monkeypatch, mock, implementation
 ):
     source = f"""

@@ -36,7 +36,7 @@ def macos(monkeypatch):
     return synced
 
 
-def test_macos_locks_and_fully_syncs(macos, tmp_path):
+def test_server_locks_its_data_directory_and_uses_full_fsync_on_macos(macos, tmp_path):
     with miniet.Server(tmp_path) as etcd:
         macos.clear()
         etcd.load({"a": "1"})
@@ -47,7 +47,7 @@ def test_macos_locks_and_fully_syncs(macos, tmp_path):
         assert etcd.dump() == {"a": "1"}
 
 
-def test_macos_reservation_leaves_the_tcp_port_unbound(macos):
+def test_reserving_a_port_on_macos_does_not_bind_the_tcp_port(macos):
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         with pytest.raises(OSError, match="in use"):
@@ -72,7 +72,7 @@ def test_macos_rejects_an_unlimited_file_limit(monkeypatch):
     assert system.open_files_limit() == 10_240
 
 
-def test_small_shared_memory_is_avoided(monkeypatch):
+def test_shared_memory_is_not_used_for_data_if_it_has_little_free_space(monkeypatch):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=64 << 20))
     assert system.memory_directory(miniet.Config().quota_bytes) is None
 

@@ -47,7 +47,7 @@ def test_restart_keeps_ports_data_and_clients(tmp_path):
         assert client.get("a") == b"1"
 
 
-def test_errors_keep_their_type_and_attributes(tmp_path):
+def test_error_from_the_child_process_keeps_its_type_and_attributes(tmp_path):
     (snapshot := tmp_path / "backup.db").write_text("not a snapshot")
     etcd = miniet.Server(snapshot=snapshot, process=True)
     with pytest.raises(miniet.DataError, match="not an etcd snapshot") as error:
@@ -141,7 +141,7 @@ def test_recording_is_read_while_another_thread_stops_the_server(etcd, monkeypat
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_tracing_stays_in_the_child(etcd):
+def test_trace_memory_enables_tracemalloc_only_in_the_child_process(etcd):
     with etcd.trace_memory() as trace:
         etcd.client().put("a", bytes(1_000_000))
         assert not tracemalloc.is_tracing()

@@ -314,7 +314,7 @@ except AttributeError as error:
 
 
 @pytest.mark.extended
-def test_failed_test_shows_the_end_of_each_log(pytester):
+def test_report_of_a_failed_test_includes_the_end_of_each_server_log(pytester):
     pytester.makepyfile("""
         def test_fails(etcd_cluster_factory):
             member = etcd_cluster_factory(1, has_gates=False).members[0]
@@ -497,7 +497,9 @@ def test_traceback_ends_at_the_users_line(project, pytester):
         (["-k", "callback"], "position = 0"),
     ],
 )
-def test_traceback_is_not_shortened_when_it_is_needed(project, pytester, options, line):
+def test_traceback_is_kept_in_full_when_miniets_frames_are_needed(
+    project, pytester, options, line
+):
     pytester.makepyfile(MISTAKES)
     pytester.runpytest_subprocess(*options).stdout.fnmatch_lines([line])
 
@@ -560,7 +562,9 @@ def test_traceback_without_a_user_frame_is_shortened(project, pytester):
 
 
 @pytest.mark.extended
-def test_real_etcd_skips_an_unsupported_test_case(project, pytester):
+def test_unittest_case_is_skipped_if_it_uses_a_feature_that_real_etcd_lacks(
+    project, pytester
+):
     pytester.makepyfile("""
         import unittest
 

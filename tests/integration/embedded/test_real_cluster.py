@@ -73,7 +73,9 @@ def upgrade(cluster, program, release):
         for pair in product(CURRENT, SETUPS)
     ],
 )
-def test_probe_needs_a_quorum_and_commits_no_entry(tmp_path, release, setup):
+def test_readiness_probe_needs_a_quorum_and_commits_no_raft_entry(
+    tmp_path, release, setup
+):
     with miniet.Cluster(
         2, tmp_path, command=[binary_of(release)], **SETUPS[setup]
     ) as cluster:
@@ -108,7 +110,7 @@ def test_probe_needs_a_quorum_and_commits_no_entry(tmp_path, release, setup):
         (("3.5", "3.6", "3.7"), ["--snapshot-count=1"], ""),
     ],
 )
-def test_two_rolling_upgrades_have_the_same_result_as_without_miniet(
+def test_two_rolling_upgrades_succeed_or_panic_as_they_do_on_standalone_etcd(
     tmp_path, releases, flags, panic
 ):
     first, second, third = releases
@@ -127,7 +129,7 @@ def test_two_rolling_upgrades_have_the_same_result_as_without_miniet(
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_upgrades_from_34_to_36_fail_if_no_key_was_written(tmp_path):
+def test_rolling_upgrades_from_etcd_3_4_to_3_6_fail_if_no_key_was_written(tmp_path):
     """The members of 3.6 reject their peers as removed, also without miniet."""
     program = tmp_path / "etcd"
     program.symlink_to(binary_of("3.4"))
@@ -168,7 +170,7 @@ def test_start_error_quotes_the_reason_for_the_exit(release, flag, reason):
     ],
     ids=["3.4", "3.5", "3.6", "3.6-secured", "3.7"],
 )
-def test_member_serves_although_the_snapshot_includes_its_startup_proposal(
+def test_follower_becomes_ready_even_if_a_snapshot_covers_its_startup_proposal(
     release, settings
 ):
     binary = binary_of(release)
@@ -199,7 +201,7 @@ def test_member_serves_although_the_snapshot_includes_its_startup_proposal(
         ("3.5", "3.6", 1),
     ],
 )
-def test_slow_start_in_a_rolling_upgrade_commits_an_entry_only_if_needed(
+def test_unblocking_a_slow_startup_commits_a_raft_entry_only_if_needed(
     tmp_path, monkeypatch, old, new, entry_count
 ):
     binaries = [find_binary("etcd", release) for release in (old, new)]

@@ -131,7 +131,9 @@ def test_failure_is_not_hidden(etcd):
 @pytest.mark.parametrize(
     "release", ["3.6", pytest.param("3.4", marks=pytest.mark.slow)]
 )
-def test_tests_run_or_are_skipped_with_the_reason(pytester, release):
+def test_etcd_binary_option_runs_supported_tests_and_skips_others_with_a_reason(
+    pytester, release
+):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-rs", "-o", f"etcd_binary={binary}")

@@ -8,7 +8,9 @@ from miniet.client import ClientError
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_on_disk", [False, True])
-def test_data_history_leases_and_port_survive(process, tmp_path, is_on_disk):
+def test_restart_keeps_the_keys_old_revisions_leases_and_port(
+    process, tmp_path, is_on_disk
+):
     with miniet.Server(tmp_path if is_on_disk else None, process=process) as etcd:
         endpoint, client = etcd.endpoint, etcd.client()
         first = client.put("hot", "first")
@@ -34,7 +36,7 @@ def test_data_history_leases_and_port_survive(process, tmp_path, is_on_disk):
 
 
 @pytest.mark.extended
-def test_reset_empties_a_restarted_server_and_may_precede_a_restart(frozen):
+def test_reset_works_before_and_after_a_restart(frozen):
     frozen.load({"a": "1"})
     frozen.restart()
     frozen.reset()
@@ -59,7 +61,7 @@ def test_restart_keeps_users_and_does_not_reload_the_snapshot(tmp_path):
         assert etcd.dump() == {"saved": "1"}
 
 
-def test_faults_end_and_recordings_continue(frozen):
+def test_restart_ends_injected_faults_but_keeps_recording_calls(frozen):
     with frozen.recording("Put") as calls, frozen.failing("Put"):
         frozen.restart()
         frozen.client().put("a")
