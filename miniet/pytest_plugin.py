@@ -27,15 +27,15 @@ import pytest
 
 import miniet
 
-# pytest rewrites the assertions in every module of a plugin's distribution. It would
-# ignore pip's bytecode, and compile the whole server again in each new environment.
-# There is no public way to undo that mark; if pytest lacks this private attribute,
-# imports are only slower.
+# pytest marks every module of a plugin's distribution for assertion rewriting. It would
+# then ignore pip's bytecode, and compile the whole server again in each new
+# environment. There is no public way to unmark miniet; if pytest lacks this private
+# attribute, imports are only slower.
 for _hook in sys.meta_path:
     getattr(_hook, "_must_rewrite", set()).discard("miniet")
 
-# Import this now, before any mock is active. Otherwise a mock could unload it, and with
-# it its record of the preloaded modules.
+# Import this before any mock is active. pyfakefs and `patch.dict(sys.modules)` unload
+# what was imported under them, which would lose the record of preloaded modules.
 from miniet.embedded.preload import preload_factories, restore_unloaded  # noqa: E402
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
@@ -81,7 +81,8 @@ def pytest_configure(config: pytest.Config) -> None:
                 f"etcd_binary: {binary} is not executable; pass the path of an etcd"
             )
         if _HAS_STASH:
-            config.stash[_BINARY] = os.path.abspath(path)  # tests change the directory
+            # Store an absolute path, because tests may change the working directory.
+            config.stash[_BINARY] = os.path.abspath(path)
 
 
 def _binary(config: pytest.Config) -> str | None:
@@ -162,7 +163,9 @@ def etcd_factory(
     """
     created = _prepare_factory(request)
     with ExitStack() as servers:
-        servers.callback(created.clear)  # pytest keeps the stash for the whole session
+        # Empty the list at teardown: pytest keeps it in the stash for the whole
+        # session.
+        servers.callback(created.clear)
 
         def start(*arguments: Any, **settings: Any) -> miniet.Server:
             server = _new_server(request.config, *arguments, **settings)
@@ -214,13 +217,15 @@ def _prepare_factory(
 ) -> list[miniet.Server | miniet.Cluster]:
     """Return the list that records the servers and clusters of a test's factories."""
     _check_pytest()
-    preload_factories()  # the test may call its factory under a mock
+    # Import now: the test may call the factory under a mock that unloads new modules.
+    preload_factories()
     stash: pytest.Stash = request.node.stash
     return stash.setdefault(_CREATED, [])
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    restore_unloaded()  # Without this, the test's own import of protobuf could crash.
+    # Restore modules that a mock unloaded; importing protobuf twice can crash it.
+    restore_unloaded()
     if not item.get_closest_marker("etcd_memory"):
         return
     _check_pytest()
@@ -257,7 +262,8 @@ class _ShortErrors:
     ) -> None:
         if (info := call.excinfo) and not item.config.getoption("fulltrace", False):
             _shorten(info.value)
-            del info.traceback[len([*walk_tb(info.tb)]) :]  # pytest may have cached it
+            # pytest may have cached the full traceback, so shorten that copy, too.
+            del info.traceback[len([*walk_tb(info.tb)]) :]
 
 
 def _shorten(error: BaseException) -> None:
@@ -288,7 +294,7 @@ def _hide_internals(error: BaseException) -> None:
             modules.append(module)
             if previous == "_pytest.fixtures" or (previous and not caller):
                 # In miniet's fixture or in a cleanup, the traceback has no frame of the
-                # user's code.
+                # user's code, so end it at miniet's first frame.
                 caller = entry
         elif module.partition(".")[0] not in sys.stdlib_module_names:
             caller, modules = entry, []
@@ -302,7 +308,8 @@ def _hide_internals(error: BaseException) -> None:
         is_deliberate = is_from_api and isinstance(error, _API_ERRORS)
     if is_deliberate:
         caller.tb_next = None
-        if error.__cause__:  # such as grpcio's error, which the message repeats
+        # Drop the cause, such as grpcio's error: the message already repeats it.
+        if error.__cause__:
             error.__cause__ = None
 
 
@@ -363,7 +370,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Apply `etcd_memory` to each server of a test; fixtures' writes do not count."""
+    """Enforce the `etcd_memory` marker on each server; ignore writes by fixtures."""
     marker = item.get_closest_marker("etcd_memory")
     if marker is None:
         yield

@@ -178,8 +178,8 @@ class Truncation:
 
     A snapshot is triggered when the entries applied since the last one exceed
     `snapshot_count` (on disk) or `memory_snapshot_count` (in memory). A member checks
-    that once per batch, so under load it takes a snapshot later than this class
-    computes.
+    this once per batch of applied entries, so under load it takes a snapshot later than
+    this class computes.
 
     Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
     server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog, compactRaftLog).
@@ -187,7 +187,8 @@ class Truncation:
 
     snapshot_count: int
     memory_snapshot_count: int
-    """Entries between two snapshots in memory; 0 if every snapshot is on disk."""
+    """Entries between two snapshots that are not written to disk; 0 if every snapshot
+    is."""
     catchup_entries: int
 
     @property
@@ -197,7 +198,7 @@ class Truncation:
 
     @property
     def longest(self) -> int:
-        """The maximum number of entries in memory between two writes."""
+        """The most entries that the raft log holds in memory between two writes."""
         return self.catchup_entries + self.interval - 1
 
     def due_on_disk(self, disk_index: int) -> int:
@@ -210,17 +211,17 @@ class Truncation:
         return snapshot_index + count + 1 if count else None
 
     def first_kept(self, snapshot_index: int) -> int:
-        """Return the first index kept after a snapshot; entry 1 is always dropped."""
+        """Return the first index that stays in memory after a snapshot; at least 2."""
         return max(snapshot_index - self.catchup_entries, 1) + 1
 
     def next_snapshot(self, at: LogPosition) -> int:
-        """Return the index of the next snapshot of either kind."""
+        """Return the index of the next snapshot, whether on disk or only in memory."""
         on_disk = self.due_on_disk(at.disk_index)
         due = min(on_disk, self.due_in_memory(at.snapshot_index) or on_disk)
         return max(due, at.applied_index + 1)
 
     def advance(self, at: LogPosition, applied_index: int) -> LogPosition:
-        """Return the position after applying one entry at a time up to an index."""
+        """Return the position after applying entries singly up to `applied_index`."""
 
         def last(due: int, every: int) -> int:
             due = max(due, at.applied_index + 1)
@@ -283,7 +284,7 @@ class Release:
     checks_lease_of_put_first: bool = False
     """A put in a txn checks that its lease exists before it checks for its key.
 
-    The key must exist if the put keeps the key's current value.
+    The key is checked because a put that keeps the current value needs an existing key.
     """
     counts_nested_puts: bool = False
     """Puts in nested txns count toward the space quota."""
@@ -384,7 +385,8 @@ class Release:
     Its read also has the normal request timeout, instead of one second.
     """
     health_commits_v2_entry: bool = True
-    """`/health` commits a v2 `QGET`, and 3.6 panics when it replays that entry."""
+    """`/health` commits a v2 `QGET` request to the raft log. etcd 3.6 panics if it
+    replays such an entry."""
     has_probes: bool = False
     """The server has the `/livez` and `/readyz` endpoints."""
     names_sockets_freely: bool = False
@@ -399,7 +401,8 @@ class Release:
     """Log lines are JSON objects, as the library zap writes them."""
 
     go: str = "1.12"
-    """Go version of the official binaries, or the first with the same behavior."""
+    """Go version that built the official binaries, or the oldest Go version that
+    behaves the same."""
     entry_slot_bytes: int = 72
     """Size of an entry in the array of the raft log: the whole `raftpb.Entry`, or from
     3.7 on a pointer to it."""
@@ -407,8 +410,8 @@ class Release:
     """Size of the entry itself if the array holds pointers: an `Entry` of 88 bytes, and
     its term, index and type, which are allocated separately."""
     tree_item_bytes: int = 16
-    """Size of an item in a B-tree node: an interface, or a pointer since btree uses
-    generics."""
+    """Size of an item in a node of the index's B-tree: an interface, or a pointer in
+    releases whose btree library uses generics."""
     key_value_bytes: int = 80
     """Size of `mvccpb.KeyValue`."""
     event_bytes: int = 24
@@ -427,12 +430,16 @@ class Release:
     program_bytes: int = 19_700 * 1024
     """RSS of the etcd executable's pages in an empty server."""
     file_step_bytes: int = 0
-    """Bytes by which bbolt, from 1.3.7 on, grows the file beyond its last page."""
+    """Spare bytes that bbolt, from 1.3.7 on, adds after the last page when it grows the
+    database file."""
     remembers_file_length: bool = False
     """Whether bbolt knows the length of a file that it has opened, as from 1.4 on. If
-    not, the first new page extends the file by a step, even if the page would fit."""
+    not, the first new page extends the file by `file_step_bytes`, even if the page
+    would fit.
+    """
     shares_history: bool = False
-    """Whether the events read for slow watchers are kept from one pass to the next."""
+    """Whether the events read from the backend for unsynced watchers stay in memory
+    from one pass of the sync loop to the next."""
     leaks_follower_leases: bool = False
     """Whether a follower keeps revoked leases in its expiry queue."""
     leaks_watch_goroutines: bool = True
@@ -450,7 +457,8 @@ class Release:
     """
     has_default_mode_in_file: bool = False
     """Whether `auto-compaction-mode` is `periodic` if a config file omits it. If not,
-    etcd ignores a retention that is a number, and exits on one that is a duration."""
+    and the file omits it, etcd ignores an `auto-compaction-retention` that is a number,
+    and exits if it is a duration."""
     reads_protojson: bool = False
     """Whether the JSON gateway decodes base64 as Go's `protojson` does.
 
@@ -525,7 +533,7 @@ class Release:
         return minors is None or self.minor in minors
 
     def has_metric(self, name: str) -> bool:
-        """Return whether this release has one of the metrics that miniet exports."""
+        """Return whether this release exports `name`, one of miniet's etcd metrics."""
         minors = _METRIC_MINORS.get(name)
         return minors is None or self.minor in minors
 
@@ -604,7 +612,7 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
-    # 3.4.23 is the last patch release that is known to lack this change.
+    # The 3.4 patch is a lower bound: 3.4.23 is the last one known to lack this change.
     _Change({4: 24, 5: 0}, {"ignores_token_of_login": True}),
     _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),
     _Change(

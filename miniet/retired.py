@@ -31,7 +31,7 @@ PROFILES = {name: profile_of(name) for name in ("3.4.9", "3.4", "3.5", "3.6")}
 
 @dataclass(frozen=True, slots=True)
 class LiveHeap:
-    """The heap of a real etcd, and the data for the model that explains it."""
+    """A real etcd's Go memory statistics, and the inputs for modeling its heap."""
 
     go: GoMemory
     profile: Profile
@@ -74,7 +74,7 @@ class KeyRange:
 
 
 class UnsupportedConfigurationError(RequestError):
-    """Never raised: raft supports every membership."""
+    """Never raised, because raft now supports every cluster configuration."""
 
     def __init__(self, node_id: int, conf_state: ConfState) -> None:
         super().__init__(f"node {node_id:x} does not support {conf_state}")
@@ -129,7 +129,7 @@ def split(capture: Capture) -> Mapping[PartOf, int]:
 
 
 def figures(run: Run) -> list[Figure]:
-    """Return a run's plots as SVG."""
+    """Return the plots of a report's `Run` as SVG."""
     found = []
     for name, canvas in drawings(run):
         canvas.savefig(file := StringIO(), format="svg", metadata={"Date": None})
@@ -144,7 +144,8 @@ class Account:
 
     name: str
     bytes: int
-    """Only the unexplained row may be negative; `note` then has the reason."""
+    """Size of this memory. It can be negative only in the `unexplained` row, whose
+    `note` then gives the reason."""
     note: str = ""
     """A description of the memory in this row."""
 
@@ -170,7 +171,7 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
     if capture.baseline is not None:
         yield Account(
             "baseline",
-            # The row of the mapped database file counts the baseline's pages too.
+            # Subtract the mapped pages: the row "mapped database file" counts them.
             capture.baseline.resident_bytes - (capture.baseline.mapped_bytes or 0),
             "interpreter, libraries and earlier allocations",
         )

@@ -29,7 +29,7 @@ _pack: Final = _FORMAT.pack
 def revision_key(main: int, sub: int) -> bytes:
     """Encode the backend key of a put; also used as the bound of a range.
 
-    A `KeyIndex` keeps these bytes as its first revision, where etcd's has two integers.
+    A `KeyIndex` stores its first revision as these bytes; etcd stores two integers.
     """
     return _pack(main, _SEPARATOR, sub)
 
@@ -61,7 +61,10 @@ def parse_revision_key(key: bytes | bytearray | memoryview) -> tuple[int, int, b
 
 
 def parse_put_keys(keys: list[bytes]) -> tuple[list[int], list[int]] | None:
-    """Decode keys of equal length as (mains, subs); None unless all are puts."""
+    """Decode keys of equal length as (main revisions, sub revisions).
+
+    Return None unless all of them are keys of puts.
+    """
     if len(keys[0]) != _PUT_KEY_BYTES:
         return None
     numbers = list(chain.from_iterable(_FORMAT.iter_unpack(b"".join(keys))))

@@ -88,8 +88,8 @@ class Store(KeySpace):
         returns_views: let reads return views of the backend's pages, which saves a
             copy. Using a view after the next write, commit or defragmentation reads
             other data, or crashes Python.
-        loads_like_etcd: let a range load all values that etcd would load, in one step;
-            see `etcd_range`.
+        loads_like_etcd: make a range load all values that etcd would load, without
+            interruption; see `etcd_range`.
 
     finished_compact_revision: revision of the last finished compaction, -1 for none.
     kept_tombstone_count: tombstones kept by the last finished compaction; 0 after a
@@ -114,7 +114,7 @@ class Store(KeySpace):
         self.reset()
 
     def reset(self) -> None:
-        """Empty the store and return it to revision 1; the totals are kept.
+        """Empty the store and return it to revision 1; keep the `*_total` counters.
 
         The caller must empty the backend and the lessor.
         """
@@ -122,12 +122,16 @@ class Store(KeySpace):
         self.clear()
 
     def clear(self) -> None:
-        """Like `reset`, but allowed during a write; for a member that has stopped."""
+        """Like `reset`, but allowed during a write.
+
+        Use it once the member has stopped.
+        """
         self._clear()
         self.finished_compact_revision = -1
         self.kept_tombstone_count = 0
         self._compactions: deque[CompactionJob] = deque()
-        # Hashes computed by the most recent compactions, oldest first; see `Release`.
+        # Hashes computed by the most recent compactions, oldest first; see
+        # `Release.keeps_compaction_hashes`.
         self._hashes: deque[HashJob] = deque(maxlen=_HASHES_KEPT)
 
     def __repr__(self) -> str:
@@ -144,7 +148,7 @@ class Store(KeySpace):
         return ReadTxn(self)
 
     def pin(self) -> PinnedTxn:
-        """Open a read transaction for work that takes several steps."""
+        """Open a read transaction whose revision survives later compactions."""
         self._require_readable()
         return PinnedTxn(self)
 
@@ -223,7 +227,7 @@ class Store(KeySpace):
 
     @property
     def is_compaction_pause_due(self) -> bool:
-        """Whether the last `step_compaction` completed a full batch."""
+        """Whether the last `step_compaction` ended a full batch of backend records."""
         return bool(self._compactions) and self._compactions[0].is_pause_due
 
     def _is_pinned(self, job: CompactionJob) -> bool:
@@ -294,8 +298,8 @@ class Store(KeySpace):
     def prepare_hash(self, revision: int) -> HashJob:
         """Prepare a hash that can be computed in another thread; commit the backend.
 
-        Open `backend.read_tx()` before any other call. Then pass that transaction to
-        the job's `run`, which may be called in another thread.
+        Call `backend.read_tx()` right after this method, before any other call. Then
+        pass that transaction to the job's `run`, which may be called in another thread.
 
         Raises:
             CompactedError, FutureRevisionError: see `hash_by_revision`.
@@ -363,7 +367,7 @@ class Store(KeySpace):
         Response headers keep the previous current revision until the last step.
 
         Args:
-            bulk: sort all keys at the end, which is faster but makes one long step.
+            bulk: sort all keys at the end, which is faster but cannot be interrupted.
             leases: steps that restore the lessor, if it is not restored yet.
         """
         previous, revision = self.index, self.current_revision

@@ -63,10 +63,10 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
 
     def __init__(self, *, keeps_deletes: bool = False) -> None:
         self.keeps_deletes = keeps_deletes
-        # The map.
+        # The ordered map: a dict for lookups, and a sorted list of its keys for ranges.
         self._entries: dict[bytes, KeyIndex] = {}
         self._keys: SortedList[bytes] = SortedList()
-        # Shortcuts, for counting a range and for startup.
+        # These only speed up counting a range's keys, and loading the index at startup.
         self._counter = RangeCounter(self._keys, self._entries)
         self._unsorted: list[bytes] | None = None  # new keys of a bulk load
         self.newest_main = 0
@@ -335,7 +335,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         return finish(self.keep_steps(at))
 
     def keep_steps(self, at: int) -> Steps[set[bytes]]:
-        """Run `keep` in steps."""
+        """Compute the result of `keep` in interruptible steps."""
         keep: set[bytes] = set()
         for entries in self.scan(b"", b"\x00"):
             keep.update(map(bytes, self.backend_keys(entries, at)))
@@ -349,7 +349,10 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         return count_between(self._keys, key, _end_of(key, range_end))
 
     def entry_after(self, key: bytes, offset: int) -> KeyIndex:
-        """Return the entry at `offset` in a walk from `key`. Cost: O(log n)."""
+        """Return the entry `offset` places after the first key >= `key`.
+
+        Cost: O(log n).
+        """
         return self._entries[self._keys[self._keys.bisect_left(key) + offset]]
 
     def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
@@ -394,7 +397,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
             self._insert(key_copy, main, sub, created_main, version)
 
     def restore_all(self, puts: Columns, subs: list[int]) -> None:
-        """Run `restore` for consecutive puts, with the sub revision of each."""
+        """Call `restore` for each of `puts`; `subs` has their sub revisions."""
         entries, unsorted, mains = self._entries, self._unsorted, puts.mod_revisions
         rows = zip(
             puts.keys, mains, subs, puts.create_revisions, puts.versions, strict=True
@@ -421,7 +424,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         self._unsorted = []
 
     def end_bulk_load(self) -> None:
-        """Sort all new keys in one call, which cannot be interrupted."""
+        """Sort the keys added since `begin_bulk_load`; this cannot be interrupted."""
         self._keys.update(self._unsorted or ())
         self._unsorted = None
         self._counter.forget(self.newest_main)

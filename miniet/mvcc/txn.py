@@ -102,7 +102,7 @@ class ReadTxn:
     def page(
         self, query: RangeQuery, count_max: int
     ) -> tuple[list[bytes | memoryview], bytes | None]:
-        """Read the first pairs of a range in key order, ignoring limit and filters.
+        """Read a range's first key-value pairs, in key order, without limit or filters.
 
         Returns:
             (at most `count_max` pairs as in `range`, the next page's first key or None)
@@ -130,7 +130,7 @@ class ReadTxn:
         return [] if found is None else [found]
 
     def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
-        """Run `find` in steps, but return only `found[place]` for each result."""
+        """Like `find`, but interruptible; return item `place` of each `Found`."""
         at = self._begin_range(0, self._seen_revision())
         numbers: list[int] = []
         for entries in self._store.index.scan(key, range_end):
@@ -350,7 +350,7 @@ class WriteTxn(ReadTxn):
         checkpoint()
 
     def prepare_end_steps(self) -> Steps[None]:
-        """Prepare the watch events in steps, so that `end` is quick; call this last.
+        """Prepare the watch events in interruptible steps; call it just before `end`.
 
         Even a few events take a long time if they have many watchers.
         """

@@ -19,17 +19,19 @@ from miniet.watch import WatchStream
 from miniet.watch.event_batch import WatchEvent
 
 _REVISIONS_PER_SAMPLE = 128
-"""Dropping this many frees 2,176 bytes in Python; a `_Sample` takes at most 180."""
+"""Dropped revisions that one `_Sample` covers, at least. Dropping them frees 2,176
+bytes in Python, far more than the 180 bytes that a `_Sample` takes at most."""
 _WINDOW_BYTES = 64 << 10
 """HTTP/2's initial window: what etcd can send on a stream that nobody reads."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Slots that a compaction left allocated in etcd's arrays of one or more keys.
+    """Unused slots that a compaction leaves in etcd's revision arrays of some keys.
 
-    They count as long as the last of these keys, `entry`, keeps its array: until its
-    generation is compacted away, or grows beyond `full_version`.
+    The last of these keys, `entry`, represents them all. The slots count as allocated
+    until its generation is compacted away, or its version exceeds `full_version`, at
+    which its array is full.
     """
 
     slot_count: int
@@ -46,12 +48,14 @@ class _Sample:
 
 
 class EtcdEstimate:
-    """Applies the model of `miniet.memory.predict` to a node, from its last startup on.
+    """Estimates etcd's heap for a node's contents, using `miniet.memory.predict`.
+
+    The estimate covers the time since the node's last startup.
 
     etcd's compaction only re-slices a key's array of revisions. The array keeps its
-    size until it is full, even through later compactions. The model's counts describe
-    only the last compaction, so this class samples the keys of all of them. A record
-    for every key would take more memory than the compaction frees.
+    size until it is full, even through later compactions. The `Counts` that the model
+    reads describe only the last compaction, so this class samples keys at every
+    compaction. A record for every key would take more memory than the compaction frees.
     """
 
     def __init__(self, release: Release) -> None:
@@ -60,7 +64,7 @@ class EtcdEstimate:
 
     @contextmanager
     def compacting(self, index: TreeIndex, revision: int) -> Iterator[None]:
-        """Wrap a compaction, and sample the array slots that etcd would keep."""
+        """Wrap a compaction; sample the revision array slots that etcd would keep."""
         samples = [*self._samples, *self._sample(index, revision)]
         yield
         self._samples = tuple(each for each in samples if each.is_allocated)
@@ -73,7 +77,7 @@ class EtcdEstimate:
                 continue
             length = packed.count(entry.revisions)
             capacity = self._capacity(length)
-            # The model still counts an array for the revisions that remain.
+            # Leave out the array of the remaining revisions: the model counts it.
             slot_count += capacity - self._capacity(length - dropped)
             dropped_total += dropped
             if dropped_total >= _REVISIONS_PER_SAMPLE:
@@ -87,7 +91,7 @@ class EtcdEstimate:
         return array.slots
 
     def sizes(self, counts: Counts, streams: Iterable[WatchStream]) -> EtcdSizes:
-        """Return the bytes of the four structures on the heap."""
+        """Estimate heap bytes for the raft log, keyIndex, lease heap and watchers."""
         encoded_bytes, passed_on = _encode_ahead(streams)
         headers = ENTRY_HEADER_BYTES * counts.raft_entry_count
         counts = replace(
@@ -98,11 +102,13 @@ class EtcdEstimate:
             - sum(len(event.encoded) for event in passed_on),
         )
         heap = self._heap(counts)
-        # `heap` misses the earlier compactions, and `sampled` the smallest ones.
+        # Both keyIndex estimates can be too low, so use the larger. `heap` covers only
+        # the last compaction, and `sampled` misses those that dropped few revisions.
         uncut = self._heap(replace(counts, index_cut_revision_count=0))
         slots = sum(each.slot_count for each in self._samples if each.is_allocated)
         sampled = uncut[GoComponent.MVCC] + REVISION_BYTES * slots
-        # The counts have no connection, so that component has only the HTTP/2 streams.
+        # `counts` has no connections, so CONNECTIONS is only the watches' HTTP/2
+        # streams.
         watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
         sizes = {
             "raft log": heap[GoComponent.RAFT],
@@ -121,7 +127,7 @@ def _encode_ahead(streams: Iterable[WatchStream]) -> tuple[int, set[WatchEvent]]
     """Estimate the responses that etcd has already encoded for unread streams.
 
     gRPC sends until the client's window is full, and queues a little more. It also
-    encodes the next response, before it finds that this one must wait.
+    encodes one more response before it finds that there is no room to send it.
 
     Returns:
         (bytes of the copies that stay in etcd, events that only those copies hold).

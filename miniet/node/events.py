@@ -13,13 +13,15 @@ from miniet.watch import WatchResponse, WatchStream
 
 
 class Events(PointsToServer):
-    """One watcher. A loop yields the events that wait; a later loop, the next ones.
+    """Iterates over a watcher's pending events; loop again to get later ones.
 
-    If nobody reads them, it is a slow watcher until `cancel` or the end of its `with`.
+    If nobody reads the events, the watcher is a slow watcher until `cancel` is called
+    or its `with` block ends.
 
     Args:
-        calling: surrounds each call of the node. At its end, the node refills the
-            stream, or frees a closed one's events.
+        calling: returns the context manager that wraps each call to the node. When it
+            exits, the node refills the watch stream, or frees the events of a closed
+            stream.
     """
 
     _only_on_server = frozenset(("receive", "wait_created", "watcher_count"))

@@ -213,8 +213,8 @@ def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
     sizes["responses"] = 0
     for statistic in by_file:
         file = statistic.traceback[0].filename
-        # `encode` allocates the responses, unless protobuf runs as pure Python.
-        # An arriving request counts here too, for a moment.
+        # `encode` in this file allocates the responses; pure-Python protobuf allocates
+        # them in its own files. An arriving request briefly counts as a response, too.
         if file == __file__ or "/google/protobuf/" in file:
             sizes["responses"] += statistic.size
     return {name: size / MIB for name, size in sizes.items()}
@@ -234,7 +234,7 @@ def measure_process(backend_path: Path) -> Row:
 
 
 async def measure(node: ServedToyNode) -> AsyncIterator[Row]:
-    """Yield a row every second. Snapshots are slow, so an idle node takes none."""
+    """Yield a row of sizes every second; skip slow tracemalloc snapshots when idle."""
     last_counts = None
     last_traced_bytes = 0
     row: Row = {}
@@ -299,9 +299,9 @@ def decode(method: str, data: bytes) -> Message:
 def encode(response: Response, revision: int) -> bytes:
     """Return the bytes to send. Do not keep `response`: it holds copies of values.
 
-    Two copies remain until the client has read them: these bytes, which `responses`
-    shows, and grpcio's buffer in C. A value that was read is also in `mapped`. So an
-    unread range adds up to three times its size to RSS.
+    Two copies remain until the client has read them: these bytes, shown in the
+    `responses` column, and grpcio's buffer in C. A value that was read also counts in
+    the `mapped` column. So an unread range adds up to three times its size to RSS.
     """
     response.header.member_id = 1
     response.header.raft_term = 1

@@ -1,4 +1,4 @@
-"""What the toy node leaves to `Server`, and the guards that enforce it."""
+"""Guards and error messages for features that `Server` has and the toy node lacks."""
 
 from collections.abc import Iterable
 from dataclasses import fields
@@ -12,7 +12,8 @@ from miniet.client.errors import ClientError
 from miniet.common import system
 from miniet.errors import MinietError, RequestError
 
-# Listed here, because `hasattr(node, name)` must not import grpcio and the server.
+# Attributes and arguments that only `Server` and its client have. They are spelled out
+# because `hasattr(node, name)` must not import grpcio and the server.
 # tests/integration/node/test_calls.py compares the lists with the real classes.
 _SERVER_ATTRIBUTES = """
     black_hole cancel_watches capture certificates client client_urls config
@@ -34,9 +35,10 @@ def unsupported(feature: str) -> str:
 
 
 def check_method(method: str) -> None:
-    """Reject a name that the node would mistake for another method.
+    """Reject a gRPC method name that the node would mistake for another method.
 
-    It dispatches on the request's type, so `KV/RangeStream` would run as `KV/Range`.
+    The node dispatches on the request's type, so `KV/RangeStream` would run as
+    `KV/Range`.
     """
     name = method.removeprefix("/etcdserverpb.")
     if name not in REQUEST_NAMES:
@@ -65,7 +67,7 @@ def unknown_argument(name: str) -> TypeError:
 
 
 def adapt_remedy(error: Exception) -> None:
-    """Replace a backend's advice for a server, which has a quota and a WAL."""
+    """Adapt a backend error's remedy to the toy node, which has no quota or WAL."""
     if isinstance(error, BackendFullError):
         error.remedy = "store less, or raise the limit on address space (ulimit -v)"
     elif isinstance(error, BackendFailedError) and error.remedy:
@@ -73,9 +75,9 @@ def adapt_remedy(error: Exception) -> None:
 
 
 class CallGuard:
-    """Surrounds each call of a node, and refuses further calls if one did not finish.
+    """Wraps each call to a node, and rejects all calls after an unfinished one.
 
-    Without a WAL, the node cannot repair half of a write.
+    The node has no WAL, so it cannot recover from a half-applied write.
     """
 
     def __init__(self, file: TemporaryBackend) -> None:
@@ -100,7 +102,7 @@ class CallGuard:
     def __exit__(
         self, kind: object, error: BaseException | None, trace: object
     ) -> None:
-        # A rejected request leaves a valid state.
+        # A rejected request leaves the node consistent, so later calls may proceed.
         if error is None or isinstance(error, RequestError | NotImplementedError):
             self._failure = ""
         elif isinstance(error, Exception):

@@ -1,4 +1,4 @@
-"""The protobuf messages of the toy node and its program, and etcd's errors."""
+"""Protobuf messages and etcd's errors, for the toy node and its gRPC server."""
 
 from typing import Any
 
@@ -14,11 +14,12 @@ from miniet.releases import BASE_RELEASE, MAX_REQUEST_BYTES
 from miniet.server.rpc import rpc_errors
 
 ENTRY_HEADER_BYTES = 14
-"""The header with a request ID that etcd adds to each entry; the node needs none."""
+"""Size of the header with a request ID that etcd adds to each raft entry. The toy
+node's entries do not have it."""
 REQUEST_BYTES_MAX = MAX_REQUEST_BYTES - ENTRY_HEADER_BYTES
 
 UNSUPPORTED = {"filters", "fragment", "progress_notify", "progress_request"}
-"""The options of a watch that the toy program does not serve."""
+"""Watch options that the toy node's gRPC server does not support."""
 
 _FIELD_IN_TXN = {
     PutResult: "response_put",
@@ -29,7 +30,7 @@ _FIELD_IN_TXN = {
 
 
 def fields(message: Message) -> dict[str, Any]:
-    """Return the fields that are set. The store's arguments have the same names."""
+    """Return the fields that are set, for use as the store's keyword arguments."""
     return {field.name: value for field, value in message.ListFields()}
 
 
@@ -41,7 +42,7 @@ def reject_unsupported(request: Message) -> None:
 
 
 def received(request: Message) -> Message:
-    """Parse a txn as a server does, which limits how deeply it can be nested."""
+    """Serialize and parse a txn again, to enforce protobuf's limit on nesting."""
     if request.DESCRIPTOR.name != "TxnRequest":
         return request
     try:

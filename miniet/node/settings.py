@@ -23,7 +23,7 @@ def emulated(version: str | None) -> Release:
 def truncation(
     release: Release, snapshot_count: int | None, catchup_entries: int
 ) -> Truncation:
-    """Return the rule of the raft log. As in etcd, 0 means a flag's default."""
+    """Return the raft log's truncation rule. As in etcd, 0 selects the default."""
     if snapshot_count is not None:
         _check_count("snapshot_count", snapshot_count)
     _check_count("snapshot_catchup_entries", catchup_entries)

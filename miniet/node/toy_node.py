@@ -55,7 +55,8 @@ from miniet.pb.raft_internal_pb2 import InternalRaftRequest
 
 STRUCTURES = ("raft_log", "key_index", "backend", "lease_heap", "watchers")
 ELECTION_TIMEOUT_S = 1
-# etcd commits its backend every 100 ms. One client writes about this much in that time.
+# The node commits its backend after this many writes or bytes. etcd commits every 100
+# ms, and one client writes about this much in that time.
 WRITES_PER_COMMIT = 100
 BYTES_PER_COMMIT = 8 << 20
 
@@ -257,7 +258,8 @@ class ToyNode(Calls, limits.PointsToServer):
                     while self.store.compaction_pending:
                         self.store.step_compaction()
                 self.backend.commit()
-                # LMDB reuses the free pages only after one more commit.
+                # Commit after the next write, too: only then does LMDB reuse the freed
+                # pages.
                 self._commit_due = entry.index + 1
                 return pb.CompactionResponse()
             case LeaseGrantRequest():  # goes to the lease heap and to the backend
@@ -275,8 +277,8 @@ class ToyNode(Calls, limits.PointsToServer):
 
     def _truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this step shrinks the log. It counts entries, not bytes."""
-        # To limit the bytes instead, take a snapshot if log.payload_bytes > limit,
-        # and let last_dropped be log.index_to_fit(limit).
+        # To experiment with a byte limit instead, take a snapshot if log.payload_bytes
+        # > limit, and set last_dropped to log.index_to_fit(limit).
         log, rule = self.raft_log, self._truncation
         # A snapshot is due every `snapshot_count` entries; since 3.6, also every 100.
         if applied >= rule.next_snapshot(self._position):
@@ -335,7 +337,7 @@ class ToyNode(Calls, limits.PointsToServer):
             self._commit_due = 0
 
     def restart(self) -> None:
-        """Stop, and start again from the backend's file, which becomes resident.
+        """Restart from the backend's file; reading it makes its pages resident.
 
         All watchers end. Each lease gets its full TTL again, plus at least one second:
         with 1,000 leases or more, the expiries are spread out to 750 per second.
@@ -396,7 +398,7 @@ class ToyNode(Calls, limits.PointsToServer):
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
-        """Wrap a call: check that the node can take it, and run step 7 afterwards."""
+        """Wrap a call: check that the node is usable, and run `_tick` afterwards."""
         with self._guard:
             yield
             self._tick()

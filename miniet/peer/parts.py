@@ -1,4 +1,4 @@
-"""`Parts`: reassembles bytes that arrive in pieces into parts of known sizes."""
+"""`Parts`: a buffer that returns received bytes in blocks of requested sizes."""
 
 from typing import Final
 
@@ -6,7 +6,7 @@ _LENGTH_BYTES: Final = 8
 
 
 class Parts:
-    """Buffers received pieces, and returns a part once all its bytes have arrived.
+    """Buffers socket reads (pieces), and returns blocks of a requested size (parts).
 
     Memory: the bytes not yet returned. Cost: a byte is copied at most twice, however
     small the pieces are.

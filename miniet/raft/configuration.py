@@ -110,7 +110,8 @@ def _with_changes(conf_state: ConfState, changes: Iterable[NodeChange]) -> ConfS
     for change in changes:
         node_id = change.node_id
         if node_id == NO_NODE or change.type == ConfChangeType.UPDATE_NODE:
-            # The application rejected the change, or it concerns only the application.
+            # `NO_NODE` marks a change that the application rejected, and `UPDATE_NODE`
+            # concerns only the application.
             continue
         if change.type == ConfChangeType.ADD_LEARNER_NODE:
             if node_id in learners:

@@ -286,7 +286,7 @@ class RaftLog:
         if hi > last + 1:
             raise RaftInvariantError(f"slice[{lo},{hi}) out of bound [{first},{last}]")
 
-    # Stabilizing
+    # Writing entries to stable storage
 
     def next_unstable_entries(self) -> list[Entry]:
         """Return a new list of the unstable entries not yet returned in a Ready."""
@@ -372,8 +372,9 @@ class RaftLog:
             )
         self.applying = index
         self.applying_bytes += size
-        # If appliable entries remain, the size limit truncated the list. Pause in that
-        # case too, even if `applying_bytes` is just below the limit.
+        # If more entries could have been handed out, `applying_bytes_max` held them
+        # back. Pause in that case too, even if `applying_bytes` is just below that
+        # limit.
         self.paused = (
             self.applying_bytes >= self.applying_bytes_max
             or index < self._appliable_index(allow_unstable)

@@ -45,7 +45,10 @@ class LogSlice:
         return EntryId.of(self.entries[-1]) if self.entries else self.prev
 
     def is_valid(self) -> bool:
-        """Return whether the slice is valid; one from another node may not be."""
+        """Return whether the indexes are consecutive and the terms are in order.
+
+        A slice received from another node may fail this check.
+        """
         index, term = self.prev.index, self.prev.term
         for entry in self.entries:
             index += 1

@@ -35,7 +35,8 @@ class MemoryStorage:
     def __init__(self) -> None:
         self._hard_state = HardState()
         self._snapshot = Snapshot()
-        # Invariant: [0] is the dummy, and [i].index == [0].index + i.
+        # `_entries[0]` is a dummy with the index and term of the last compacted entry.
+        # Invariant: `_entries[i].index == _entries[0].index + i`.
         self._entries = [Entry()]
         # Sum of the lengths of all entries' data.
         self._payload_bytes = 0
@@ -83,15 +84,15 @@ class MemoryStorage:
         return self._entries[0].index + 1
 
     def last_index(self) -> int:
-        """Return the index of the last entry; the dummy's if there is none."""
+        """Return the last entry's index, or `first_index()` - 1 if there is none."""
         return self._entries[0].index + len(self._entries) - 1
 
     def term(self, index: int) -> int:
-        """Return the term of the entry at `index`, which may be the dummy.
+        """Return the term at `index`, from `first_index()` - 1 to `last_index()`.
 
         Raises:
-            CompactedError: `index` is before the dummy.
-            UnavailableError: `index` is after the last entry.
+            CompactedError: `index` is before that range.
+            UnavailableError: `index` is after that range.
         """
         position = index - self._entries[0].index
         if position < 0:
@@ -159,9 +160,9 @@ class MemoryStorage:
         self._payload_bytes += payload_bytes(entries)
 
     def index_to_fit(self, bytes_max: int) -> int:
-        """Return the lowest index whose compaction leaves at most `bytes_max` of data.
+        """Return the lowest index to `compact` so that at most `bytes_max` remain.
 
-        Cost: O(entries up to that index).
+        Only the entries' data counts. Cost: O(entries up to that index).
         """
         position, left_bytes = 0, self._payload_bytes
         while left_bytes > bytes_max:
@@ -189,8 +190,8 @@ class MemoryStorage:
         position = index - offset
         dropped = self._entries[: position + 1]
         self._payload_bytes -= payload_bytes(dropped)
-        # In place: a new list would touch all 5,000 kept entries, and from etcd 3.6 on
-        # this happens after every 101 entries.
+        # Edit the list in place. A new list would touch all 5,000 kept entries, and
+        # from etcd 3.6 on the log is compacted every 101 entries.
         self._entries[: position + 1] = [Entry(dropped[-1].term, index)]
 
     def create_snapshot(
@@ -202,8 +203,8 @@ class MemoryStorage:
         """Create, keep and return a snapshot for `index`; drop no entries.
 
         Args:
-            index: index of an applied entry that is still stored (or of the dummy),
-                above the index of the last snapshot.
+            index: index of an applied entry that is still stored (or was the last to be
+                compacted), above the index of the last snapshot.
             conf_state: membership at `index`; None = the same as in the last snapshot.
             data: data of the application; copied.
         Raises:

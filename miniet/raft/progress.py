@@ -133,8 +133,8 @@ class Progress:
         self.match = match
         # Index of the next entry to send. Invariant: match < next.
         self.next = next
-        # Highest commit index sent to the follower, to the extent that the follower has
-        # the entries to act on it.
+        # Highest commit index sent to the follower. It is lowered when the follower may
+        # lack the entries up to that index.
         self.sent_commit = 0
         self.state = ProgressState.PROBE
         # Index of the snapshot in flight; 0 = none. Set only in state `SNAPSHOT`.
@@ -216,8 +216,8 @@ class Progress:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, payload_bytes)
-            # Even a message without entries stalls a follower whose window is full.
-            # Further empty messages then wait for a heartbeat.
+            # If the inflights window is full, pause even after a message without
+            # entries. The next such message then waits for a heartbeat response.
             self.is_stalled = self.inflights.is_full
         elif self.state == ProgressState.PROBE:
             if count:

@@ -120,13 +120,13 @@ def apply_conf_change(raft: Raft, change: ConfChangeV2) -> ConfState:
         return raft.conf_state
     own = raft.progress.get(raft.id)
     if own is None or own.is_learner:
-        # This leader is no longer a voter. Unless it steps down here, it continues
-        # without counting itself, until a quorum has the change.
+        # This leader is no longer a voter. Unless it steps down here, it keeps leading
+        # without counting itself toward the quorum.
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NO_NODE)
         return raft.conf_state
     if maybe_commit(raft):
-        # The new quorum may be smaller than the old one.
+        # The new quorum may be smaller, so the change itself can commit more entries.
         release_postponed(raft)
         broadcast_append(raft)
     else:
@@ -148,7 +148,7 @@ def applied_to(raft: Raft, index: int, encoded: int, payload: int) -> None:
         encoded, payload: encoded size and payload size of these entries, in bytes.
     """
     raft.log.applied_to(index, encoded)
-    # Entries of earlier terms were never counted, so the result could be negative.
+    # `uncommitted_bytes` never included entries of earlier terms, so clamp it at 0.
     raft.uncommitted_bytes = max(0, raft.uncommitted_bytes - payload)
     if (
         not raft.conf_state.auto_leave

@@ -295,9 +295,9 @@ class Raft:
     def _admit(self, payload: int) -> None:
         limit = self.config.uncommitted_bytes_max
         if not limit or not self.uncommitted_bytes or not payload:
-            # The first proposal is accepted whatever its size. Entries without data
-            # are always accepted: a new leader appends one, and so does the end of a
-            # joint configuration.
+            # While nothing is uncommitted, a proposal of any size is accepted. Entries
+            # without data are always accepted: raft appends one when a leader is
+            # elected, and when a joint configuration ends.
             return
         if self.uncommitted_bytes + payload > limit:
             self.log_line(

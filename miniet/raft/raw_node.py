@@ -119,7 +119,9 @@ class RawNode:
         self._applied_conf_state = self._raft.conf_state
         # Set between `ready` and `advance`.
         self._handout: _Handout | None = None
-        # See `pause_apply`; the Ready that was advanced before it was fully applied.
+        # Whether `pause_apply` is in effect, and the Ready for which `advance` was
+        # called during the pause. Its entries do not count as applied until
+        # `resume_apply`.
         self._is_apply_paused = False
         self._unapplied: _Handout | None = None
 
@@ -374,7 +376,7 @@ class RawNode:
         if handout is None:
             raise RaftInvariantError("Advance was called without a pending Ready")
         self._handout = None
-        # Before `stable_to`, which drops the entries whose terms are needed here.
+        # Handle these before `stable_to` drops the entries whose terms they need.
         for message in handout.own_messages:
             step(self._raft, message)
         if handout.last is not None or handout.snapshot is not None:

@@ -30,8 +30,8 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
     elif progress.state == _REPLICATE:
         progress.inflights.free_to(message.index)
     elif progress.match + 1 >= raft.log.first_index():
-        # The follower can continue from the log, regardless of which snapshot it
-        # received.
+        # The log has every entry that the follower still needs, so stop waiting for the
+        # snapshot, whichever one the follower received.
         raft.debug(
             "%x recovered from needing snapshot, resumed sending replication messages"
             " to %x [%s]",

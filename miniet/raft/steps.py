@@ -87,7 +87,7 @@ def _heeds(raft: Raft, message: Message) -> bool:
     if kind == MessageType.PRE_VOTE or (
         kind == MessageType.PRE_VOTE_RESP and not message.reject
     ):
-        # These messages carry a term that has not begun yet, so do not adopt it.
+        # A pre-vote request or grant carries a future term, so do not adopt that term.
         return True
     raft.info(
         "%x [term: %d] received a %s message with higher term from %x [term: %d]",

@@ -105,8 +105,8 @@ def stable_to(
     if last is not None and term == raft.term:
         raft.log.stable_to(last)
     elif last is not None:
-        # The entries may have been replaced and written again since that term, so it is
-        # unknown which of them are on disk. A later report will settle that.
+        # The report is from an earlier term. Its entries may have been replaced since,
+        # so it is unknown which are on disk. Ignore it and wait for a later report.
         raft.info(
             "%x [term: %d] ignored entry appends from a %s message"
             " with lower term [term: %d]",

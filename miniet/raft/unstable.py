@@ -90,8 +90,8 @@ class Unstable:
     def stable_to(self, last: EntryId) -> None:
         """Drop the entries up to `last`, which are durable now.
 
-        Does nothing if `last` is not among the entries: they were replaced after they
-        had been handed out.
+        Does nothing if `last` is not among the entries. That happens if they were
+        replaced after a Ready had handed them out to be written.
         """
         term = self.maybe_term(last.index)
         if term is None:

@@ -24,7 +24,7 @@ class UnsupportedError(MinietError):
 
 
 class RemovedError(MinietError):
-    """The member was removed from the cluster. Add a new member with no old data."""
+    """The member was removed from the cluster. To rejoin, add it again without data."""
 
     def __init__(self) -> None:
         super().__init__("the member has been permanently removed from the cluster")

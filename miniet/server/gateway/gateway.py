@@ -207,7 +207,8 @@ async def _unary(
     message = await _only_message(calls, workers, call, request, txn_ops_max)
     with _Counted(calls, call) as observer:
         handling = method.handler(call, calls.parse(message, observer))
-        if call.deadline_s is None:  # even `timeout_at(None)` costs CPU time
+        # Skip the timeout, because even `timeout_at(None)` costs CPU time.
+        if call.deadline_s is None:
             result = await handling
         else:
             async with asyncio.timeout_at(call.deadline_s):
@@ -330,7 +331,7 @@ def _receiver(
     As in etcd 3.6, a malformed request ends the stream of requests.
 
     Args:
-        only: the request, if the method takes only one.
+        only: the encoded request, if the method takes just one; otherwise None.
     """
     body = request.body
     request_type, is_protojson = (

@@ -53,8 +53,8 @@ def read_all(
     """Yield each message of a JSON body in protobuf encoding.
 
     Args:
-        is_protojson: see `Release.reads_protojson`. The forms that protojson reads are
-            accepted either way.
+        is_protojson: see `Release.reads_protojson`. If False, standard base64 with any
+            line breaks is accepted in addition to what `protojson` accepts.
         txn_ops_max: a txn's lists are truncated to one more item than this limit, which
             is enough for the txn to be rejected.
 
@@ -88,7 +88,8 @@ def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
     taken = {}
     for name in _bytes_fields(descriptor):
         text = document.get(name)
-        # Strict mode accepts excess padding in some Python versions.
+        # Check the padding here: in some Python versions, `strict_mode` accepts too
+        # much.
         if isinstance(text, str) and not len(text) % 4 and not text.endswith("==="):
             try:
                 taken[name] = a2b_base64(text, strict_mode=True)
@@ -161,5 +162,6 @@ def _base64_digits(text: str, is_protojson: bool) -> str | None:
         return None
     if not is_protojson and is_standard and padding == full_padding:
         return digits
-    # `protojson` counts the line breaks when it decides whether to expect padding.
+    # Go's `protojson` expects padding only if the length, including line breaks, is a
+    # multiple of 4.
     return digits if padding == (0 if len(text) % 4 else full_padding) else None

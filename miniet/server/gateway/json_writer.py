@@ -23,8 +23,8 @@ from miniet.common.steps import Steps, step_items
 from miniet.pb._pool import class_of, is_repeated
 
 _BYTES_PER_ITEM: Final = 32
-"""Encoded bytes that count as one work item of a step, for a message with short
-keys."""
+"""Encoded bytes that count as one item of work (see `step_items`), assuming short keys.
+It determines how large a message is converted without interruption."""
 
 
 def to_json(message: Message) -> str:
@@ -38,7 +38,10 @@ def to_json(message: Message) -> str:
 def json_steps(
     message_type: type[Message], encoded: bytes, before: bytes = b"", after: bytes = b""
 ) -> Steps[bytes]:
-    """Convert an encoded message to JSON in steps; its fields must be in order."""
+    """Convert an encoded message to JSON, in interruptible steps.
+
+    The encoded fields must be in field number order.
+    """
     out = BytesIO()
     out.write(before)
     yield from _write_steps(out, message_type, memoryview(encoded))

@@ -46,7 +46,8 @@ _OPERATIONS: Mapping[object, str] = MappingProxyType(
         AuthKind.AUTHENTICATE: "Authenticate",
     }
 )
-"""The `op` label of the requests whose label `_operation` cannot derive from a name."""
+"""`op` labels of the requests for which `_operation` cannot derive the label from the
+request's class name or auth kind."""
 
 _SUCCESS = ("false", "true")
 
@@ -72,7 +73,7 @@ def duration_families(durations: Durations) -> Iterator[Metric]:
 
 
 def _operation(kind: object) -> str:
-    """Return etcd's name for a type of request in the log, or a kind of auth call."""
+    """Return etcd's `op` label for a raft request's class or an `AuthKind`."""
     if kind in _OPERATIONS:
         return _OPERATIONS[kind]
     if isinstance(kind, AuthKind):

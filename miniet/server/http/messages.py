@@ -35,8 +35,8 @@ class Request:
     empty."""
     cancel_if_client_leaves: Callable[[], None] | None = None
     """A handler calls this before a long wait, to be cancelled if the client
-    disconnects. Otherwise a client that closes its side of the connection is assumed to
-    await the response. None if the handler is cancelled anyway."""
+    disconnects. Without that call, a client that closes its side of the connection is
+    assumed to await the response. None if a disconnect always cancels the handler."""
 
 
 @dataclass(slots=True)

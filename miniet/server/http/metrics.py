@@ -158,8 +158,8 @@ class Metrics:
 
 def _scalar(name: str, kind: str, text: str, value: float) -> Metric:
     if kind == COUNTER and not name.endswith("_total"):
-        # The library would append `_total` to a counter's name, so use the type
-        # "unknown".
+        # prometheus_client would append `_total` to a counter's name, so declare the
+        # type "unknown". `_as_go` changes it back to "counter".
         metric = Metric(name, text, "unknown")
         metric.add_sample(name, {}, value)
         return metric

@@ -78,7 +78,7 @@ def network_families(member_id: int, network: Any) -> Iterator[Metric]:
         network: a `NetworkStatistics`.
     """
     for name, kind, label, read, text in _ROWS:
-        # The library would add `_total` to the names of counters that lack it.
+        # prometheus_client would add `_total` to the names of counters that lack it.
         is_odd = kind == "counter" and not name.endswith("_total")
         family = Metric(f"etcd_network_{name}", text, "unknown" if is_odd else kind)
         for peer in network.peers:

@@ -30,8 +30,8 @@ from miniet.server.rpc.recorders import CallMetrics, Durations
 if TYPE_CHECKING:
     from miniet.server.http.metrics_page import MetricsPage
 
-# A capture of a large traced server is slow. `miniet.memory` has its own, shorter
-# timeout for reading the traced blocks.
+# Timeout of `/debug/memory`, which is slow on a large server with tracing on.
+# `miniet.memory` has its own, shorter timeout for reading the traced blocks.
 _CAPTURE_S_MAX = 150.0
 
 
@@ -103,7 +103,8 @@ class StatusPages:
         page = self._next_page
         async with self._scraping:
             if not page:
-                # Scrapes that arrive from now on need fresh values.
+                # Scrapes that arrive from now on must not share this response: they
+                # need newer values.
                 self._next_page = []
                 page.append(self._metrics.make(await self._memory.gauges()))
             return page[0]

@@ -63,7 +63,8 @@ _EMPTY_BACKEND_BYTES_MAX = 64 << 10
 _RESTORE = "restore the whole data directory from a single backup"
 
 _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
-"""A nearly empty store takes 17 pages in LMDB and 5 in bbolt, which inlines buckets."""
+"""Bytes that do not count toward the space quota, so that it behaves as in etcd. A
+nearly empty store takes 17 pages in LMDB, but 5 in bbolt, which inlines buckets."""
 
 OpenWal = Callable[[Path, WalSnapshot], tuple[Wal, WalContents]]
 
@@ -208,8 +209,8 @@ def _restore(
             preload(backend.path)
         member.engine.restore()
         _check_membership(member.engine, storage, backend)
-        # Removing the other members cannot be undone, so it comes after the checks. It
-        # changes the log, so a new engine must load it.
+        # `--force-new-cluster` removes the other members for good, so it comes after
+        # the checks. It changes the log, so a new engine must load the log again.
         if config.force_new_cluster and storage.last_index():
             leave_others(identity.NodeID, storage, log, backend)
             member.engine = new_engine()
@@ -229,7 +230,10 @@ def _restore(
 def _continue_log(
     previous: BuiltMember, storage: MemoryStorage, log: LogStore
 ) -> etcdserver_pb2.Metadata:
-    """Copy a memory-only member's raft state as if from a WAL; return its IDs."""
+    """Restore raft state from a closed memory-only member; return its IDs.
+
+    That member takes the place of a WAL.
+    """
     assert isinstance(previous.log, MemoryLog)
     engine, state = previous.engine, previous.log.hard_state
     snapshot, last = engine.raft_storage.snapshot(), engine.raft_storage.last_index()
@@ -495,7 +499,7 @@ def _read_log(
     directory: Path, snapshots: SnapshotFiles, open_wal: OpenWal
 ) -> tuple[Wal, WalContents, Snapshot | None]:
     """Load the newest readable snapshot and open the log from there."""
-    # Finding the valid snapshots reads the whole log once more.
+    # `valid_snapshots` reads the whole WAL, so skip it if there are no snapshot files.
     valid = valid_snapshots(directory) if snapshots.names() else []
     snapshot = snapshots.load_newest(valid)
     at = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
