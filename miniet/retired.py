@@ -129,7 +129,7 @@ def split(capture: Capture) -> Mapping[PartOf, int]:
 
 
 def figures(run: Run) -> list[Figure]:
-    """Return the plots of a report's `Run` as SVG."""
+    """Return the plots of one `miniet lab run` as SVG."""
     found = []
     for name, canvas in drawings(run):
         canvas.savefig(file := StringIO(), format="svg", metadata={"Date": None})
