@@ -49,7 +49,7 @@ from miniet.server.transport.wire_server import WireServer
 
 try:
     import uvloop
-except ImportError:  # not on every platform
+except ImportError:  # uvloop is not available on every platform
     NEW_EVENT_LOOP = asyncio.new_event_loop
 else:
     NEW_EVENT_LOOP = uvloop.new_event_loop
@@ -99,7 +99,8 @@ class MemberServer:
         self._listen_client_urls = self.config.listen_client_urls
         self._listen_metrics_urls = self.config.listen_metrics_urls
         self._is_started = self._is_serving = False
-        self._restarting: BuiltMember | None = None  # see `_restart`
+        # During a memory-only restart, the stopped member whose files are reused.
+        self._restarting: BuiltMember | None = None
         self._to_stop = AsyncExitStack()
 
     @property
@@ -247,14 +248,15 @@ class MemberServer:
         await self.stop()
 
     async def _restart(self) -> None:
-        """Stop and start. A memory-only member hands its files and its log on."""
+        """Stop and start; a memory-only member keeps its temporary files and log."""
         if self._member.temporary_directory is not None:
             self._restarting = self._member
         try:
             await self.stop()
             await self.start()
         finally:
-            if self._restarting is not None:  # no new member has taken its files
+            # The restart failed before a new member took over the old one's files.
+            if self._restarting is not None:
                 self._restarting.discard()
             self._restarting = None
 
@@ -263,7 +265,7 @@ class MemberServer:
             raise NotRunningError("the server is not running; call start() first")
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
-        """Open addresses and data in turn, and note for each how to release it."""
+        """Open the ports and the data, and register the cleanup of each for `stop`."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """A future that receives the exception if the member fails after startup."""
         # asyncio complains about an error that nobody has read; this reads it.
@@ -276,7 +278,7 @@ class MemberServer:
             self._switch.set(True)
         self._calls: dict[str, MethodCalls] = {}
         self._baseline: asyncio.Future[ProcessMemory | None] | None = None
-        # Imported and made for those who first ask for them.
+        # Created on first use, which also defers their imports.
         self._memory: MemoryReader | None = None
         self._web: Web | None = None
         config = self.config
@@ -303,7 +305,8 @@ class MemberServer:
             joined = await find_cluster(config, self._certificate_directory())
         self._ports = [each.port for each in listening]
         await self._start_member(joined, is_new=is_new)
-        # Registered twice: a stop must end the calls while the member can still answer.
+        # Register the ports' cleanup a second time. Cleanups run in reverse order, so
+        # open calls then end while the member can still respond.
         self._grace_s = self._stop_grace_s or _STOP_GRACE_S
         self._to_stop.push_async_callback(self._grpc.stop, self._grace_s)
         self._to_stop.push_async_callback(metrics.stop, _STOP_GRACE_S)
@@ -329,7 +332,8 @@ class MemberServer:
     async def _wait_serving(self) -> None:
         await self._driver.wait_serving()
         if self._seed is not None and self._restarting is None:
-            # The log lacks the seeded data, so new members must get a snapshot.
+            # The initial data from `seed` is not in the raft log. Truncate the log, so
+            # that new members get a snapshot instead.
             await self._driver.wait_idle()
             self._member.engine.truncate_log()
 
@@ -348,8 +352,8 @@ class MemberServer:
 
     async def _start_member(self, joined: "Joined | None", *, is_new: bool) -> None:
         if not is_new or self._seed is not None:
-            # Before the data is loaded: the replayed raft log and the rebuilt index are
-            # not part of the baseline.
+            # Read the baseline memory before loading the data, so that it excludes the
+            # replayed raft log and the rebuilt index.
             self._baseline = self._read_baseline()
             await self._baseline
         config = self.config

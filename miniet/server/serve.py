@@ -54,7 +54,8 @@ def run(config: Config, new_node: "Callable[..., MemberServer] | None" = None) -
     """Serve until SIGTERM, SIGINT or a failure.
 
     Args:
-        new_node: replaces `MemberServer`; a `Cluster` member adds its controls.
+        new_node: builds the server in place of `MemberServer`. `Cluster` uses this to
+            run a server that it can control.
     Returns:
         The exit code: 0 after a signal or if the member was removed from the cluster,
             1 after a failure.
@@ -107,7 +108,7 @@ async def _serve(server: "MemberServer", listening: Sequence[Listening]) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     if not server.data_dir and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
-        # A clean stop on SIGHUP deletes the temporary data.
+        # Stop cleanly on SIGHUP too, so that the temporary data is deleted.
         loop.add_signal_handler(signal.SIGHUP, stop.set)
     stopping = loop.create_task(stop.wait())
     trimming = loop.create_task(keep_freed_memory())

@@ -141,7 +141,8 @@ class ClusterMember(PeerAnswers):
         logger.info("leadership transfer finished leader=%x", engine.leader_id)
         for proposal in kept:
             self._step(proposal)
-        # Time to forward these proposals, and any still in transit.
+        # Allow time to forward these proposals, and any still in transit, to the new
+        # leader.
         await sleep(heartbeat_s)
 
     def _successors(self) -> dict[int, float]:
@@ -223,7 +224,8 @@ class ClusterMember(PeerAnswers):
         }
 
     def _send_snapshot(self, request: Message) -> None:
-        if self._is_stopped:  # the driver stops later, and may still end a turn
+        # The driver stops after this object does, so it may still request a snapshot.
+        if self._is_stopped:
             return
         message = self._engine.snapshot_for(request)
         read_tx = self._backend.read_tx()

@@ -92,7 +92,7 @@ class DataChecks:
         await self._accuse(wrong_now(own, later, others, self._own_id)[:1])
 
     async def of_compactions(self) -> None:
-        """Compare the hashes at the newest compaction for which all have one."""
+        """Compare the hashes at the newest compaction that all members have hashed."""
         for revision in self._driver.engine.store.hashed_revisions:
             if revision <= self._checked_revision:
                 return
@@ -107,10 +107,11 @@ class DataChecks:
                 return
 
     async def _ask_for_majority(self, own: KvHash) -> Hashes:
-        """Fetch the peers' hashes at a compaction; retry while a tie may be broken.
+        """Fetch the peers' hashes at a compaction; retry if no hash has a majority yet.
 
-        A member that is still compacting has no comparable hash. Without its hash, the
-        alarm would name the whole cluster instead of the corrupt member.
+        A member that is still compacting has no comparable hash, but may break the tie
+        once it finishes. Without a majority, the alarm would name the whole cluster
+        instead of the corrupt member.
         """
         others = await self._ask(own.revision)
         for pause_s in _MAJORITY_PAUSES_S:

@@ -45,9 +45,10 @@ _SLOW_PERIOD_S: Final = 1.0
 _PURGE_PERIOD_S: Final = 30.0
 _APPLIED_POLL_S: Final = 0.002
 
-# A turn costs as much as several puts, mostly for the sync and its thread. So when
-# several clients wait, a turn begins only after this many rounds of the event loop
-# without a new request, or after `_GATHER_S_MAX` seconds.
+# An iteration of the raft loop costs as much as several puts, mostly for the fsync and
+# its thread. So when several clients are waiting, the raft loop batches their requests:
+# it waits until the event loop has run this many times without a new request, but at
+# most `_GATHER_S_MAX` seconds.
 _GATHER_QUIET_ROUNDS: Final = 10
 # Not Final, because a test changes the value and compiled code copies constants.
 _GATHER_S_MAX = 0.01
@@ -102,10 +103,13 @@ class Driver:
         """The connection to the other members; None in a single-member cluster."""
         self._work = asyncio.Event()
         self._compaction = asyncio.Event()
-        self._pauses_begun = self._pauses_ended = 0  # between batches of a compaction
+        # How many pauses between compaction batches have begun, and how many have
+        # ended.
+        self._pauses_begun = self._pauses_ended = 0
         self._unsynced = asyncio.Event()
         self.may_catch_up = asyncio.Event()
-        """A test clears it to keep the unsynced watchers from getting their events."""
+        """Always set, except by tests that keep events from reaching unsynced
+        watchers."""
         self.may_catch_up.set()
         self._idle = asyncio.Event()  # set when the engine stops applying
         self._pacer = Pacer()
@@ -118,8 +122,10 @@ class Driver:
         # event loop iteration. A completed proposal counts as pending until the
         # iteration ends.
         self._proposed_total = self._unanswered_count = self._settled_count = 0
-        self._gathered_total = 0  # `_proposed_total` when the last turn began
-        # Whether a large request came since the last turn began.
+        # The value of `_proposed_total` when the last raft loop iteration began.
+        self._gathered_total = 0
+        # Whether a request of `_LARGE_BYTES` or more has arrived since the last raft
+        # loop iteration began.
         self._has_large = False
         # One thread, so that writes of the log stay in order.
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="miniet-log")
@@ -312,7 +318,10 @@ class Driver:
                     await self._wait_turn(pacer)
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run `steps`, which must not change state or need a fixed revision."""
+        """Run `steps`, yielding to the event loop in between; return the result.
+
+        The steps must not change state, and must not depend on a fixed store revision.
+        """
         work = Work(steps)
         while True:
             if self.engine.store.is_loading:
@@ -358,18 +367,21 @@ class Driver:
             await self.wait_idle()
 
     async def wait_caught_up(self) -> None:
-        """Wait until raft's committed entries are applied, unless `hold` stops them."""
+        """Wait until all entries that raft has committed are applied.
+
+        Return early if `Engine.hold` has paused WAL writes or the applying of entries.
+        """
         index = self.engine.raft_status().hard_state.commit
         while self.engine.applied_index < index and not self.engine.holds_entries:
             self.check_running()
             await sleep(_APPLIED_POLL_S)
 
     async def wait_compaction_batch(self) -> None:
-        """Wait until the compactions accepted so far pause or end.
+        """Wait until the compactions accepted so far finish, or pause between batches.
 
-        etcd locks its backend for a whole batch, so a defragmentation or a backup
-        must wait for the current batch. Neither waits for the pause between batches, or
-        for later compactions.
+        etcd locks its backend for a whole compaction batch, so a defragmentation or a
+        backup must wait for the current batch. They do not wait for the pause between
+        batches, or for compactions that are accepted later.
         """
         store = self.engine.store
         revision, pauses = store.compact_revision, self._pauses_ended
@@ -393,10 +405,10 @@ class Driver:
         return found
 
     def kick_watchers(self) -> None:
-        """Send to watchers that are behind, because their streams may have room now.
+        """Resume delivery to slow watchers, whose streams may have room again.
 
-        A victim can continue only after its stream was read, so there is no need to
-        try every 10 ms as etcd does.
+        A victim (a watcher blocked by a full stream) can continue only after its stream
+        was read, so there is no need to retry every 10 ms as etcd does.
         """
         watch = self.engine.watch
         if watch.can_resume_victims:
@@ -455,16 +467,17 @@ class Driver:
             return False
         if self.link is not None:
             self.link.end_turn()
-        # Callers of `wait_idle` run before the next long entry can begin.
+        # Let the callers of `wait_idle` run before another multi-step apply can begin.
         self._idle.set()
         await sleep(0)
         return True
 
     async def _gather(self) -> None:
-        """Wait a moment for requests that are on their way, if several clients wait.
+        """Delay the next turn briefly to batch requests, if several clients wait.
 
-        Do not wait if nothing was proposed since the last turn: the clients wait for
-        their responses, which this turn may produce.
+        A turn is one iteration of the raft loop. Do not delay it if nothing was
+        proposed since the last one: the clients are then waiting for responses, which
+        this turn may produce.
         """
         seen = self._proposed_total
         is_alone = self._unanswered_count < 2 or seen == self._gathered_total
@@ -491,8 +504,9 @@ class Driver:
             await self._write_and_apply(ready)
         if link is not None:
             if not leads:
-                # These messages acknowledge state that is only now durable. Committed
-                # membership changes are applied, so no removed member gets a vote.
+                # A follower sends only now, because its messages acknowledge state that
+                # must be durable first. Committed membership changes have also been
+                # applied by now, so it cannot vote for a removed member.
                 link.send(ready.messages)
             engine.persisted(ready)
             link.end_turn()
@@ -519,13 +533,14 @@ class Driver:
         log.append(ready.hard_state, ready.entries)
         checkpoint()
         if not (ready.must_sync and log.is_durable):
-            # If only the commit index changed, the next sync is soon enough.
+            # No fsync is needed. A change of only the commit index can wait for the
+            # next one.
             engine.begin_apply(ready)
         elif (
             self._unanswered_count < 2
             and log.last_sync_s < _SYNC_HERE_S_MAX
             and not _overlaps(ready)
-            # A leader's messages leave only when the event loop is free.
+            # An fsync on the event loop would delay a leader's outgoing messages.
             and not (self.link is not None and engine.is_leader)
         ):
             log.flush(True)
@@ -534,8 +549,9 @@ class Driver:
             # The thread mostly waits for the disk, and does not hold the GIL meanwhile.
             durable = self._loop.run_in_executor(self._executor, log.flush, True)
             if _overlaps(ready):
-                # An entry must be durable before it is applied. A single turn both
-                # writes and applies an entry only at the first startup.
+                # Wait for the fsync, because an entry must be durable before it is
+                # applied. One `Ready` both writes and applies the same entry only at
+                # the first startup.
                 await durable
                 engine.begin_apply(ready)
             else:
@@ -546,8 +562,8 @@ class Driver:
                     await sleep(0)
                     await sleep(0)
                 engine.begin_apply(ready)
-                # Keep applying during the sync. Otherwise long work would advance only
-                # one step per sync.
+                # Keep applying during the fsync. Otherwise an entry that takes many
+                # apply steps would advance by only one step per fsync.
                 while engine.is_applying and not durable.done():
                     await self._step_apply()
                 await durable
@@ -610,28 +626,30 @@ class Driver:
             revision = watch.current_revision
             if await self.read(lambda _: watch.unsynced_steps(), pacer):
                 self._unsynced.set()
-            if watch.current_revision != revision:  # the pass has slowed down writes
+            # Writes ran during this catch-up pass and were slowed down by it, so delay
+            # the catch-up of new watchers.
+            if watch.current_revision != revision:
                 due_s = self._loop.time() + _WATCH_PERIOD_S
 
     async def _delay_new_watchers(self, until_s: float) -> None:
-        """Wait if the next pass would begin a new watcher's catch-up.
+        """Sleep until `until_s` if the oldest unsynced watcher has made no progress.
 
         This keeps a client that reconnects endlessly from starving writes. In etcd,
-        every such watcher waits for the next periodic sync.
+        every new unsynced watcher waits for the next periodic sync.
         """
         oldest = next(iter(self.engine.watch.places.unsynced), None)
         if oldest is not None and oldest.min_revision == oldest.start_revision:
             await sleep(until_s - self._loop.time())
 
     async def _wait_for_streams(self) -> None:
-        """Wait while the watch streams are behind, but only until a write proceeds."""
+        """Let backlogged watch streams drain, but only until an apply step runs."""
         seen = self._apply_steps_total
         while self.watch_turns.is_behind and seen == self._apply_steps_total:
             await pause()
         await pause()
 
     async def _gather_watchers(self) -> None:
-        """Wait while more watchers fall behind, so that they share the next pass."""
+        """Wait while more watchers become unsynced, so they share a history scan."""
         unsynced = self.engine.watch.places.unsynced
         until_s = self._loop.time() + _BURST_S_MAX
         seen = _BURST_WATCHERS_MIN
@@ -651,7 +669,8 @@ class Driver:
             await self._compaction.wait()
             self._compaction.clear()
             if not self.engine.store.compaction_pending:
-                continue  # a turn has set the event during the last compaction
+                # The wake-up was for the previous compaction, which has finished since.
+                continue
             begun_s = monotonic()
             while await self._compact_batch():
                 if self.engine.store.is_compaction_pause_due:
@@ -665,14 +684,18 @@ class Driver:
             self._durations.compacted_unix_s = time()
 
     async def _compact_batch(self) -> bool:
-        """Run steps until a batch or a compaction ends; return True if more follow."""
+        """Run one compaction batch; return True if compaction work remains."""
         store = self.engine.store
-        checkpoint()  # a trace marks the compaction before it has freed anything
+        # Let a memory trace record the start of the compaction, before anything is
+        # freed.
+        checkpoint()
         begun_s, finished = monotonic(), store.finished_compact_revision
         while True:
             await self.wait_idle()
             if store.is_compacting_index:
-                begun_s = monotonic()  # etcd's metric leaves out the index
+                # Restart the timer, because etcd's batch duration metric excludes
+                # compacting the key index.
+                begun_s = monotonic()
             is_more = self.engine.step_compaction()
             has_ended = not is_more or store.finished_compact_revision != finished
             if has_ended or store.is_compaction_pause_due:
@@ -706,7 +729,8 @@ def settle(future: "asyncio.Future[Any]", outcome: object) -> None:
     if future.done():
         return
     if isinstance(outcome, RequestError):
-        # The traceback refers to frames that refer to the error: a reference cycle.
+        # Drop the traceback: its frames refer back to the error, which forms a
+        # reference cycle.
         future.set_exception(outcome.with_traceback(None))
     else:
         future.set_result(outcome)

@@ -217,7 +217,8 @@ class LeaderCalls:
         ):
             raise _AskAgain
         fetching = self.network.fetch(leader_id, "POST", path, body, headers)
-        # Timeouts need a task, and a call's handler does not run in one.
+        # Run the request in its own task: its timeouts need one, and gRPC handlers do
+        # not run in a task.
         task = asyncio.get_running_loop().create_task(fetching)
         try:
             # Poll for a leader change. Waiting on a hung leader would leave no time to

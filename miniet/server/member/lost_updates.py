@@ -40,7 +40,8 @@ def with_lost_updates(
         for key, record in records.items():
             stored = Member.from_json(record)
             actual = logged.get(stored.member_id, stored)
-            # A record with client URLs is from a release that stores them.
+            # A stored record that has client URLs was written by a release that stores
+            # updates, so keep its name and client URLs.
             named = stored if stored.client_urls else actual
             member = replace(
                 named, peer_urls=actual.peer_urls, is_learner=stored.is_learner
@@ -76,7 +77,7 @@ def _change(members: dict[int, Member], change: ConfChange) -> None:
     new, known = Member.from_json(change.context), members.get(change.node_id)
     others = (each for each in members.values() if each is not known)
     if any(url in other.peer_urls for other in others for url in new.peer_urls):
-        return  # etcd rejected the change
+        return  # etcd rejected this change: another member has one of the URLs
     if change.type == ConfChangeType.UPDATE_NODE:
         if known is not None:
             members[change.node_id] = replace(known, peer_urls=new.peer_urls)

@@ -189,7 +189,7 @@ class MemoryReader:
         )
 
     async def past(self) -> Past:
-        """Return the facts about past activity that a prediction needs."""
+        """Return the facts about past activity that predicting etcd's memory needs."""
         statistics = self._member.statistics()
         unread = await self._unread() if statistics.watch.victim_count else (0, 0)
         return Past(
@@ -200,7 +200,10 @@ class MemoryReader:
         )
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Record etcd's simulated mapped size, valid until the next read or write."""
+        """Record a simulation's estimate of the resident bytes of etcd's database file.
+
+        The estimate is valid until the next read or write.
+        """
         self._simulated = {_file_history(self._member.statistics()): mapped_bytes}
 
     async def set_tracing(

@@ -59,7 +59,7 @@ class ReceivedDatabases:
         self._backend.replace(_path(self._backend.path, index))
 
     def drop_up_to(self, applied_index: int) -> None:
-        """Delete duplicate or late databases, which raft will never use."""
+        """Delete received databases up to `applied_index`; raft will never use them."""
         while self._indexes and (index := min(self._indexes)) <= applied_index:
             self._indexes.remove(index)
             _path(self._backend.path, index).unlink(missing_ok=True)
@@ -70,7 +70,7 @@ def _convert(path: Path, index: int, *, sync: bool) -> None:
     try:
         import_bolt_file(path, {}, sync=sync)
     finally:
-        # The import keeps the original under a second name, even if it fails later.
+        # Delete the copy of the bbolt file that the import keeps, even after a failure.
         for original in path.parent.glob(f"{path.name}.bbolt*"):
             original.unlink()
     with closing(open_tree_file(path)) as file:

@@ -99,10 +99,11 @@ def _present_members(
 ) -> dict[bytes, bytes]:
     """Return the `members` bucket's records for the members that raft knows.
 
-    A member that is only in the log's entries, and so not applied yet, is left out.
+    A member whose addition is in the log but not applied yet is left out.
 
-    `etcdctl snapshot restore` of 3.4 leaves the members of the old cluster in the
-    backend, and puts the new members only into the raft snapshot.
+    A member that is missing from the bucket is read from the raft snapshot, because
+    `etcdctl snapshot restore` of 3.4 writes the new members only there, and leaves the
+    old cluster's members in the backend.
 
     Raises:
         DataError: the raft snapshot cannot be read.

@@ -129,7 +129,7 @@ class JwtTokens:
         return Identity(user, int(signed_at))
 
     def forget_user(self, user: str) -> None:
-        """Do nothing: key-value requests reject tokens of an old auth revision."""
+        """Do nothing: key-value requests reject tokens from before an auth change."""
 
     def clear(self) -> None:
         """Do nothing: no tokens are stored."""

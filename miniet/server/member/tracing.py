@@ -1,7 +1,7 @@
-"""The switch for tracing, and the memory reading that a member takes at startup.
+"""Turn tracemalloc on and off, and read the process's baseline memory at startup.
 
-All other memory code is in `memory`, which has many imports and so is loaded on first
-use.
+The member's other memory code is in `member.memory`, which has many imports and so is
+loaded on first use.
 """
 
 import os
@@ -34,9 +34,10 @@ _users: "set[TracingSwitch]" = set()
 class TracingSwitch:
     """Turns tracemalloc on and off for one server.
 
-    Tracing covers the whole process. It stays on until no server and no trace needs it
-    any more, or until a user switches it off. If another server or Python's option `-X
-    tracemalloc` has already switched it on, this server has no baseline.
+    Tracing covers the whole process. It stays on until no server and no running memory
+    trace needs it, or until it is explicitly switched off. If another server or
+    Python's option `-X tracemalloc` has already switched it on, this server has no
+    baseline.
 
     baseline: memory of the process when this server switched tracing on, else None.
     untraced_bytes: see `Traced.untraced_bytes`.
@@ -65,8 +66,9 @@ class TracingSwitch:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
             path: the backend's file, for the baseline.
             held_bytes: the bytes that each component holds now; None before they exist.
-            holder: the trace that starts or stops needing tracing. None means a user's
-                request, which turns tracing off for every holder.
+            holder: the memory trace on whose behalf tracing is switched. None means an
+                explicit request; with `on=False`, that stops tracing even if memory
+                traces still need it.
         Raises:
             CompiledError: miniet runs compiled, which cannot be traced.
         """
@@ -80,7 +82,9 @@ class TracingSwitch:
                     self._leave()
                 return
             if not is_tracing():
-                _stop()  # the program may have stopped tracemalloc directly
+                # Clear stale state, in case the program has stopped tracemalloc
+                # directly.
+                _stop()
                 for module in LATE_IMPORTS:
                     import_module(module)
                 baseline = read_memory(path)

@@ -2,9 +2,10 @@
 
 etcd sends on each stream concurrently, so only a slow client fills a stream's queue.
 miniet has one thread, and a response can also wait because the server is busy. So the
-streams take turns, and writes wait briefly while the streams are `is_behind`. Writes
-then continue, even if watchers become victims, because one client must not block the
-writes of other clients. A stream whose client cannot accept more data delays nothing.
+streams take turns, and writes wait briefly while the server is behind on sending
+(`is_behind`). Writes then continue, even if watchers become victims, because one client
+must not block the writes of other clients. A stream whose client cannot accept more
+data delays nothing.
 """
 
 import asyncio
@@ -15,14 +16,15 @@ from typing import Final
 from miniet.common.steps import step_items
 from miniet.watch import WatchStream
 
-# All streams together may do this many steps' worth of work in one event loop
-# iteration.
+# Sending budget of all watch streams together per event loop iteration, in steps
+# (bounded units of work; see `miniet.common.steps`).
 _STEPS_PER_ITERATION: Final = 2
-# Most streams woken per iteration: about as many as fit if each has little to send.
+# Most waiting streams to wake per event loop iteration. About this many fit in the
+# sending budget if each has little to send.
 _WAKE_COUNT_MAX: Final = 256
-# Writes wait at most this many iterations for the streams to catch up. The count resets
-# only once they have caught up: a new allowance for each apply step would still make a
-# long write several times slower.
+# Writes wait at most this many event loop iterations for the watch streams to catch up.
+# The count resets only once the streams have caught up: if it reset for each apply
+# step, a long write would be several times slower.
 _DEFERRALS_MAX: Final = 3
 
 
@@ -41,7 +43,7 @@ class WatchTurns:
 
     @property
     def is_behind(self) -> bool:
-        """Whether an outbox is half full because of the server, not its client."""
+        """Whether a stream's queue is half full although its client has room."""
         return any(stream.outbox.is_half_full for stream in self.sendable)
 
     def defers_write(self) -> bool:
@@ -62,7 +64,7 @@ class WatchTurns:
         return False
 
     def spend(self, items: int) -> None:
-        """Charge sending work to this iteration, in `miniet.common.steps` items."""
+        """Deduct `items` (see `miniet.common.steps`) from this iteration's budget."""
         self._spent_items += items
 
     def forget(self, stream: WatchStream) -> None:

@@ -220,8 +220,9 @@ async def connect(
     except ValueError as error:  # a peer may advertise any URL, even a malformed one
         raise OSError(f"cannot dial {url}: {error}") from error
     except (asyncio.CancelledError, TimeoutError):
-        # uvloop closes only the socket. If the handshake has just finished, the TLS
-        # layer would write to it and log a traceback.
+        # Close the connection here, because uvloop closes only the socket. If the
+        # handshake has just finished, the TLS layer would otherwise write to the closed
+        # socket and log a traceback.
         if created:
             created[0].close()
         raise

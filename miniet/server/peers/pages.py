@@ -295,5 +295,5 @@ class PeerPages:
 
 
 def _route(handler: Handler, method: str = "GET") -> Route:
-    """Make the route of a page that takes a small body, if any."""
+    """Make a route that accepts only a small request body, or none."""
     return Route(handler=handler, methods=(method,), body_bytes_max=_SMALL_BYTES_MAX)

@@ -94,7 +94,8 @@ async def _while_led(handling: Awaitable[None], engine: Engine, path: str) -> No
             serving.cancel()
             await asyncio.wait([serving])
     if serving.cancelled():
-        if path == _HEALTH_WATCH:  # grpc-go's handler does not report the cause
+        # grpc-go's health service reports a cancellation instead of the missing leader.
+        if path == _HEALTH_WATCH:
             raise CallError(Code.CANCELED, "Stream has ended.")
         raise NoLeaderError
     serving.result()

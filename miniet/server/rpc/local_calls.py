@@ -125,7 +125,7 @@ class LocalStream:
         self._source = source
 
     def wake(self) -> None:
-        """Signal that the source has new results."""
+        """Signal that the `source` given to `send_from` has new results."""
         self._has_news.set()
 
     async def wait_sent(self) -> None:
@@ -139,8 +139,8 @@ class LocalClient:
     """Calls methods on behalf of the services that are built on other services.
 
     An inner call's error keeps its text but gets the code Unknown. etcd behaves the
-    same way: these services use a client there, and gRPC does not recognize a client's
-    errors.
+    same way: its lock and election services call the server through a client, whose
+    errors gRPC does not recognize.
     """
 
     def __init__(self, methods: Iterable[Method]) -> None:

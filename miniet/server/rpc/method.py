@@ -82,11 +82,11 @@ class Stream(Call, Protocol[Received, Sent]):
         ...
 
     def wake(self) -> None:
-        """Signal that the source has new results."""
+        """Signal that the `source` given to `send_from` has new results."""
         ...
 
     async def wait_sent(self) -> None:
-        """Wait until all results of the source are sent."""
+        """Wait until all results of the `source` given to `send_from` are sent."""
         ...
 
 

@@ -8,7 +8,8 @@ from miniet.common.steps import Steps, Work
 
 T = TypeVar("T")
 
-# The simulation increases this pause, because steps take no simulated time.
+# Duration of `pause`. Simulation tests increase it, because their clock does not
+# advance while work runs.
 _PAUSE_S = 0.0
 
 

@@ -206,8 +206,8 @@ class Durations:
         try:
             histogram = self.applies_s[type(request), is_done]
         except KeyError:
-            # `AuthRequest` itself is never a key, so auth requests always end up here,
-            # and other requests skip the type check.
+            # Auth requests are keyed by kind, so they always miss the lookup above.
+            # Handling them here spares other requests the `isinstance` check.
             kind = request.kind if isinstance(request, AuthRequest) else type(request)
             new = Histogram("etcd_server_apply_duration_seconds", "", REQUEST_BOUNDS_S)
             histogram = self.applies_s.setdefault((kind, is_done), new)
@@ -311,14 +311,14 @@ class CallMetrics:
     calls."""
 
     marked_responses_total: int = 0
-    """Number of responses of 1 MiB or more; a memory trace marks each of them."""
+    """Number of responses of 1 MiB or more; a memory trace shows each as an event."""
 
     arriving_bytes: int = 0
-    """Size of the newly received data; nonzero only during the checkpoint in
-    `arrive`."""
+    """Size of the data just received from a client; nonzero only while `arrive`
+    runs."""
 
     def arrive(self, size_bytes: int) -> None:
-        """Give a trace a checkpoint before new data from a client is parsed."""
+        """Let a memory trace sample memory before new data from a client is parsed."""
         self.arriving_bytes = size_bytes
         checkpoint()
         self.arriving_bytes = 0

@@ -139,7 +139,9 @@ class AuthService(Service):
         if request.password:
             await self._hash(request)
         elif self._engine.versions.needs_plaintext_passwords:
-            if request.hashedPassword:  # etcd 3.4 would set an empty password
+            # Reject a hash alone: an etcd 3.4 member would ignore it and set an empty
+            # password.
+            if request.hashedPassword:
                 raise CallError(
                     Code.FAILED_PRECONDITION,
                     "hashedPassword requires cluster version 3.5 or later; send the "
@@ -151,7 +153,7 @@ class AuthService(Service):
         return rpc_pb2.AuthUserChangePasswordResponse(header=header)
 
     def _logged(self, name: str, kind: AuthKind, fields: Fields) -> Method:
-        """Build the row of a method that only proposes its request to raft."""
+        """Build a `Method` whose handler only proposes the request to raft."""
         defined = rpc_pb2.DESCRIPTOR.services_by_name["Auth"].methods_by_name[name]
         response_type = getattr(rpc_pb2, defined.output_type.name)
 
@@ -194,7 +196,7 @@ class AuthService(Service):
         self,
         request: rpc_pb2.AuthUserAddRequest | rpc_pb2.AuthUserChangePasswordRequest,
     ) -> None:
-        """Add the password's hash, and drop the plaintext unless a member needs it."""
+        """Add the password's hash; keep the plaintext only if etcd 3.4 may read it."""
         work = partial(hash_password, request.password, self._bcrypt_cost)
         request.hashedPassword = b64encode(await self._workers.do(work)).decode()
         if not self._engine.versions.needs_plaintext_passwords:

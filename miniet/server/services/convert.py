@@ -100,7 +100,8 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
     add_repeated(parts, FIELD_2, result.kvs)
     parts.append(_number(b"\x18", result.more))
     parts.append(_number(b"\x20", result.count))
-    return b"".join(parts)  # a range's response, at most until the client reads it
+    # The encoded response stays in memory at most until the client reads it.
+    return b"".join(parts)
 
 
 def range_stream_response(header: bytes, part: RangeResult) -> bytes:
@@ -149,7 +150,8 @@ def watch_events(events: Sequence[bytes]) -> bytes:
 def watch_response(header: bytes, response: WatchResponse) -> bytes:
     """Encode a WatchResponse."""
     head = header + watch_id_field(response.watch_id) + _watch_flags(response)
-    return head + watch_events(response.events)  # at most until the client reads it
+    # The encoded response stays in memory at most until the client reads it.
+    return head + watch_events(response.events)
 
 
 def watch_id_field(watch_id: int) -> bytes:

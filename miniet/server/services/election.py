@@ -75,7 +75,8 @@ class ElectionService:
                 await self._replace_value(call, leader, request.value)
         try:
             await self._contest.wait_turn(call, prefix, leader.rev)
-        except asyncio.CancelledError:  # after any other error, etcd keeps the key
+        # Resign only on cancellation; after any other error, etcd keeps the key.
+        except asyncio.CancelledError:
             await self._resign(call, leader)
             raise
         # As in etcd, the header is from before the wait.
@@ -192,7 +193,7 @@ class ElectionService:
         *,
         must_lead: bool,
     ) -> rpc_pb2.ResponseHeader:
-        """Run `operation` if the leader's key still has its create revision."""
+        """Run `operation` only if the leader's key was not deleted or re-created."""
         done = await self._contest.txn(
             call,
             rpc_pb2.TxnRequest(

@@ -168,17 +168,20 @@ class KvService(Service):
         return txn_request(request)
 
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
-        """Keep a txn out of the log if some members would deny it and others not.
+        """Check a txn's permissions before proposing it, so members cannot disagree.
 
-        Older releases skip some permission checks when they apply a txn; see
-        `engine.authorization`. Up to 3.6, an etcd also skips the ranges of a txn that
-        another member proposed.
+        Otherwise some members could deny the txn while others apply it. Older releases
+        skip some permission checks when they apply a txn; see `engine.authorization`.
+        Up to 3.6, an etcd member also skips the range operations of a txn that another
+        member proposed.
         """
         check = self._engine.authorization.check_operation
         if self._release.authorizes_txn_put_options:
             if not self._engine.has_peers:
                 return
-            with suppress(RequestError):  # a denial may rest on stale permissions
+            # A denial may be due to stale permissions, so check again below, after
+            # catching up.
+            with suppress(RequestError):
                 check(self._callers.identity(call), record)
                 return
         await self._driver.read_point()

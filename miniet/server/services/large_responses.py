@@ -1,7 +1,7 @@
-"""Encode large responses in steps; the bytes are the same as those of `convert`.
+"""Encode large responses in short steps, so that they do not block the event loop.
 
-The encoders empty the lists of a result as they go, so that its key-value pairs are
-also freed in steps.
+The bytes are the same as those that `convert` produces. The encoders empty the lists of
+a result as they go, so that its key-value pairs are also freed in steps.
 """
 
 from collections.abc import Sequence
@@ -28,7 +28,9 @@ def _items(result: OpResult) -> int:
     if isinstance(result, TxnResult):
         return sum(map(_items, result.responses))
     if isinstance(result, RangeResult) and result.has_views:
-        return 0  # its memory views are valid only within this step, so never split it
+        # Report no work, so that the result is encoded without yielding: its memory
+        # views are valid only until then.
+        return 0
     pairs = result.kvs if isinstance(result, RangeResult) else result.prev_kvs
     count = len(pairs)
     return count if count > step_items() else cost(count, sum(map(len, pairs)))
@@ -91,7 +93,9 @@ def _repeated_steps(
         if sum(map(len, batch)) <= step_bytes():
             parts.append(b"".join(fields))
         else:
-            parts += map(bytes, fields)  # large values are copied only once, later
+            # Skip the join, so that large values are copied only once, by
+            # `_join_steps`.
+            parts += map(bytes, fields)
         yield len(batch)
     return parts
 
@@ -105,5 +109,5 @@ def _join_steps(parts: list[bytes]) -> Steps[bytes]:
     response = BytesIO()  # grows in place, and `getvalue` does not copy
     parts.reverse()
     while parts:
-        yield cost(1, response.write(parts.pop()))  # until the client reads it
-    return response.getvalue()  # a large response, until the client reads it
+        yield cost(1, response.write(parts.pop()))  # kept until the client reads it
+    return response.getvalue()  # a large response, kept until the client reads it

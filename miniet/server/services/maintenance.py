@@ -83,7 +83,8 @@ class MaintenanceService(Service):
     def _check_root_of_file(self, call: Call) -> None:
         """Require root for a call that reads or rewrites the whole backend.
 
-        Up to 3.5, etcd rejects these calls with its auth store's unmapped error texts.
+        Up to 3.5, etcd rejects these calls with the raw error of its auth store: code
+        Unknown, and the prefix `auth:` instead of `etcdserver:`.
         """
         try:
             self._callers.check_root(call)
@@ -250,7 +251,7 @@ class MaintenanceService(Service):
         """Open a read transaction with all applied changes; a thread may use it."""
         await self._driver.wait_compaction_batch()
         await self._driver.wait_idle()
-        # Check again, because the role may have been revoked during the wait.
+        # Check again, because the caller may have lost the root role during the wait.
         self._check_root_of_file(call)
         self._backend.commit()
         return self._backend.read_tx()
@@ -298,5 +299,5 @@ def _next_batch(responses: Iterator[bytes]) -> list[bytes]:
 
 
 def _as_in_auth_store(error: RequestError) -> CallError:
-    """Convert an error to etcd's unmapped form: code Unknown, prefix `auth:`."""
+    """Return `error` as etcd's auth store reports it: code Unknown, prefix `auth:`."""
     return CallError(Code.UNKNOWN, text_of(error).replace("etcdserver:", "auth:"))

@@ -1,8 +1,8 @@
-"""`KV.RangeStream`: sends a range in parts, so it is never all in memory.
+"""`KV.RangeStream`: sends a range in chunks, so it is never all in memory.
 
-Parts aim for about the size of `--max-request-bytes`. The first has ten keys, and each
-later part doubles, halves or keeps the previous count. Merged, the parts equal the
-response to Range.
+Chunks aim for about the size of `--max-request-bytes`. The first has ten keys, and each
+later chunk doubles, halves or keeps the previous key count. Merged, the chunks equal
+the response to Range.
 
 Source: etcd v3.7.1 server/etcdserver/v3_server.go, RangeStream; observed on a real
 etcd.
@@ -64,7 +64,7 @@ class RangeStreamService(Service):
         range_total = store.range_total
 
         async def send(part: RangeResult) -> None:
-            """Send a part, and report it to observers as a separate read."""
+            """Send one chunk; report it to observers as a separate read."""
             nonlocal range_total
             self._observe(replace(query, key=first_key), part, range_total, stream)
             range_total = store.range_total
@@ -90,11 +90,11 @@ class RangeStreamService(Service):
         await send(RangeResult(part.kvs, count, part.more, revision))
 
     async def _first_part(self, call: Call, query: RangeQuery) -> RangeResult:
-        """Check permission and read the first part, which fixes the revision."""
+        """Check permission and read the first chunk, which fixes the revision."""
         return await self._read(call, query, lambda view: view.range_steps(query))
 
     def _next_count(self, count: int, kvs: Sequence[bytes | memoryview]) -> int:
-        """Return the key count of the next part, based on the last part's size."""
+        """Return how many keys the next chunk gets, based on the last chunk's size."""
         size = sum(map(len, kvs)) + _PAIR_HEAD_BYTES * len(kvs)
         if size < self._part_bytes / 2:
             return 2 * count
@@ -103,7 +103,7 @@ class RangeStreamService(Service):
         return count
 
     def _encode(self, part: RangeResult) -> list[bytes]:
-        """Encode a part; only the last has a revision, and therefore a header."""
+        """Encode one chunk of the range; only the last has a revision and a header."""
         header = b""
         if part.revision:
             header = self._headers.encode(part.revision, self._engine.term)

@@ -1,4 +1,4 @@
-"""`WatchEncoder`: turns the entries of an outbox into WatchResponse messages."""
+"""`WatchEncoder`: encodes a watch stream's queued responses as protobuf messages."""
 
 import asyncio
 from typing import Final
@@ -15,7 +15,8 @@ from miniet.watch.outbox import Queued, QueuedEvents
 # yet read. It also fits into one HTTP/2 frame.
 _TAKE_BYTES: Final = 12 * 1024
 
-# Cost, in step items, of one socket write and of reading one previous value.
+# Work charged for one socket write and for reading one previous value, in the items
+# that `miniet.common.steps` counts (one item is about one key or event).
 _WRITE_ITEMS: Final = 8
 _PREV_KV_ITEMS: Final = 4
 
@@ -26,19 +27,21 @@ class WatchEncoder:
     def __init__(self, engine: Engine, headers: convert.Headers) -> None:
         self._engine = engine
         self._headers = headers
-        # Two caches, cleared in the next loop iteration because no statistic counts
-        # them. `_events` holds a batch's events and their encoding, by batch and
-        # `prev_kv`. `_messages` holds whole messages, since most clients use the same
-        # few watch IDs.
+        # Two caches, both cleared in the next event loop iteration because no statistic
+        # accounts for their memory. `_events` maps (event batch, `prev_kv` option) to
+        # the events and their encoding. `_messages` holds whole messages, which can be
+        # shared because most clients use the same few watch IDs.
         self._events: dict[tuple[EventBatch, bool], tuple[list[bytes], bytes]] = {}
         self._messages: dict[QueuedEvents, bytes] = {}
-        self._items = 0  # step items spent by the current `take`
+        # Work done by the current `take`, in `miniet.common.steps` items.
+        self._items = 0
 
     def take(self, stream: WatchStream, call: object = None) -> tuple[list[bytes], int]:
-        """Remove and encode the oldest responses; return them and their cost.
+        """Dequeue and encode the oldest responses; return them and the work done.
 
-        The cost is in step items. Encoding stops before a response that needs
-        `take_steps`.
+        Work is counted in `miniet.common.steps` items. Encoding stops before a response
+        that cannot be encoded without yielding to the event loop; use `take_steps` for
+        that one.
         """
         messages: list[bytes] = []
         count = size_bytes = 0
@@ -66,7 +69,8 @@ class WatchEncoder:
         self, stream: WatchStream, call: object = None
     ) -> Steps[list[bytes]]:
         """Remove the oldest response, of any size, and encode it or its fragments."""
-        # Yield first, because many streams may start at the same time.
+        # Yield to the event loop first, because many streams may begin a large response
+        # at the same time.
         yield step_items()
         messages: list[bytes] = []
         queued = next(iter(stream.outbox), None)
@@ -110,7 +114,7 @@ class WatchEncoder:
             messages += [convert.watch_response(header, part) for part in parts]
         else:
             head = header + convert.watch_id_field(watch_id)
-            messages.append(head + field)  # a watch response, until the client reads it
+            messages.append(head + field)  # in memory until the client reads it
             if is_shared:
                 self._messages[queued] = messages[-1]
         return len(header) + len(field)

@@ -12,8 +12,9 @@ from miniet.server.errors import ConfigError, UsageError
 from miniet.server.settings.flag import BOOL, RELEASE
 
 _IN_EVERY_RELEASE = "snapshot-catchup-entries"
-"""A flag that miniet accepts for every release, to show what the raft log would hold.
-Older etcd releases lack it, and keep a fixed number of entries."""
+"""A flag that miniet accepts for every emulated release, so that its effect on the raft
+log's size can be explored. Older etcd releases lack it, and keep a fixed number of
+entries."""
 
 _GATES_NOT_HERE = frozenset(("StopGRPCServiceOnDefrag",))
 """Feature gates that cannot be enabled, because miniet does not have the feature."""
@@ -47,7 +48,7 @@ def check_names(
     """Check the names of all flags on a command line.
 
     Args:
-        is_exact: whether to reject what the release rejects.
+        is_exact: whether to reject the flags that the real etcd release would reject.
     Returns:
         A warning for each name that the next release will not have.
     Raises:

@@ -27,11 +27,12 @@ REQUEST_OVERHEAD_BYTES_MAX = 512 * 1024
 """How many bytes a gRPC message may have beyond the largest request."""
 
 _REQUEST_BYTES_MIN = 16
-"""No write is smaller, because each has a header with its ID."""
+"""Lower bound on the size of a write, since each has a header with its request ID."""
 
 _GRPC_KEEPALIVE_S = (7200.0, 20.0)
 _GRPC_PING_INTERVAL_MIN_S = 300.0
-"""grpc-go's defaults, which apply in etcd if a keepalive flag is not positive."""
+"""grpc-go's defaults for the keepalive (interval, timeout) and for the minimum time
+between client pings. etcd uses them if the corresponding flag is not positive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +89,10 @@ class Config(Settings):
             object.__setattr__(self, name, seconds)
 
     def _resolve_deprecated(self) -> None:
-        """Apply `profile`; mark it and `transport` so that copies do not warn again."""
+        """Warn about the deprecated `profile` and `transport`, and apply `profile`.
+
+        Both are then marked `Implied`, so that copies of this config do not warn again.
+        """
         if not isinstance(self.profile, Implied):
             warn("the profile setting", "use emulate")
             if not self.emulates_exactly:
@@ -126,7 +130,7 @@ class Config(Settings):
         self._check_tls()
 
     def _check_sockets(self) -> None:
-        """Refuse `unix://` URLs without a port, as far as the release does."""
+        """Reject client `unix://` URLs without a port, if the emulated release does."""
         release = self.release
         for url in () if release.names_sockets_freely else self.listen_client_urls:
             if not has_port(url):
@@ -259,7 +263,9 @@ class Config(Settings):
                     "cannot fetch cluster info from peer urls: --initial-cluster lists "
                     "no other member; list them, or set --initial-cluster-state=new"
                 )
-            return  # `member add` has already announced this member's URLs
+            # Skip the peer URL check: `member add` has already announced this member's
+            # URLs.
+            return
         advertised = self.initial_advertise_peer_urls
         if _resolved(members[self.name]) != _resolved(advertised):
             raise ConfigError(
@@ -355,7 +361,8 @@ class Config(Settings):
     def initial_cluster_text(self) -> str:
         """The initial cluster; by default this member alone.
 
-        As in etcd, the default uses the peer URLs only if the member has a name.
+        As in etcd, that default uses the advertised peer URLs, except that a member
+        named `default` gets `http://localhost:2380`.
         """
         if self.initial_cluster is not None:
             return self.initial_cluster

@@ -149,8 +149,8 @@ def _entries(document: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
         elif isinstance(value, dict):
             for inner, text in value.items():
                 if key.startswith("client") and inner == "allowed-cn" and text:
-                    # etcd has no flag for this setting. Ignoring it would admit clients
-                    # that it should exclude.
+                    # This setting has no flag, so miniet cannot apply it. Reject it,
+                    # because ignoring it would admit clients that it should exclude.
                     raise ConfigError(
                         f"{key}.{inner} is not supported by miniet; restrict clients "
                         "with allowed-hostname instead"

@@ -33,7 +33,7 @@ class Flag:
     """One setting on the command line."""
 
     names: tuple[str, ...]
-    """Names without dashes. Captures record the last one, so keep the order."""
+    """Names without dashes. Order matters: memory captures record the last name."""
     kind: Kind
     default_text: str
     """The default as a user would write it."""
@@ -53,7 +53,10 @@ class Flag:
 
 
 class Implied(str):
-    """A default that the user did not set; this type survives `dataclasses.replace`."""
+    """Marks a string as a default that the user did not set.
+
+    The mark is the value's type, so it survives `dataclasses.replace`.
+    """
 
     __slots__ = ()
 

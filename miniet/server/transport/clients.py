@@ -27,7 +27,7 @@ class Client(Protocol):
         ...
 
     def drain(self) -> None:
-        """End the endless calls, let the others finish, and accept no new calls."""
+        """Accept no new calls; end endless ones (e.g. watches), let others finish."""
         ...
 
     def end_streams(self) -> None:

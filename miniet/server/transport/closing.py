@@ -65,7 +65,8 @@ class _Lingering(asyncio.Protocol):
 
     def _poll(self, pause_s: float) -> None:
         loop = asyncio.get_running_loop()
-        with suppress(OSError):  # unread input would also cause a reset
+        # Discard input, because closing a socket with unread input causes a TCP reset.
+        with suppress(OSError):
             self._socket.recv(_DISCARDED_BYTES_MAX)
         if (unsent := unsent_bytes(self._socket, in_flight=True)) != self._unsent_bytes:
             linger_s = _LINGER_S_MAX if unsent_bytes(self._socket) > 1 else _ACK_S_MAX
@@ -86,7 +87,7 @@ class _Lingering(asyncio.Protocol):
 
 
 def _end_input(transport: asyncio.Transport) -> None:
-    """Signal EOF to the TLS layer, which waits for it, once its buffer is empty.
+    """Once the TLS layer's write buffer is empty, give it the EOF that it waits for.
 
     The TLS layer then closes the underlying transport, which still sends its own
     buffer.

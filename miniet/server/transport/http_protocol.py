@@ -66,7 +66,8 @@ class HttpProtocol(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._reader = RequestReader(routes)
         self._answering: asyncio.Task[None] | None = None
-        self._is_endless = False  # whether the current route is endless
+        # Whether the current response may never finish, as for a watch.
+        self._is_endless = False
         # Response on shutdown; see `Route.stopped`.
         self._stopped: Response | None = None
         self._is_ending = False  # whether the server cancelled the handler
@@ -127,8 +128,8 @@ class HttpProtocol(asyncio.Protocol):
             except BadRequestError as error:
                 self._refuse(error.status)
         elif not self._needs_client and self._reader.arriving is None:
-            # This is the last request: if another were waiting, reading would be
-            # paused.
+            # Close after this response. No other request is waiting: if one were,
+            # reading would be paused and this EOF would not have been seen.
             self._is_last = True
             return True
         self.close()
@@ -183,13 +184,13 @@ class HttpProtocol(asyncio.Protocol):
             self._reader.arriving.read_on = self._resume_body
             self._read_body()
         elif not self._is_endless and (self._is_secure or self._reader.has_more):
-            # Otherwise pause only when more data arrives, because a pause costs two
-            # system calls. With TLS, always pause, because reading the client's EOF
-            # would close both directions.
+            # Pause now if more data has already arrived. Otherwise pausing waits until
+            # some does, because it costs two system calls. With TLS, always pause now,
+            # because reading the client's EOF would close both directions.
             self._transport.pause_reading()
 
     def _need_client(self) -> None:
-        """See `Request.cancel_if_client_leaves`."""
+        """Cancel the handler on a disconnect; see `Request.cancel_if_client_leaves`."""
         self._needs_client = True
         if self._has_eof:
             self.close()
@@ -405,7 +406,7 @@ class HttpProtocol(asyncio.Protocol):
         self.abort()
 
     def drain(self) -> None:
-        """End or finish the current response, and accept no further request."""
+        """Accept no more requests; end an endless response, let others finish."""
         self._is_last = True
         if self._answering is None:
             self.close()

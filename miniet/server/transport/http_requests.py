@@ -165,7 +165,7 @@ class RequestReader:
         Java's HTTP client offers HTTP/2 with its first request, and the parser would
         treat the request's body as HTTP/2 data.
         """
-        if "upgrade" not in self._headers:  # CONNECT
+        if "upgrade" not in self._headers:  # a CONNECT request, which is not served
             self._refuse(HTTPStatus.BAD_REQUEST)
             return
         del self._headers["upgrade"]

@@ -11,9 +11,10 @@
      └─ NO_REQUEST, DEADLINE, CLIENT_LEFT ──────────────────►
 
 Two transitions are not drawn: from STOPPED, DEADLINE leads to EXPIRED, and CLIENT_LEFT
-leads to ABANDONED. In these three states, the handler was cancelled and is cleaning up.
-An event that `TRANSITIONS` does not list for a state changes nothing, for example a
-second request of a unary call, or a client that disconnects after its deadline.
+leads to ABANDONED. In EXPIRED, ABANDONED and STOPPED, the handler was cancelled and is
+cleaning up. An event that `TRANSITIONS` does not list for a state changes nothing, for
+example a second request of a unary call, or a client that disconnects after its
+deadline.
 """
 
 import asyncio
