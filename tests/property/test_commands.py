@@ -51,12 +51,12 @@ def test_shell_preserves_arguments(shell, endpoint, path, words, tmp_path_factor
 
 
 @given(WORD)
-def test_escape_is_idempotent_and_returns_printable_text(text):
+def test_escape_function_is_idempotent_and_returns_printable_text(text):
     assert escape(text).isprintable()
     assert escape(escape(text)) == escape(text)
 
 
-def test_escape_keeps_non_ascii_text():
+def test_escape_function_keeps_non_ascii_text():
     assert escape("内存 é\x1b[2J\n") == "内存 é\\x1b[2J\\n"
 
 

@@ -63,7 +63,9 @@ def failed_calls(client):
         ({"method": "Watch", "key": "/b"}, {"watch"}),
     ],
 )
-def test_failing_affects_only_selected_calls(frozen, selection, expected):
+def test_failing_fault_affects_only_calls_that_match_its_filter(
+    frozen, selection, expected
+):
     with frozen.failing(**selection) as failure:
         assert failed_calls(frozen.client()) == expected
     assert failure.count == len(expected)
@@ -72,7 +74,7 @@ def test_failing_affects_only_selected_calls(frozen, selection, expected):
 @pytest.mark.parametrize(
     "control", ["recording", "failing", "holding_calls", "losing_responses", "slow"]
 )
-def test_control_leaves_every_other_served_method_alone(control):
+def test_fault_or_recording_on_one_rpc_method_does_not_affect_other_methods(control):
     def call_all(channel, paths):
         """Return the status of each method's first response to an empty request."""
         codes = {}
@@ -105,7 +107,7 @@ def test_control_leaves_every_other_served_method_alone(control):
     assert asyncio.run(run("Put")) == expected
 
 
-def test_losing_responses_counts_only_selected_calls(frozen):
+def test_losing_responses_fault_counts_only_calls_that_match_its_filter(frozen):
     with frozen.losing_responses(key="/b", times=1):
         frozen.client().put("/a")
         with frozen.client().watch("/b"), pytest.raises(ClientError):
@@ -113,7 +115,7 @@ def test_losing_responses_counts_only_selected_calls(frozen):
     assert frozen.dump("/b") == {"/b": "lost"}
 
 
-def test_slow_delays_only_selected_calls(frozen):
+def test_slow_fault_delays_only_calls_that_match_its_filter(frozen):
     with (
         frozen.slow(600, "Put", key="/b"),
         EtcdClient(frozen.endpoint, timeout_s=0.2) as impatient,
@@ -132,7 +134,7 @@ def test_slow_delays_only_selected_calls(frozen):
         ({"key": 1}, TypeError, "str"),
     ],
 )
-def test_impossible_selection_is_rejected(frozen, selection, error, text):
+def test_fault_rejects_a_filter_that_no_call_can_match(frozen, selection, error, text):
     with pytest.raises(error, match=text), frozen.failing(**selection):
         pass
 
@@ -155,7 +157,7 @@ def test_calls_that_reach_no_handler_are_recorded(frozen):
     ]
 
 
-def test_recorded_call_is_still_updated_after_its_block(frozen):
+def test_recorded_call_gets_its_status_code_even_after_the_recording_ends(frozen):
     with frozen.recording("Watch") as calls:
         watch = frozen.client().watch("a")
         kept = calls[0]
@@ -166,7 +168,7 @@ def test_recorded_call_is_still_updated_after_its_block(frozen):
 
 
 @pytest.mark.extended
-def test_stop_ends_the_recorded_calls(process):
+def test_stopping_the_server_marks_recorded_open_calls_as_cancelled(process):
     with miniet.Server(process=process) as etcd, etcd.recording("Watch") as calls:
         etcd.client().watch("a")
     assert [call.code for call in calls] == ["CANCELLED"]
@@ -185,7 +187,9 @@ CONTESTS = {
 
 
 @pytest.mark.parametrize("method", CONTESTS)
-def test_locks_and_elections_are_selected_by_name_or_key(frozen, method):
+def test_fault_key_filter_matches_lock_and_election_calls_by_name_or_key(
+    frozen, method
+):
     service = "v3lockpb.Lock" if "ock" in method else "v3electionpb.Election"
     path, request = f"/{service}/{method}", CONTESTS[method]
     for key, prefix in [("/jobs/", True), ("/jobs/a", False), ("/jobs/a/1f", False)]:

@@ -175,7 +175,7 @@ def test_connection_opened_before_startup_is_served() -> None:
     assert asyncio.run(main()).startswith(b"HTTP/1.1 200 ")
 
 
-def test_command_listens_before_it_imports_the_server() -> None:
+def test_serve_command_module_does_not_import_the_engine_lmdb_or_protobuf() -> None:
     code = """
 import sys
 import miniet.cli.serve

@@ -120,7 +120,7 @@ def test_client_survives_close_and_restart(frozen):
     assert client.put("a") == 2
 
 
-def test_users_of_existing_data_are_checked_and_kept(tmp_path):
+def test_restart_keeps_existing_users_and_rejects_a_different_password(tmp_path):
     for number in range(2):
         with miniet.Server(tmp_path, users={"app": "secret"}) as etcd:
             assert etcd.client().put("a") == 2 + number

@@ -71,7 +71,7 @@ def test_rejected_force_new_cluster_changes_nothing(
     assert contents(data_dir) == before
 
 
-def test_busy_peer_port_writes_nothing(tmp_path):
+def test_startup_fails_without_writing_files_if_the_peer_port_is_in_use(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as busy:
         ports = {"a": busy.getsockname()[1], "b": free_ports(1)[0]}
         urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
@@ -80,7 +80,7 @@ def test_busy_peer_port_writes_nothing(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
-def test_joining_without_other_members_writes_nothing(tmp_path):
+def test_joining_a_cluster_with_no_other_member_fails_without_writing_files(tmp_path):
     with pytest.raises(miniet.ConfigError, match="no other member"):
         miniet.Server(tmp_path, config=config(initial_cluster_state="existing")).start()
     assert not list(tmp_path.iterdir())

@@ -13,7 +13,7 @@ from miniet.pb import rpc_pb2
 
 
 @pytest.mark.extended
-def test_frozen_lease_expires_exactly_at_its_ttl(frozen):
+def test_lease_expires_exactly_at_its_ttl_on_a_frozen_clock(frozen):
     client = frozen.client()
     lease = client.lease(60)
     client.put("a", lease=lease)
@@ -27,7 +27,9 @@ def test_frozen_lease_expires_exactly_at_its_ttl(frozen):
 
 
 @pytest.mark.extended
-def test_advance_is_not_limited_by_the_revoke_rate(etcd_factory, tmp_path):
+def test_advancing_the_clock_expires_all_due_leases_despite_the_revoke_rate_limit(
+    etcd_factory, tmp_path
+):
     etcd = etcd_factory(tmp_path)
     etcd.client().grant_all(600, range(1, 701))
     etcd.advance(600)
@@ -48,7 +50,7 @@ def test_periodic_compaction_keeps_its_retention(frozen):
         client.get("a", revision=new - 1)
 
 
-def test_reset_restarts_the_retention_period(frozen):
+def test_reset_restarts_the_auto_compaction_retention_period(frozen):
     frozen.load({"a": "", "b": ""})
     frozen.advance(3599)
     frozen.reset()
@@ -57,7 +59,7 @@ def test_reset_restarts_the_retention_period(frozen):
     assert frozen.client().get("a", revision=2) == b""
 
 
-def test_advance_sends_watch_progress(frozen):
+def test_advancing_the_clock_sends_watch_progress_notifications(frozen):
     request = rpc_pb2.WatchCreateRequest(key=b"a", progress_notify=True)
     with frozen.client().watch([request]) as stream:
         stream.wait_created()
@@ -65,7 +67,7 @@ def test_advance_sends_watch_progress(frozen):
         assert stream.receive().header.revision == 1
 
 
-def test_advance_does_not_time_out_requests(frozen):
+def test_advancing_the_clock_does_not_time_out_requests(frozen):
     with ThreadPoolExecutor() as threads:
         writing = threads.submit(frozen.client().put_all, [(b"a", b"")] * 300)
         while not writing.done():
@@ -74,7 +76,7 @@ def test_advance_does_not_time_out_requests(frozen):
 
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), float("inf")])
-def test_advance_rejects_invalid_durations(frozen, seconds):
+def test_advance_method_rejects_invalid_durations(frozen, seconds):
     with pytest.raises(ValueError, match="at least 0"):
         frozen.advance(seconds)
 
@@ -92,7 +94,7 @@ def test_async_server_compacts_by_revision():
     asyncio.run(main())
 
 
-def test_fractional_steps_add_up_exactly(frozen):
+def test_advancing_the_clock_by_fractions_of_a_second_has_no_rounding_error(frozen):
     client = frozen.client()
     for _ in range(30):
         frozen.advance(0.37)
@@ -122,7 +124,7 @@ def test_auth_tokens_expire_after_their_ttl(etcd_factory):
 
 
 @pytest.mark.parametrize("is_durable", [False, True])
-def test_advance_commits_the_backend_only_when_due_and_not_held(
+def test_advancing_the_clock_commits_the_backend_only_if_due_and_not_paused(
     etcd_factory, tmp_path, is_durable
 ):
     etcd = etcd_factory(
@@ -142,7 +144,7 @@ def test_advance_commits_the_backend_only_when_due_and_not_held(
 
 
 @pytest.mark.extended
-def test_advance_commits_the_backend_of_every_member():
+def test_advancing_the_clock_commits_the_backend_of_every_member():
     with miniet.Cluster(
         3, clock="frozen", flags=["--backend-batch-interval=30s"]
     ) as cluster:

@@ -378,7 +378,9 @@ LOGIN = b'{"name": "root", "password": "secret"}'
 
 
 @pytest.mark.parametrize("client_cert_auth", [False, True])
-def test_gateway_rejects_a_common_name_under_authentication(files, client_cert_auth):
+def test_gateway_rejects_a_client_certificate_with_a_common_name_if_auth_is_on(
+    files, client_cert_auth
+):
     """The responses were taken from etcd 3.4 to 3.7."""
     config = files.config(
         trusted_ca_file=files.ca, bcrypt_cost=4, client_cert_auth=client_cert_auth
@@ -415,7 +417,7 @@ def test_generated_certificates_can_log_in_through_the_gateway():
 
 @pytest.mark.parametrize("new_loop", [NEW_EVENT_LOOP, asyncio.new_event_loop])
 @pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
-def test_untrusted_certificate_gets_an_alert(
+def test_untrusted_client_certificate_gets_an_unknown_ca_tls_alert(
     files, tmp_path, caplog, version, new_loop
 ):
     others, context = Files(tmp_path / "others"), files.context()

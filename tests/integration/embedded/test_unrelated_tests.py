@@ -83,7 +83,7 @@ def run(tmp_path):
     return run
 
 
-def test_plugin_is_invisible_under_each_mock(run):
+def test_pytest_plugin_does_not_change_the_process_state_under_any_mock(run):
     def states(output):
         lines = (line.partition(" ") for line in output.splitlines())
         return dict(json.loads(rest) for word, _, rest in lines if word == "STATE")
@@ -97,7 +97,7 @@ def test_plugin_is_invisible_under_each_mock(run):
 
 
 @pytest.mark.newest
-def test_imports_change_no_setting(run):
+def test_importing_miniet_changes_no_process_wide_setting(run):
     source = """
 before = settings()
 import miniet.cli.errors, miniet.client, miniet.diagnosis.report.units, miniet.testing
@@ -114,7 +114,7 @@ assert complete("miniet.client.Etcd", 0).startswith("miniet.client.EtcdClient")
 
 
 @pytest.mark.parametrize("fixtures", ["fs, etcd_factory", "etcd_factory, fs"])
-def test_fixtures_change_no_setting(run, fixtures):
+def test_using_the_fixtures_changes_no_process_wide_setting(run, fixtures):
     source = f"""
 before = settings()
 
@@ -156,7 +156,7 @@ def test_choice(etcd, etcd_factory, etcd_cluster_factory):
     run(source, "-o", "etcd_process=true")
 
 
-def test_unittest_causes_a_preload_only_if_it_runs(run):
+def test_grpc_is_preloaded_when_unittest_runs_but_not_when_it_is_only_imported(run):
     source = """
 import unittest, miniet
 

@@ -332,7 +332,7 @@ def test_pending_event_retains_only_one_int_allocated_by_mvcc(
 
 
 @pytest.mark.parametrize("shared", attribution.SHARED, ids=lambda shared: shared.what)
-def test_shared_payload_table_refers_to_existing_counts(
+def test_each_shared_payload_entry_names_two_components_and_an_existing_count(
     shared: attribution.SharedPayload,
 ) -> None:
     assert shared.made_by is not shared.kept_by

@@ -28,7 +28,7 @@ def size_after(words, trace):
     return parse_size(found[1])
 
 
-def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
+def test_timeline_labels_each_event_in_order_with_its_effect_on_memory(monkeypatch):
     with (
         miniet.Server(process=True, snapshot_catchup_entries=1) as etcd,
         SlowClient(etcd.endpoint) as slow,
@@ -76,7 +76,7 @@ def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
 @given(
     st.lists(st.tuples(st.sampled_from([0, 0.01, 5]), st.integers(0, 20)), min_size=1)
 )
-def test_printed_marks_keep_their_order_and_none_is_missing(events):
+def test_printed_timeline_shows_every_event_symbol_in_order(events):
     points, marks, time_s = [], {}, 0
     for pause_s, number in events:
         time_s += pause_s
@@ -90,7 +90,7 @@ def test_printed_marks_keep_their_order_and_none_is_missing(events):
     assert all(symbol in happened for symbol in row.replace(" ", ""))
 
 
-def test_compaction_mark_precedes_and_counts_only_its_own_frees():
+def test_compaction_label_precedes_the_drop_and_reports_only_what_it_freed():
     with miniet.Server(process=True) as etcd:
         client = etcd.client()
         leases = client.grant_all(600, range(1, 401))
@@ -111,7 +111,7 @@ def test_compaction_mark_precedes_and_counts_only_its_own_frees():
     assert size_after(f"{row} -(?=[^(]*\\))", trace) == before[row] - after[row]
 
 
-def test_large_response_mark_counts_only_response_bytes():
+def test_large_response_label_reports_only_the_bytes_waiting_to_be_sent():
     with miniet.Server(process=True) as etcd, SlowClient(etcd.endpoint) as slow:
         etcd.load({f"a{n}": bytes(MIB) for n in range(2)})
         with etcd.trace_memory() as trace:
@@ -126,7 +126,7 @@ def test_large_response_mark_counts_only_response_bytes():
     assert "large response x4 (up to 6.0 MiB waiting to be sent)" in str(trace)
 
 
-def test_open_backup_is_marked_with_the_growth_of_the_backend():
+def test_backup_label_reports_how_much_the_backend_grew_during_the_backup():
     with miniet.Server() as etcd, SlowClient(etcd.endpoint) as slow:
         etcd.load({str(n): bytes(MIB) for n in range(5)})
         with etcd.trace_memory() as trace:
@@ -140,7 +140,7 @@ def test_open_backup_is_marked_with_the_growth_of_the_backend():
     assert "backup ends" in str(trace)
 
 
-def test_snapshot_send_is_marked_with_the_growth_of_the_log():
+def test_snapshot_send_label_reports_how_much_the_raft_log_grew_meanwhile():
     settings = {"snapshot_count": 5, "snapshot_catchup_entries": 2, "clock": "frozen"}
     with miniet.Cluster(**settings) as cluster:
         leader = cluster.leader
@@ -158,7 +158,7 @@ def test_snapshot_send_is_marked_with_the_growth_of_the_log():
     assert "snapshot send releases the log" in str(trace)
 
 
-def test_contents_report_deleted_keys_still_in_the_index():
+def test_trace_reports_how_many_deleted_keys_are_not_yet_compacted():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/jobs/{n}": "" for n in range(30)})
         etcd.delete("/jobs/1", prefix=True)

@@ -65,7 +65,7 @@ def test_median_live_heap_error_is_within_10_percent(half: Half) -> None:
 
 
 @halves
-def test_only_restarts_at_a_snapshot_exceed_25_percent_error(half):
+def test_live_heap_error_exceeds_25_percent_only_for_restarts_at_a_snapshot(half):
     judged = filter(is_live_judged, filter(half, stages()))
     wrong = [stage for stage in judged if abs(live_error(stage)) > 0.25]
     assert len(wrong) == 4
@@ -123,7 +123,7 @@ def test_predicted_rss_range_is_narrow_enough_to_use() -> None:
     assert max(map(width, stages())) <= 2.5
 
 
-def test_under_8_percent_of_large_stages_are_excluded() -> None:
+def test_under_8_percent_of_large_measurements_are_excluded_as_unpredictable() -> None:
     """Where chance decides what a process held, no model can be judged."""
     large = [s for s in stages() if is_large(s)]
     left_out = sum(1 for stage in large if stage.unknown)

@@ -64,7 +64,7 @@ def run(code: str, **variables: str) -> "subprocess.CompletedProcess[str]":
 @pytest.mark.extended
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs a fork")
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux's /proc")
-def test_trace_reader_child_has_no_grpcio_threads_and_no_stderr_output() -> None:
+def test_child_process_that_reads_traces_has_one_thread_and_prints_no_errors() -> None:
     ended = run(_CAPTURE + _COUNT_THREADS, GRPC_ENABLE_FORK_SUPPORT="0")
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "1 thread", "")
 

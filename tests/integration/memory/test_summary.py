@@ -85,7 +85,7 @@ def test_summary_does_not_blame_watchers_that_were_closed():
     assert "/jobs/" not in summary
 
 
-def test_concurrent_ranges_add_up():
+def test_etcd_estimate_sums_the_memory_of_concurrent_range_requests():
     def load(etcd, client):
         fill(client, "/pods/")
         with etcd.hold("apply") as held:  # the reads wait for this write
@@ -105,7 +105,7 @@ def test_summary_gives_the_truncation_rule_of_the_emulated_release():
     assert expected in summary_of(hot_key, emulate="3.4")
 
 
-def test_alarm_is_marked_and_comes_first_in_the_summary():
+def test_nospace_alarm_is_labelled_on_the_timeline_and_explained_first():
     with (
         miniet.Server(quota_backend_bytes=2 * MIB) as etcd,
         etcd.trace_memory() as trace,
@@ -117,7 +117,7 @@ def test_alarm_is_marked_and_comes_first_in_the_summary():
     assert re.search(r"\n\nAfter NOSPACE, puts fail", str(trace))
 
 
-def test_alarm_is_not_blamed_on_the_last_few_writes():
+def test_summary_does_not_blame_a_nospace_alarm_on_the_last_few_writes():
     with miniet.Server(quota_backend_bytes=4 * MIB) as etcd:
         hot_key(etcd, etcd.client())
         with etcd.trace_memory() as trace, suppress(ClientError):
@@ -127,7 +127,7 @@ def test_alarm_is_not_blamed_on_the_last_few_writes():
     assert "29 old revisions remained" in text
 
 
-def test_summary_fits_with_many_causes_and_hostile_keys():
+def test_summary_stays_short_with_many_causes_and_long_unprintable_keys():
     def load(etcd, client):
         with ExitStack() as stack:
             slow = stack.enter_context(SlowClient(etcd.endpoint))
@@ -153,7 +153,7 @@ def test_report_has_the_summary_as_text_without_scripts(tmp_path):
     assert "<img src=x>" not in page
 
 
-def test_estimate_does_not_add_an_early_range_to_later_writes():
+def test_etcd_estimate_is_lower_if_a_large_range_runs_before_the_writes():
     def estimate_mib(is_read_first):
         with miniet.Server() as etcd:
             fill(client := etcd.client(), "/pods/", 100)
@@ -180,7 +180,7 @@ def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
 
 
-def test_reset_leaves_no_history_of_earlier_puts():
+def test_key_table_shows_no_history_for_puts_made_before_a_reset():
     def load(etcd, client):
         hot_key(etcd, client)
         etcd.reset()
@@ -211,7 +211,7 @@ def kept_values(client):
 
 
 @pytest.mark.parametrize("load", [grown_values, both_branches, kept_values])
-def test_live_column_includes_keys_older_than_the_trace(load):
+def test_live_column_of_the_key_table_includes_keys_created_before_the_trace(load):
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "" for n in range(10)})
         with etcd.trace_memory() as trace:
@@ -222,7 +222,7 @@ def test_live_column_includes_keys_older_than_the_trace(load):
     assert table_of(trace)["/old/*"]["New keys"] == "0"
 
 
-def test_summary_names_the_common_prefix_of_many_rows():
+def test_summary_names_the_common_prefix_of_watchers_on_many_prefixes():
     def load(etcd, client):
         keys = [b"/cfg/%c/%d" % (c, n) for c in b"ghijklmn" for n in range(30)]
         with client.watch([watcher_of(key, b"") for key in keys * 4]) as stream:
@@ -291,7 +291,7 @@ def test_old_revision_count_is_the_final_count_not_the_growth():
     assert "began with 1 key and 30 old revisions." in page_notes_of(trace)
 
 
-def test_kept_tombstones_are_freed_as_the_summary_says():
+def test_summary_reports_tombstones_until_a_later_compaction_frees_them():
     with miniet.Server() as etcd:
         etcd.load({f"/{kind}/{n}": "" for kind in "ab" for n in range(1200)})
         with etcd.trace_memory() as kept:
@@ -347,7 +347,7 @@ def test_keys_that_replace_older_keys_are_not_live_data_growth(deleted_count, is
         ("delete compact put", 0),
     ],
 )
-def test_history_counts_each_deleted_older_value_once(steps, copies):
+def test_history_column_counts_each_deleted_preexisting_value_once(steps, copies):
     pairs = [(b"/old/%02d" % n, bytes(10_000)) for n in range(20)]
     with miniet.Server(clock="frozen") as etcd:
         actions = {
@@ -364,7 +364,7 @@ def test_history_counts_each_deleted_older_value_once(steps, copies):
     assert is_close(table_of(trace)["/old/*"]["History"], copies * size_bytes)
 
 
-def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
+def test_history_column_splits_a_bulk_delete_by_key_prefix():
     with miniet.Server() as etcd:
         etcd.load({f"/app/rows/{n}": bytes(100 + n % 2 * 600) for n in range(6000)})
         etcd.load({f"/app/videos/{n}": bytes(20_000) for n in range(150)})
@@ -374,7 +374,7 @@ def test_history_of_a_bulk_delete_is_estimated_for_each_prefix():
     assert is_close(table_of(trace)["/app/videos/*"]["History"], 150 * 20_000)
 
 
-def test_deleted_older_keys_get_a_row_although_they_are_compacted():
+def test_key_table_shows_deleted_preexisting_keys_even_after_compaction():
     with miniet.Server() as etcd:
         etcd.load({f"/jobs/{n}": "" for n in range(40)})
         with etcd.trace_memory() as trace:
@@ -401,7 +401,7 @@ def test_key_counts_agree_if_a_key_is_deleted_during_trace_startup(monkeypatch):
     assert result_of(trace).usage.key_count.final == 3
 
 
-def test_minor_leftovers_appear_only_in_the_html_report():
+def test_few_leftover_revisions_and_tombstones_appear_only_in_the_html_report():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/jobs/{n}": "" for n in range(2000)})
         etcd.delete("/jobs/0")
@@ -416,7 +416,7 @@ def test_minor_leftovers_appear_only_in_the_html_report():
     assert "backend" in rows
 
 
-def test_log_of_lease_grants_is_not_blamed_on_keys():
+def test_raft_log_growth_from_lease_grants_is_not_blamed_on_keys():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().grant_all(600, range(1, 51))
         etcd.client().put("key")
@@ -434,7 +434,7 @@ def test_log_of_lease_grants_is_not_blamed_on_keys():
         (10, True, "Compaction does not free the raft log"),
     ],
 )
-def test_text_and_html_summaries_begin_with_the_row_that_grew_most(
+def test_text_and_html_summaries_begin_with_the_component_that_grew_most(
     key_count, is_defragmented, lead
 ):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
@@ -465,7 +465,7 @@ def test_one_new_key_is_not_blamed_for_older_keys_that_grew():
         (250, True, "Up to 250 watchers"),
     ],
 )
-def test_highest_count_of_watchers_is_printed_once(count, are_closed, line):
+def test_summary_prints_the_peak_watcher_count_only_once(count, are_closed, line):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         watch = etcd.client().watch(
             [watcher_of(b"/tasks/%d" % n, b"") for n in range(count)]
@@ -478,7 +478,7 @@ def test_highest_count_of_watchers_is_printed_once(count, are_closed, line):
     assert str(trace).count(f"{count} watchers") == 1
 
 
-def test_leak_is_named_before_rows_that_only_replace_their_keys():
+def test_summary_lists_a_leaking_prefix_before_prefixes_with_no_net_growth():
     with miniet.Server() as etcd:
         etcd.load(
             {f"/{kind}/{n}": "" for kind in ("metrics", "events") for n in range(40)}

@@ -27,7 +27,7 @@ def marks(trace):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_sorted", [False, True])
-def test_range_peak_is_counted_once_without_a_heap_walk(
+def test_range_peak_is_counted_once_even_if_there_is_no_time_to_sample_the_heap(
     monkeypatch, is_sorted, tmp_path
 ):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
@@ -45,7 +45,9 @@ def test_range_peak_is_counted_once_without_a_heap_walk(
 
 
 @pytest.mark.extended
-def test_flame_graph_of_a_range_does_not_scale_the_lines_of_earlier_puts(monkeypatch):
+def test_flame_graph_attributes_a_range_peak_to_the_range_and_not_to_earlier_puts(
+    monkeypatch,
+):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: factor > 1)
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for n in range(40):
@@ -93,7 +95,7 @@ def test_memory_older_than_tracing_is_not_labelled_as_measured(is_traced_early):
 
 
 @pytest.mark.extended
-def test_pages_mapped_just_before_a_defragmentation_are_in_the_maximum():
+def test_peak_mapped_size_includes_pages_mapped_just_before_a_defragmentation():
     with miniet.Server(compaction_batch_limit=30) as etcd, etcd.trace_memory() as trace:
         for _ in range(30):
             revision = etcd.client().put("key", bytes(MIB))
@@ -117,7 +119,7 @@ def test_pages_mapped_by_a_backup_are_sampled_before_the_trace_ends(
 
 
 @pytest.mark.extended
-def test_mark_is_measured_on_an_async_server():
+def test_trace_mark_method_records_measured_sizes_on_an_async_server():
     async def traced():
         async with miniet.AsyncServer() as etcd, etcd.trace_memory() as trace:
             await etcd.load({"key": bytes(MIB)})
@@ -144,7 +146,9 @@ def test_follower_has_its_own_timeline():
 
 
 @pytest.mark.extended
-def test_small_change_of_a_loaded_server_prints_on_an_ascii_terminal(monkeypatch):
+def test_timeline_shows_a_small_change_using_only_ascii_on_an_ascii_terminal(
+    monkeypatch,
+):
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": bytes(MIB) for n in range(10)})
         with etcd.trace_memory() as trace:
@@ -157,7 +161,7 @@ def test_small_change_of_a_loaded_server_prints_on_an_ascii_terminal(monkeypatch
     assert re.search(r"(?m)^raft log .* _\S*#$", text)
 
 
-def test_downsampling_keeps_the_peak_and_the_marks():
+def test_downsampling_keeps_the_peak_and_the_event_labels():
     samples, mark = Samples(), Mark("compaction")
     for n in range(10 * COUNT_MAX):
         size_bytes = MIB if n == 777 else n % 13

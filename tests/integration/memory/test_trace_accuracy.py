@@ -221,7 +221,7 @@ def test_peak_leaves_out_the_callers_memory():
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("count", "size"), [(90, 50_000), (700, 1000)])
-def test_peak_of_steady_growth_survives_a_reset(count, size):
+def test_trace_keeps_the_peak_reached_before_a_server_reset(count, size):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for _ in range(count):
             etcd.client().put("key", bytes(size))
@@ -231,7 +231,7 @@ def test_peak_of_steady_growth_survives_a_reset(count, size):
     assert trace.peak_by_component["raft"] == pytest.approx(held_bytes, rel=0.05)
 
 
-def test_peak_search_ends_when_the_server_stops_inside_the_block():
+def test_stopping_the_server_during_a_trace_raises_and_ends_tracing():
     def stop_inside(etcd):
         with etcd.trace_memory():
             assert steps._observers
@@ -331,7 +331,7 @@ def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
 
 
 @pytest.mark.extended
-def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
+def test_deleting_preexisting_keys_adds_120_to_180_index_bytes_per_key():
     with miniet.Server() as etcd:
         client = etcd.client()
         put_keys(client, 200)
@@ -342,7 +342,7 @@ def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
 
 
 @pytest.mark.extended
-def test_lease_heap_is_an_alias_of_the_leases_row():
+def test_trace_accepts_lease_heap_as_another_name_for_leases():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().grant_all(600, range(1, 21))
     assert trace["lease heap"] == trace["leases"] > 0
@@ -365,7 +365,7 @@ def test_small_estimated_total_is_printed_without_a_sign():
 
 
 @pytest.mark.extended
-def test_growth_of_a_loaded_server_is_not_estimated():
+def test_growth_is_measured_not_estimated_on_a_server_with_existing_keys():
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "v" for n in range(2000)})
         with etcd.trace_memory() as trace:
@@ -435,7 +435,7 @@ def test_trace_does_not_count_collectable_garbage():
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_shared", [False, True], ids=["two servers", "one server"])
-def test_trace_survives_the_end_of_the_trace_that_enabled_tracing(is_shared):
+def test_trace_continues_after_an_earlier_overlapping_trace_ends(is_shared):
     with miniet.Server() as etcd, ExitStack() as first:
         other = etcd if is_shared else first.enter_context(miniet.Server())
         first.enter_context(other.trace_memory())

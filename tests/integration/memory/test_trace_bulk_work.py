@@ -80,7 +80,7 @@ def test_estimate_of_a_bulk_delete_is_a_lower_bound(work):
     assert re.search(ending, summary_of(work, 11_000))
 
 
-def test_keys_deleted_in_small_batches_get_an_ordinary_estimate():
+def test_estimate_is_not_called_a_lower_bound_for_deletes_in_small_batches():
     def work(etcd, client):
         for n in range(11):
             client.delete(f"/r/{n:02}", prefix=True)
@@ -88,7 +88,7 @@ def test_keys_deleted_in_small_batches_get_an_ordinary_estimate():
     assert "at least" not in summary_of(work, 11_000)
 
 
-def test_bulk_delete_beside_much_larger_work_gets_an_ordinary_estimate():
+def test_estimate_is_not_called_a_lower_bound_if_writes_dwarf_a_bulk_delete():
     def work(etcd, client):
         client.revoke(7)
         for _ in range(20):

@@ -97,7 +97,7 @@ def test_calls_have_the_same_effects_with_and_without_a_trace(monkeypatch):
         assert traced[name][1] == pytest.approx(plain[name][1], abs=2.5 * MIB), name
 
 
-def test_index_and_leases_do_not_depend_on_the_size_of_values():
+def test_traced_index_and_lease_memory_does_not_depend_on_value_size():
     def maxima(value_bytes):
         with miniet.Server() as etcd, etcd.trace_memory() as trace:
             client = etcd.client()
@@ -133,7 +133,7 @@ def test_tracer_bookkeeping_is_excluded_from_the_trace():
     assert trace.total_bytes < 24 * KIB
 
 
-def test_trace_does_not_commit_held_writes():
+def test_trace_does_not_commit_the_backend_while_hold_pauses_commits():
     with miniet.Server() as etcd, etcd.hold("commit") as held:
         held.put("key", bytes(100_000))
         with etcd.trace_memory() as trace:

@@ -45,7 +45,9 @@ def test_compaction_frees_pages_keeps_file_size_and_raises_mapped_size(trace):
 
 @pytest.mark.parametrize("name", BACKEND_ROWS)
 @needs_proc
-def test_backend_row_is_the_same_in_text_html_and_item_access(trace, name, tmp_path):
+def test_backend_sizes_are_the_same_in_text_html_and_lookup_by_name(
+    trace, name, tmp_path
+):
     value = signed_size(trace[name])
     assert re.search(rf"(?m)^{name} +{re.escape(value)} ", str(trace))
     trace.save_report(path := tmp_path / "trace.html")
@@ -75,7 +77,7 @@ def assert_adds_up(total, parts):
     assert sum(sizes[1:]) == pytest.approx(sizes[0], abs=sum(errors))
 
 
-def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
+def test_sizes_in_the_diff_table_add_up_when_estimated_frees_are_included(trace):
     growth = compare(trace.before, trace.after)
     summary, *sheets = growth_sheets(trace.before, trace.after, growth)
     lines = {sheet.title.partition(": ")[2]: sheet.rows for sheet in sheets}
@@ -89,7 +91,7 @@ def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
 
 
 @pytest.mark.extended
-def test_early_tracing_leaves_miniets_own_imports_out_of_the_snapshots():
+def test_snapshots_exclude_miniets_imports_if_tracing_was_enabled_earlier():
     program = """
 import miniet
 from miniet.trace.memory_trace import result_of
@@ -104,7 +106,7 @@ print(len(trace.snapshots[0].traces))
 
 
 @pytest.mark.extended
-def test_trace_imports_nothing_under_the_programs_own_tracemalloc():
+def test_trace_imports_no_module_if_the_program_already_runs_tracemalloc():
     program = """
 import sys, tracemalloc, urllib.request
 import miniet
@@ -128,7 +130,7 @@ with miniet.Server() as etcd:
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
-def test_snapshots_equal_those_of_the_captures(trace):
+def test_tracemalloc_snapshots_of_a_trace_equal_those_in_its_captures(trace):
     for snapshot, end in zip(trace.snapshots, (trace.before, trace.after), strict=True):
         saved = stacks.unpack(end.traced.packed_snapshot, end.traced.frame_count)
         assert Counter(snapshot.traces) == Counter(saved.traces)

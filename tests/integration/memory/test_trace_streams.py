@@ -82,7 +82,7 @@ def test_range_stream_bytes_are_attributed_to_the_requested_prefix(limit):
     assert sent_bytes(trace) == pytest.approx(sum(map(len, parts)), rel=0.01)
 
 
-def test_parts_of_a_range_stream_do_not_count_as_concurrent():
+def test_chunks_of_one_range_stream_are_not_reported_as_concurrent_ranges():
     request = RangeRequest(key=b"/pods/", range_end=b"/pods0")
     with miniet.Server(emulate="3.7") as etcd, connect(etcd) as channel:
         etcd.load({f"/pods/{n}": bytes(250_000) for n in range(40)})
@@ -91,7 +91,7 @@ def test_parts_of_a_range_stream_do_not_count_as_concurrent():
     assert "A RangeStream part of /pods/* returned up to 2.4 MiB" in summary_of(trace)
 
 
-def test_observe_responses_count_as_sent_bytes():
+def test_sent_bytes_include_the_responses_of_the_election_observe_rpc():
     with miniet.Server() as etcd, connect(etcd) as channel:
         etcd.client().put("chief/1", bytes(50 * KIB))
         with etcd.trace_memory() as trace:
@@ -150,7 +150,7 @@ def test_watch_streams_without_watchers_are_reported():
     assert "0 watchers" not in summary
 
 
-def test_calls_that_wait_for_an_election_make_the_estimate_a_lower_bound():
+def test_etcd_estimate_is_a_lower_bound_while_many_campaign_calls_wait():
     path = "/v3electionpb.Election/Campaign"
     with miniet.Server() as etcd, connect(etcd) as channel:
         etcd.client().put("chief/0")

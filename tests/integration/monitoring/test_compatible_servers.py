@@ -153,7 +153,9 @@ def test_queries_work_without_name_regexes_or_the_series_api(plain, expected):
         assert read(url) == expected
 
 
-def test_alignment_to_the_step_loses_no_sample(plain, expected, samples):
+def test_no_sample_is_lost_if_a_proxy_aligns_query_times_to_the_step(
+    plain, expected, samples
+):
     def respond(path, parameters, _):
         if step_ms := int(parameters.get("step", "0").removesuffix("ms")):
             for key in ("start", "end"):
@@ -209,7 +211,9 @@ def test_partial_results_are_reported(plain):
 
 
 @pytest.mark.skipif(not real.HAS_VICTORIA_METRICS, reason="needs victoria-metrics")
-def test_victoria_metrics_shows_a_kill_in_the_last_step(samples, tmp_path):
+def test_doctor_finds_an_oom_kill_in_the_latest_samples_from_victoria_metrics(
+    samples, tmp_path
+):
     with real.victoria_metrics(tmp_path, samples) as url:
         words = ["--prometheus", url, "--since=7d", f"--until={utc(START_S + END)}"]
         result = CliRunner().invoke(main, ["doctor", *words, "--json"])

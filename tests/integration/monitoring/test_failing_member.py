@@ -46,7 +46,9 @@ def doctor(*words):
 
 
 @pytest.mark.parametrize("fate", TABLE)
-def test_each_source_reports_only_what_its_evidence_shows(fate, tmp_path):
+def test_doctor_claims_only_what_each_evidence_source_shows_of_a_failed_member(
+    fate, tmp_path
+):
     has_limit = "exhaust" in fate
     if not (find_binary("etcd", "3.6") and shutil.which("prometheus")):
         pytest.skip("needs etcd 3.6 and Prometheus")

@@ -116,7 +116,7 @@ def assert_killed(member):
     assert utc(START_S + AT) in kill["title"]
 
 
-def test_three_scrapes_are_found_in_a_year_and_targets_become_members(server):
+def test_year_long_query_finds_sparse_scrapes_and_groups_targets_by_member(server):
     killed, moved = json.loads(query(server, "--since=365d", "--json").stdout)[
         "members"
     ]

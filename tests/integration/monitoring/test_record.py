@@ -48,7 +48,7 @@ def test_downsampling_keeps_the_whole_period_and_an_early_oom_kill(path):
 
 
 @pytest.mark.parametrize("lost", [2, 7, 100])
-def test_torn_file_is_read_and_continued(path, lost):
+def test_recording_with_a_truncated_last_line_can_be_read_and_appended_to(path, lost):
     samples = list(simulate(300, 60))
     write(path, samples[:3])
     path.write_bytes(path.read_bytes()[:-lost])
@@ -58,7 +58,7 @@ def test_torn_file_is_read_and_continued(path, lost):
     assert "skipped damaged lines (1)" in collect(path).notes[0]
 
 
-def test_other_files_and_running_recordings_are_left_alone(path):
+def test_recorder_refuses_a_file_that_is_in_use_or_has_another_format(path):
     with closing(RecordingFile(path)), pytest.raises(EvidenceError, match="another"):
         RecordingFile(path)
     for text in ("notes\n", '{"format":"miniet recording","version":2}\n'):

@@ -61,14 +61,14 @@ def test_sawtooth_is_healthy_in_every_phase_and_across_a_restart(minutes):
     assert not found.timeline.forecasts
 
 
-def test_large_sawtooth_is_reported_at_its_low_point():
+def test_large_raft_log_sawtooth_is_reported_even_when_memory_is_at_its_lowest():
     found = diagnose(lambda _: Load(value_bytes=20_000), 5 * 5000 + 300)
     assert kinds(found) == ["raft-log"]
     assert "cycles" in found.findings[0].title
     assert found.limits[0].limit_bytes > 3500 * MIB > 3 * found.ledger.total_bytes
 
 
-def test_spike_is_dated_attributed_and_covered_by_the_limit():
+def test_doctor_finds_a_spikes_time_and_cause_and_advises_a_limit_above_it():
     found = diagnose(list_burst(AT, STEP, restarts=False))
     assert kinds(found) == ["large-ranges"]
     assert times(found, "spike") == [AT]
@@ -88,7 +88,7 @@ def test_restart_at_the_top_of_a_spike_is_a_likely_oom_kill(dropped):
 
 
 @pytest.mark.parametrize("limit", [0, 4500])
-def test_restart_without_a_nearby_limit_is_only_a_possible_oom_kill(limit):
+def test_oom_kill_is_rated_only_possible_if_rss_was_not_near_a_known_limit(limit):
     found = diagnose(list_burst(AT, STEP), limit=limit)
     first = found.findings[0]
     assert (first.kind, first.confidence) == ("oom-kill", "possible")
@@ -119,7 +119,7 @@ def plateau(now):
     )
 
 
-def test_restart_just_after_a_rise_is_reported_but_not_as_rising():
+def test_restart_after_memory_levelled_off_is_not_described_as_during_a_rise():
     def load(now):
         hidden = 900 * MIB * (AT - 2 * STEP <= now <= AT)
         return Load(value_bytes=10, hidden_bytes=hidden, restarts=now == AT + STEP)
@@ -129,7 +129,7 @@ def test_restart_just_after_a_rise_is_reported_but_not_as_rising():
     assert "rising" not in first.title + first.price
 
 
-def test_restart_on_a_plateau_is_not_an_oom_kill():
+def test_restart_while_memory_is_flat_is_not_reported_as_an_oom_kill():
     found = diagnose(plateau)
     assert "oom-kill" not in kinds(found)
     assert any("No cause is visible for 1 restart" in note for note in found.notes)
@@ -164,7 +164,7 @@ def test_new_member_id_is_reported_as_a_replacement():
     assert not any("No cause" in note for note in found.notes)
 
 
-def test_clean_shutdown_or_distant_limit_rules_out_an_oom_kill():
+def test_no_oom_kill_is_reported_after_a_clean_shutdown_or_far_below_the_limit():
     log = LogDigest(events=[LogEvent(kind="stop", time_s=START_S + AT + 5)])
     assert kinds(diagnose(list_burst(AT, STEP), log=log)) == ["large-ranges"]
     assert kinds(diagnose(list_burst(AT, STEP), limit=16_000)) == ["large-ranges"]
@@ -195,7 +195,7 @@ def test_oom_kill_between_samples_is_found_from_the_logs():
 
 
 @pytest.mark.parametrize("begin_s", [0, AT])
-def test_leak_under_a_sawtooth_gets_a_forecast(begin_s):
+def test_doctor_forecasts_a_leak_even_when_a_sawtooth_overlays_it(begin_s):
     found = diagnose(lambda now: Load(watchers=50 * max(1, now - begin_s)), limit=4096)
     assert kinds(found) == ["watchers"]
     [forecast] = found.timeline.forecasts
@@ -205,14 +205,14 @@ def test_leak_under_a_sawtooth_gets_a_forecast(begin_s):
     assert forecast.reached_s - START_S - END == pytest.approx(left_s, rel=0.3)
 
 
-def test_leak_without_a_metric_is_not_blamed_on_usual_traffic():
+def test_leak_that_no_metric_explains_is_not_blamed_on_normal_traffic():
     found = diagnose(lambda now: Load(hidden_bytes=10_000 * now))
     sure = [f.kind for f in found.findings if f.confidence != "possible"]
     assert sure[0] == "growth"
     assert not {"raft-log", "large-ranges"} & set(sure)
 
 
-def test_write_loop_is_found_after_hours_of_small_writes():
+def test_raft_log_is_blamed_when_large_writes_follow_hours_of_small_ones():
     found = diagnose(lambda now: Load(value_bytes=50_000 if now > END - 600 else 1200))
     assert kinds(found)[0] == "raft-log"
     assert found.ledger.size(Part.RAFT_LOG) > 500 * MIB
@@ -226,7 +226,7 @@ def test_database_growth_gets_a_quota_forecast_and_is_not_a_leak():
     assert forecast.reached_s - START_S == pytest.approx(1968 * MIB / 10_000)
 
 
-def test_gap_is_not_a_restart_and_a_final_outage_is_a_finding():
+def test_scrape_gap_is_not_a_restart_but_an_ongoing_outage_is_reported():
     found = diagnose(
         lambda now: Load(is_scraped=not HOUR < now < AT), down_s=START_S + END + 60
     )
@@ -242,7 +242,7 @@ def test_rss_alone_shows_a_spike_but_no_cause():
     assert kinds(diagnose(lambda _: Load(), keep=keep)) == ["unexplained"]
 
 
-def test_growth_is_not_extended_across_the_gap_to_a_later_source():
+def test_growth_is_not_extrapolated_across_a_gap_between_two_metric_sources():
     samples = list(
         simulate(AT + 2 * HOUR, STEP, lambda s: Load(watchers=50 * min(s, AT)))
     )
@@ -279,7 +279,9 @@ def test_restart_within_a_second_of_startup_is_found_by_its_counters():
 
 @pytest.mark.parametrize("step_s", [STEP, 3 * STEP])
 @pytest.mark.parametrize("export_first", [True, False])
-def test_late_export_beside_a_recording_adds_no_restart(step_s, export_first):
+def test_merging_a_recording_with_a_lagging_export_adds_no_false_restart(
+    step_s, export_first
+):
     samples = list(simulate(HOUR, STEP, lambda now: Load(restarts=now == 31 * STEP)))
     sources = [samples, exported(samples, step_s, 1.5 * STEP)]
     evidence = merge(
@@ -294,7 +296,7 @@ def test_late_export_beside_a_recording_adds_no_restart(step_s, export_first):
     assert sum(b < a for a, b in pairwise(puts)) == 1
 
 
-def test_late_export_without_start_times_adds_no_restart():
+def test_counters_stay_monotonic_when_merging_a_lagging_export_without_start_times():
     samples = list(simulate(HOUR, STEP))[5:]
     joined = series.join([samples, exported(samples, STEP, 1.5 * STEP, STARTED)])
     puts = [each.series["etcd_mvcc_put_total"] for each in joined]
@@ -313,7 +315,9 @@ def spike_then_leak(now):
 
 
 @pytest.mark.parametrize("step_s", [STEP, 2 * STEP, 5 * STEP])
-def test_restart_below_a_survived_peak_is_not_an_oom_kill(step_s):
+def test_restart_at_less_memory_than_an_earlier_peak_is_not_reported_as_an_oom_kill(
+    step_s,
+):
     samples = exported(list(simulate(50 * STEP, STEP, spike_then_leak)), step_s, 0)
     found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
     assert kinds(found)[:2] == ["large-ranges", "watchers"]
@@ -331,7 +335,7 @@ def test_confirmed_oom_kill_does_not_hide_an_earlier_spike():
     assert "large-ranges" in kinds(found)
 
 
-def test_leak_below_an_earlier_spike_gets_a_forecast():
+def test_doctor_forecasts_a_leak_even_if_an_earlier_spike_was_higher():
     found = diagnose(spike_then_leak, 45 * STEP, limit=2048)
     leak = found.findings[kinds(found).index("watchers")]
     assert leak.title.startswith("Memory grows by")
@@ -348,7 +352,7 @@ def test_stopped_leak_is_not_a_spike_and_has_no_forecast():
     assert (times(found, "spike"), found.timeline.forecasts) == ([], [])
 
 
-def test_spike_is_dated_from_the_level_before_it_and_not_from_the_warm_up():
+def test_reported_start_time_of_a_spike_excludes_the_servers_warm_up():
     found = diagnose(spike_then_leak, 12 * STEP)
     text = " ".join(found.findings[0].evidence)
     assert text.startswith(f"From {utc(START_S + 9 * STEP)},")
@@ -373,7 +377,7 @@ def test_onset_is_the_last_sample_before_the_rise(mib, onset):
 
 
 @pytest.mark.parametrize("onset", range(5, 60, 6))
-def test_growth_is_dated_from_its_onset(onset):
+def test_growth_start_time_is_the_point_where_memory_begins_to_rise(onset):
     sizes = [(50 + 10 * max(0, n - onset)) * MIB for n in range(100)]
     assert trends.growth_of(range(100), sizes).start == pytest.approx(onset, abs=2)
 
@@ -393,7 +397,7 @@ def test_full_database_suppresses_the_memory_and_quota_forecasts(is_full):
         assert (f"At this rate, {subject}" in text) != is_full
 
 
-def test_spike_has_the_highest_rss_of_its_samples():
+def test_spike_finding_reports_the_highest_rss_sampled_during_the_spike():
     samples = list(simulate(END, STEP, list_burst(AT, STEP, restarts=False)))
     peak = samples[AT // STEP].series
     highest = peak[series.RESIDENT] + 20 * MIB

@@ -27,7 +27,7 @@ def contents(node):
     return list(node.raft_log), histories, records, repr(node)
 
 
-def test_equal_calls_give_equal_contents():
+def test_same_calls_always_produce_the_same_node_contents():
     def run():
         with miniet.ToyNode() as node:
             node.watch("", prefix=True)
@@ -39,7 +39,7 @@ def test_equal_calls_give_equal_contents():
     assert run() == run()
 
 
-def test_print_has_a_line_for_each_structure(node):
+def test_printing_a_node_shows_one_line_per_data_structure(node):
     node.put("key", lease=node.lease(60))
     title, *lines = str(node).splitlines()
     assert title == "ToyNode at revision 2"
@@ -50,7 +50,7 @@ def test_print_has_a_line_for_each_structure(node):
     assert "0x1 at 60.0 s" in lines[3]
 
 
-def test_structure_references_reflect_later_calls(node):
+def test_saved_references_to_data_structures_reflect_later_calls(node):
     names = miniet.node.toy_node.STRUCTURES
     structures = [getattr(node, name) for name in names]
     assert list(map(len, structures)) == [1, 0, 0, 0, 0]
@@ -125,7 +125,7 @@ def test_restart_restores_more_leases_than_one_batch(node):
     assert sorted(node.lease_heap) == leases
 
 
-def test_fractions_of_a_second_add_up(node):
+def test_advancing_the_clock_by_tenths_of_a_second_expires_a_lease_on_time(node):
     node.put("key", lease=node.lease(10))
     for _ in range(100):
         assert node.get("key") is not None
@@ -144,7 +144,7 @@ def test_truncation_keeps_the_catchup_entries(setting, kept):
         assert (len(node.raft_log), node.raft_log[-1].index) == (kept, 101)
 
 
-def test_source_hint_for_a_byte_limit_works_when_applied():
+def test_edit_suggested_in_a_source_comment_limits_the_raft_log_by_bytes():
     source = inspect.getsource(miniet.node.toy_node)
     hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
     replaced = (
@@ -244,7 +244,7 @@ def test_compaction_ends_a_slow_watcher_after_its_queued_events(node):
         assert error.value.compact_revision == written[-1]
 
 
-def test_cancel_frees_a_very_large_batch(node):
+def test_cancelling_a_watch_frees_a_very_large_batch_of_unread_events(node):
     put_many(node, 20_000)
     with node.watch("", prefix=True) as events:
         node.delete("", prefix=True)
@@ -335,13 +335,15 @@ def test_call_on_a_closed_node_raises(node, call):
 
 
 @pytest.mark.patching
-def test_full_map_error_mentions_ulimit_v(monkeypatch):
+def test_error_for_a_full_lmdb_map_mentions_the_virtual_memory_ulimit(monkeypatch):
     monkeypatch.setattr("miniet.backend.temporary.can_map", lambda size_bytes: False)
     with miniet.ToyNode() as node, pytest.raises(miniet.DataError, match="ulimit -v"):
         [node.put("key", bytes(1 << 20)) for _ in range(17)]
 
 
-def test_errors_suggest_server_for_exactly_the_server_only_features(node, etcd):
+def test_error_suggests_the_server_class_for_each_feature_that_toy_node_lacks(
+    node, etcd
+):
     def public(*objects):
         return {name for each in objects for name in dir(each) if name[0] != "_"}
 

@@ -40,7 +40,9 @@ def test_backend_commits_every_100_writes_or_8_mib(node, value_bytes, batch_coun
         lambda backend: committed_count(backend) * MIB,
     ],
 )
-def test_saved_backend_reference_shows_every_write(node, read_size):
+def test_size_read_through_a_saved_backend_reference_includes_every_write(
+    node, read_size
+):
     backend = node.backend
     for count in 1, 2, 3:
         node.put("key", bytes(MIB))
@@ -48,7 +50,7 @@ def test_saved_backend_reference_shows_every_write(node, read_size):
 
 
 @pytest.mark.parametrize("call", [lambda n: n.advance(0), miniet.ToyNode.restart])
-def test_advance_and_restart_commit_the_backend(node, call):
+def test_advancing_the_clock_or_restarting_commits_the_backend(node, call):
     path = node.backend.path
     node.put("key", bytes(MIB))
     assert path.stat().st_size < MIB
@@ -64,7 +66,7 @@ def test_writes_after_a_compaction_reuse_its_pages(node):
     assert node.backend.size_bytes < 1.2 * 40 * 100_000
 
 
-def test_size_on_another_thread_is_that_of_the_last_commit(node):
+def test_backend_size_read_from_another_thread_excludes_uncommitted_writes(node):
     node.put("key", bytes(MIB))
     with ThreadPoolExecutor() as pool:
         assert pool.submit(lambda: node.backend.size_bytes).result() < MIB

@@ -67,7 +67,7 @@ def test_without_etcd_only_the_node_runs(capsys):
     assert capsys.readouterr() == ("", "")
 
 
-def test_plain_function_is_one_stage():
+def test_non_generator_experiment_is_measured_as_a_single_stage():
     def one_put(etcd):
         return etcd.put("key", bytes(MIB))
 
@@ -141,7 +141,7 @@ def test_invalid_experiment_is_rejected(experiment, kind, text):
 
 
 @on_linux
-def test_etcd_measurements_are_attributed_to_their_stage(binary):
+def test_etcd_memory_is_measured_separately_for_each_stage_of_the_experiment(binary):
     def experiment(etcd):
         yield from puts(etcd)
         etcd.restart()
@@ -206,7 +206,9 @@ def test_calls_give_the_same_results_on_the_node_and_on_etcd(binary):
 
 
 @pytest.mark.parametrize(("put_count", "copies"), [(1, 1), (4, 2)])
-def test_unread_streams_stay_unread_and_match_the_estimate(binary, put_count, copies):
+def test_etcd_heap_with_unread_watch_streams_is_close_to_the_nodes_estimate(
+    binary, put_count, copies
+):
     def experiment(etcd):
         for _ in range(40):
             etcd.watch("key")  # not kept

@@ -3,7 +3,7 @@
 from miniet import ToyNode
 
 
-def test_modified_is_the_last_put_or_tombstone():
+def test_key_index_modified_field_is_the_revision_of_the_last_put_or_tombstone():
     with ToyNode() as node:
         node.put("key")
         index = node.key_index["key"]

@@ -30,7 +30,7 @@ def node():
 
 
 @pytest.mark.parametrize("release", CURRENT)
-def test_model_follows_the_release_of_the_node(release):
+def test_check_history_uses_the_rules_of_the_release_that_the_node_emulates(release):
     with ToyNode(emulate=release) as node:
         check_history([*LOST_EVENT, *BY_RELEASE, *ERRORS, MeasureSpace()], node)
         assert len(node.watchers) == 0
@@ -42,7 +42,9 @@ def test_watch_reads_more_than_one_batch_of_history(node):
 
 
 @pytest.mark.patching
-def test_counterexample_equals_that_of_a_server(node, etcd):
+def test_check_history_prints_the_same_counterexample_for_a_node_and_a_server(
+    node, etcd
+):
     compact, texts = KeyIndex.compact, []
     with patch.object(
         KeyIndex, "compact", lambda key, at, *rest: compact(key, at + 1, *rest)

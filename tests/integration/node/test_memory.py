@@ -36,7 +36,7 @@ def truncate_log(node):
 
 
 @pytest.mark.traced
-def test_values_stay_in_the_log_and_the_file_until_each_is_freed(node):
+def test_defragmentation_shrinks_the_backend_and_truncation_frees_the_raft_log(node):
     for _ in range(20):
         revision = node.put("key", bytes(100_000))
     assert node.memory()["backend"] == node.backend.path.stat().st_size > 2_000_000
@@ -95,7 +95,7 @@ def test_results_kept_by_the_user_are_not_attributed_to_a_structure(node):
 
 @pytest.mark.traced
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_table_names_every_size(node):
+def test_printed_memory_table_has_a_row_for_every_measured_size(node):
     node.put("key", bytes(1 << 20))
     node.defragment()
     sizes = node.memory()
@@ -160,7 +160,9 @@ def overwrite_until_reallocated(node):
         lambda node: node.delete("hot/", prefix=True),
     ],
 )
-def test_estimate_keeps_revision_arrays_as_long_as_etcd(node, free):
+def test_etcd_estimate_keeps_revision_array_capacity_until_etcd_would_free_it(
+    node, free
+):
     write_versions(node, 500)
     arrays = pytest.approx(20 * 512 * 16, rel=0.2)
     assert node.memory().etcd["keyIndex"] == arrays
@@ -185,7 +187,7 @@ def drawn_writes(seed):
 @pytest.mark.traced
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(6))
-def test_bookkeeping_takes_at_most_a_tenth_of_what_a_compaction_frees(node, seed):
+def test_compaction_bookkeeping_uses_at_most_a_tenth_of_the_memory_freed(node, seed):
     node.memory()  # the model's first call allocates 256 bytes in the interpreter
     tracemalloc.stop()
     for key_count in drawn_writes(seed):
@@ -210,7 +212,9 @@ def test_bookkeeping_takes_at_most_a_tenth_of_what_a_compaction_frees(node, seed
 
 @pytest.mark.traced
 @pytest.mark.parametrize("version_count", [3, 10, 40])
-def test_estimate_keeps_short_arrays_through_later_compactions(node, version_count):
+def test_etcd_estimate_of_short_revision_arrays_does_not_shrink_on_compaction(
+    node, version_count
+):
     tracemalloc.stop()
     for _ in range(version_count):
         for group in range(5):
@@ -227,7 +231,7 @@ def test_estimate_keeps_short_arrays_through_later_compactions(node, version_cou
     ("value_bytes", "put_count", "bytes_per_stream"),
     [(500_000, 1, 500_000), (500_000, 5, 1_000_000), (1000, 5, 0)],
 )
-def test_estimate_includes_each_streams_encoded_copies(
+def test_etcd_estimate_includes_each_watch_streams_copy_of_unread_events(
     node, value_bytes, put_count, bytes_per_stream
 ):
     streams = [node.watch("key") for _ in range(50)]
@@ -242,7 +246,7 @@ def test_estimate_includes_each_streams_encoded_copies(
 
 @pytest.mark.traced
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_fast_writes_leave_most_of_the_file_unmapped(node):
+def test_fast_writes_leave_most_of_the_backend_file_out_of_resident_memory(node):
     for number in range(400):
         node.put(f"/pods/{number}", bytes(64 * KIB))
     sizes = node.memory()
@@ -250,7 +254,7 @@ def test_fast_writes_leave_most_of_the_file_unmapped(node):
 
 
 @pytest.mark.traced
-def test_sizes_can_be_a_field_of_a_dataclass(node):
+def test_memory_result_can_be_copied_by_dataclasses_asdict(node):
     sizes = node.memory()
     reading = dataclasses.make_dataclass("Reading", ["node", "etcd"])(sizes, sizes.etcd)
     copy = dataclasses.asdict(reading)
@@ -259,7 +263,7 @@ def test_sizes_can_be_a_field_of_a_dataclass(node):
 
 
 @pytest.mark.traced
-def test_estimate_for_streams_follows_the_release(node):
+def test_etcd_estimate_for_a_watch_stream_depends_on_the_emulated_release(node):
     with miniet.ToyNode(emulate="3.4.9") as old, old.watch("key"), node.watch("key"):
         assert 10 * KIB < node.memory().etcd["watchers"] < 16 * KIB
         assert old.memory().etcd["watchers"] > 48 * KIB  # a channel of 1,024 responses
@@ -268,7 +272,7 @@ def test_estimate_for_streams_follows_the_release(node):
 
 @pytest.mark.traced
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_restart_maps_the_file_and_holds_the_keys_once(node):
+def test_restart_maps_the_whole_backend_and_keeps_one_heap_copy_of_each_key(node):
     events = node.watch("", prefix=True)
     node.put("large", bytes(1 << 20))
     node.txn(success={f"{n:05000}": "" for n in range(100)})

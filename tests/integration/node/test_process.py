@@ -117,7 +117,7 @@ def test_forked_child_cannot_use_or_damage_the_node(run):
 
 
 @pytest.mark.extended
-def test_kept_objects_outlive_defragmentation_and_close(run):
+def test_objects_read_from_a_node_stay_valid_after_defragmentation_and_close(run):
     run("""
         from miniet import ToyNode
         from miniet.mvcc import KeyValue, RangeQuery
@@ -192,7 +192,7 @@ def test_several_nodes_work_under_an_address_limit(run, limit_gib):
 
 @pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="needs RLIMIT_AS")
-def test_lack_of_addresses_or_descriptors_is_not_blamed_on_the_disk(run):
+def test_running_out_of_address_space_or_descriptors_is_not_blamed_on_the_disk(run):
     run("""
         import resource, tempfile, pytest
         from miniet import MinietError, ToyNode
@@ -254,7 +254,7 @@ def test_table_mentions_another_node_only_while_that_node_is_alive(run):
 
 
 @pytest.mark.extended
-def test_history_on_a_node_needs_no_grpcio(run):
+def test_check_history_on_a_node_does_not_import_grpcio(run):
     run("""
         import sys
         from miniet import ToyNode

@@ -46,7 +46,7 @@ def test_revision_and_ttl_reflect_lease_expiry(member):
     assert (client.revision(), client.ttl(lease)) == (3, -1)
 
 
-def test_revision_needs_no_permission():
+def test_user_without_permissions_can_call_the_revision_method():
     with miniet.Server(users={"root": "secret"}) as etcd:
         guest = rpc_pb2.AuthUserAddRequest(name="guest", password="word")
         etcd.client().call("Auth/UserAdd", guest, rpc_pb2.AuthUserAddResponse)

@@ -34,7 +34,7 @@ def columns_of(paragraph):
     return paragraph.partition(":")[0].split(", ")
 
 
-def test_each_column_has_an_experiment():
+def test_each_output_column_has_an_experiment_in_the_docstring():
     named = [name for each in PARAGRAPHS for name in columns_of(each)]
     assert sorted(named) == sorted(toy_node.COLUMNS)
 
@@ -98,7 +98,9 @@ def wait_for_change(node, column, before, sign):
 @pytest.mark.parametrize(
     "release", [pytest.param("3.4", marks=pytest.mark.slow), "3.6"]
 )
-def test_each_column_grows_and_shrinks(release, tmp_path):
+def test_docstring_experiments_make_each_output_column_grow_and_shrink(
+    release, tmp_path
+):
     if not (etcdctl := find_binary("etcdctl", release)):
         pytest.skip(f"no etcdctl {release}")
     with (

@@ -54,7 +54,9 @@ def test_only_the_error_table_of_the_full_server_is_imported():
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_experiment_with_etcdctl_leaves_the_values_in_the_log(release, tmp_path):
+def test_documented_etcdctl_experiment_leaves_the_values_in_the_raft_log(
+    release, tmp_path
+):
     if not (binary := find_binary("etcdctl", release)):
         pytest.skip(f"no etcdctl {release}")
 
@@ -79,7 +81,7 @@ def test_experiment_with_etcdctl_leaves_the_values_in_the_log(release, tmp_path)
 
 
 @pytest.mark.extended
-def test_each_column_tracks_the_size_of_its_structure(tmp_path):
+def test_each_output_column_tracks_the_size_of_its_data_structure(tmp_path):
     with ToyNode(tmp_path) as node, EtcdClient(node.endpoint) as client:
         client.put_all((b"/k/%d" % n, b"") for n in range(200))
         row = node.row(entries=201)
@@ -120,7 +122,7 @@ def test_expired_lease_deletes_its_key(client):
 
 
 @pytest.mark.parametrize("call", ["MemberAdd", "LeaseLeases", "Lock"])
-def test_unsupported_request_names_the_full_server(client, call):
+def test_error_for_an_unsupported_request_suggests_miniet_serve(client, call):
     before = client.status().raftIndex
     error = client.refusal(call)
     assert error.code == "UNIMPLEMENTED"
@@ -145,7 +147,7 @@ def test_malformed_request_is_rejected(client):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("protobuf", ["default", "python"])
-def test_unread_ranges_are_attributed_in_a_renamed_copy_of_the_node(
+def test_responses_column_counts_unread_ranges_even_if_the_script_is_renamed(
     protobuf, tmp_path, monkeypatch
 ):
     if protobuf == "python":
@@ -167,7 +169,7 @@ def test_unread_ranges_are_attributed_in_a_renamed_copy_of_the_node(
 
 
 @pytest.mark.extended
-def test_idle_node_prints_no_row(tmp_path):
+def test_idle_node_prints_no_new_table_rows(tmp_path):
     pause = "await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))"
     hurried = 'print("measured", flush=True); await asyncio.sleep(0.01)'
     with changed_copy(tmp_path, {pause: hurried}) as node:

@@ -68,7 +68,7 @@ def test_complete_history_has_no_faults() -> None:
         ([], "is lost"),
     ],
 )
-def test_ledger_detects_faulty_observed_events(
+def test_write_ledger_detects_watch_events_that_contradict_acknowledged_writes(
     events: list[kv_pb2.Event], fault: str
 ) -> None:
     ledger = Ledger()
@@ -79,13 +79,13 @@ def test_ledger_detects_faulty_observed_events(
 
 
 @pytest.mark.parametrize("kept", [(1, 2, 3), (0, 2, 3), (0, 1, 3), (1, 0, 2, 3)])
-def test_cursor_detects_lost_or_reordered_events(kept: tuple[int, ...]) -> None:
+def test_watcher_check_detects_lost_or_reordered_events(kept: tuple[int, ...]) -> None:
     ledger, events = history()
     ledger.follow(b"k", b"", 2).take([events[number] for number in kept])
     assert "was told" in ledger.faults[0]
 
 
-def test_cursor_reports_events_that_never_arrive() -> None:
+def test_watcher_check_reports_events_that_never_arrive() -> None:
     ledger, events = history()
     cursor = ledger.follow(b"a", b"z", 2)
     cursor.take(events[:3])
@@ -173,7 +173,7 @@ def test_run_within_all_bounds_passes() -> None:
         ({"index_key_count": 801}, "no more keys"),
     ],
 )
-def test_count_above_its_bound_fails_the_run(
+def test_soak_fails_if_a_measured_count_exceeds_its_bound(
     counts: dict[str, int], claim: str
 ) -> None:
     ledger, _ = history()
@@ -197,7 +197,7 @@ def test_resources_left_by_disconnected_clients_fail_the_run(name: str) -> None:
     ]
 
 
-def test_ledger_fault_fails_the_run() -> None:
+def test_soak_fails_if_the_write_ledger_recorded_an_inconsistency() -> None:
     ledger, _ = history()
     ledger.fault("it rains")
     assert len(failures(run_of(ledger), ledger)) == 1

@@ -253,7 +253,7 @@ def test_records_at_page_boundaries_are_copied(count, size):
 @effort(3)
 @given(st.lists(st.sampled_from([9, *around(KEY_BYTES_MAX), 5000]), max_size=12))
 @example([*around(KEY_BYTES_MAX), 5000] * 12)  # branch pages that overflow
-def test_long_names_are_exported_like_short_ones(lengths):
+def test_snapshot_exports_long_user_and_role_names_like_short_ones(lengths):
     """Shortcuts:
 
     backend/long_names (512 bytes): a name is stored under its hash.

@@ -34,16 +34,16 @@ PROPERTIES = {
 @pytest.mark.parametrize("name", PROPERTIES)
 @effort(1, shrink=False)
 @given(seed=SEEDS)
-def test_property_holds_with_the_real_step_size(name, history, seed):
+def test_property_holds_with_the_production_batch_size(name, history, seed):
     test, *arguments = PROPERTIES[name]
     test.hypothesis.inner_test(replace(history, seed=seed), *arguments)
 
 
-def test_very_large_watch_batch_matches_the_model_at_real_step_size():
+def test_very_large_watch_batch_matches_the_model_with_production_limits():
     test = test_watch.test_very_large_batches_match_the_model
     test.hypothesis.inner_test(step_items=FULL_STEP, excess=1)
 
 
-def test_lessor_role_changes_match_the_model_at_real_step_size():
+def test_lessor_role_changes_match_the_model_with_production_limits():
     test = test_lease.test_role_changes_match_the_model
     test.hypothesis.inner_test(History(), count=2 * FULL_STEP + 10)

@@ -284,7 +284,7 @@ def test_watchers_created_during_a_txn_get_all_its_events(event_count, late_coun
 
 @effort(3)
 @given(st.sampled_from(around(_CONTROLS_MAX)))
-def test_control_responses_beyond_the_limit_are_not_lost(count):
+def test_watch_created_responses_are_not_lost_when_their_queue_is_full(count):
     """Shortcuts:
 
     watch/registry (_CONTROLS_MAX): the stream stops accepting requests.

@@ -59,5 +59,5 @@ def test_readme_examples_import_no_diagnosis_package(tmp_path):
 
 
 @pytest.mark.parametrize("command", ["-m miniet demo leases", f"{TRACE} -- true"])
-def test_command_imports_no_diagnosis(tmp_path, command):
+def test_non_diagnostic_command_imports_no_diagnosis_package(tmp_path, command):
     assert loaded_packages(tmp_path, command) & DIAGNOSIS == set()

@@ -57,7 +57,7 @@ def test_data_directory_opens_and_accepts_changes(states, name):
 
 
 @pytest.mark.parametrize("states", ["7011879"], indirect=True)
-def test_only_emulate_raises_the_cluster_version(states):
+def test_cluster_version_is_upgraded_only_by_the_emulate_option(states):
     def version(emulate):
         server = miniet.Server("killed", emulate=emulate)
         with server, connect(server.endpoint) as client:

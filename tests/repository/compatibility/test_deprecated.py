@@ -65,7 +65,7 @@ def test_renamed_argument_and_attribute_work_with_a_warning():
         Setup("a", profile="3.5", emulate="3.6")
 
 
-def test_field_after_a_restored_default_is_still_required():
+def test_engine_config_still_requires_its_member_field():
     with pytest.raises(TypeError, match="member"):
         EngineConfig(cluster_id=1)
 
@@ -78,7 +78,7 @@ def test_deprecated_key_range_prefix_matches_keys_with_the_prefix(prefix):
         assert (key in KeyRange.prefix(prefix)) == key.startswith(prefix)
 
 
-def test_config_accepts_profile_and_transport():
+def test_config_accepts_the_deprecated_profile_and_transport_arguments():
     with pytest.deprecated_call() as caught:
         config = miniet.Config(profile="3.5", transport="grpcio")
     assert [each.filename for each in caught] == [__file__] * 2
@@ -91,7 +91,7 @@ def test_config_accepts_profile_and_transport():
 
 
 @pytest.mark.parametrize("profile", ["3.4", "3.5", "3.6"])
-def test_profile_accepts_the_flags_of_every_release(profile):
+def test_deprecated_profile_setting_accepts_the_flags_of_every_etcd_release(profile):
     flags = split_arguments(["--enable-v2=false", "--compaction-batch-limit=7"])
     flags.append(("next-cluster-version-compatible", "false"))
     variables = {"ETCD_WARNING_APPLY_DURATION": "3s"}

@@ -9,7 +9,7 @@ from tests.repository.compatibility import outputs
 
 
 @pytest.mark.extended
-def test_routes_metrics_and_json_keys_remain():
+def test_released_http_routes_metrics_and_json_keys_still_exist():
     current, lost = outputs.describe(), set()
     for release in Path(__file__).with_name("releases").iterdir():
         released = json.loads((release / "surface.json").read_text())["outputs"]

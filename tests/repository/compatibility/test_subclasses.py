@@ -14,7 +14,7 @@ def test_subclass_can_have_its_own_metaclass(etcd):
         assert client.get("missing") is None
 
 
-def test_lease_calls_an_overridden_grant(etcd):
+def test_client_lease_method_calls_the_grant_method_of_a_subclass(etcd):
     class FixedId(EtcdClient):
         def grant(self, ttl_s):
             return super().grant(ttl_s, lease=7)

@@ -40,7 +40,7 @@ def released(request):
     return described | {"lost": NOT_RESTORED if request.param == "7011879" else set()}
 
 
-def test_modules_import(released):
+def test_every_released_module_can_still_be_imported(released):
     lost = set(surface.lost_modules(released.get("modules", {}))) - released["lost"]
     assert not lost, "\n".join(sorted(lost))
 

@@ -39,7 +39,7 @@ def test_first_example_passes_and_its_buggy_variant_fails_as_documented(tmp_path
 
 
 @pytest.mark.extended
-def test_recipe_passes_for_a_cache_that_relists(etcd):
+def test_recipe_passes_for_a_cache_that_lists_again_after_a_compaction(etcd):
     run(RECIPE, etcd, max_examples=5)
 
 
@@ -75,17 +75,17 @@ def test_recipe_fails_only_the_buggy_cache_on_random_histories(etcd, attempt):
         run(SKIPPING, etcd, **options)
 
 
-def test_page_lists_every_known_issue():
+def test_compaction_doc_lists_every_known_etcd_issue():
     rows = re.findall(r"(?m)^\| \[(\d+)\]", PAGE.read_text())
     assert rows == sorted(str(each.number) for each in KNOWN_ISSUES)
 
 
-def test_page_states_every_property():
+def test_compaction_doc_lists_every_checked_property():
     rows = re.findall(r"(?m)^\| `([a-z]+)` \| (.*) \|$", PAGE.read_text())
     assert rows == [(each.label, each.value) for each in Property]
 
 
-def test_page_names_existing_fields_of_the_statistics(etcd):
+def test_statistics_fields_named_in_the_compaction_doc_exist(etcd):
     fields = re.findall(r"`(\w+\.[\w.]+_(?:count|bytes))`", PAGE.read_text())
     assert "store.index_key_count" in fields
     assert min(attrgetter(*fields)(etcd.statistics())) >= 0

@@ -7,5 +7,5 @@ from tests.repository.docs.generate import GENERATED
 
 
 @pytest.mark.parametrize("name", GENERATED)
-def test_page_is_current(name):
+def test_generated_doc_page_is_up_to_date(name):
     assert (ROOT / name).read_text("utf-8") == GENERATED[name](), "run `make docs`"

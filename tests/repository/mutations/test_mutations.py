@@ -28,7 +28,9 @@ def test_every_mutation_applies_to_the_source() -> None:
         pytest.fail(report(entries), pytrace=False)
 
 
-def test_all_stale_entries_are_listed_with_their_lines(tmp_path: Path) -> None:
+def test_every_mutation_that_no_longer_applies_is_reported_with_its_line(
+    tmp_path: Path,
+) -> None:
     olds = {"valid": "a = 1", "renamed": "total = a", "twice": " = ", "syntax": "= 1"}
     (tmp_path / "tests/repository/mutations").mkdir(parents=True)
     (tmp_path / "tests/repository/mutations/t.py").write_text(

@@ -266,7 +266,9 @@ def test_writes_of_the_before_commit_hook_join_the_same_commit(
     assert backend.statistics().uncommitted_operation_count == 0
 
 
-def test_step_commit_waits_for_interval_or_limit(open_backend: Opener) -> None:
+def test_step_commit_commits_only_at_the_batch_interval_or_batch_limit(
+    open_backend: Opener,
+) -> None:
     backend = open_backend(batch_limit=3, batch_interval_s=0.1)
     put = backend.batch_tx.put
 

@@ -108,7 +108,7 @@ def test_snapshot_shows_the_state_of_its_read_tx(backend: Backend) -> None:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("count", "value_bytes"), [(30_000, 300), (6, 1_500_000)])
-def test_snapshot_holds_one_blob_in_memory(
+def test_streaming_a_snapshot_keeps_only_one_chunk_in_memory(
     backend: Backend, count: int, value_bytes: int
 ) -> None:
     write(backend, {KEY_BUCKET: numbered(count, value_bytes)})

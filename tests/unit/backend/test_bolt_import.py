@@ -156,7 +156,7 @@ def test_corrupt_file_is_rejected_and_left_unchanged(path: Path, damage: str) ->
     assert not [*path.parent.glob("db.*")]
 
 
-def test_long_names_survive_export_and_import(path: Path) -> None:
+def test_long_role_names_survive_export_to_and_import_from_bbolt(path: Path) -> None:
     names = [b"r" * size + b"%d" % n for size in (510, 511, 9000) for n in range(9)]
     roles = {name: Role(name.decode()).encode() for name in sorted(names)}
     stored = {name_key(name): role for name, role in roles.items()}

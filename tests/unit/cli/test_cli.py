@@ -272,6 +272,6 @@ def test_package_runs_as_a_module() -> None:
 
 
 @pytest.mark.parametrize("words", [["--data-dir=keys"], ["-data-dir", "keys"]])
-def test_server_flags_imply_serve(words, served):
+def test_server_flags_without_a_subcommand_run_the_serve_command(words, served):
     assert invoke(*words).exit_code == 0
     assert served == [Config(data_dir="keys")]

@@ -126,7 +126,7 @@ def test_counts_option_accepts_plain_counts_or_a_capture(tmp_path: Path) -> None
     assert now["likely"] == 39_800_000
 
 
-def test_key_count_alone_implies_an_index(tmp_path):
+def test_index_memory_is_predicted_from_a_counts_file_with_only_a_key_count(tmp_path):
     file = tmp_path / "counts.json"
     file.write_text('$ cat counts.json\n{"key_count": 1000000}', encoding="utf-16")
     assert stages(f"--counts={file}")["now"]["components"]["mvcc"]["likely"] > 100 * MIB
@@ -262,7 +262,7 @@ def test_log_truncation_note_reflects_the_workload_flags() -> None:
 
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.33", "3.7"])
-def test_emulate_accepts_any_release(version: str) -> None:
+def test_emulate_option_accepts_any_etcd_release(version: str) -> None:
     assert (
         f"Predicted memory of etcd {version}"
         in predict("--puts=1", f"--emulate={version}").output
@@ -318,7 +318,7 @@ def test_output_notes_if_the_release_has_no_catch_up_flag(release, has_flag):
     assert ("has no flag for the catch-up entries" in result.output) != has_flag
 
 
-def test_flags_advised_for_a_member_give_the_promised_limit(tmp_path):
+def test_advised_flags_lower_the_memory_limit_by_the_promised_amount(tmp_path):
     stage = json.loads(
         predict("--puts=9k", "--value-size=64K", "--compact", "--json").output
     )

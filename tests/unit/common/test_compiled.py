@@ -65,13 +65,15 @@ def test_compiled_module_is_loaded_instead_of_its_source(compiled: Path) -> None
     assert COMPILED in said
 
 
-def test_interpreted_variable_forces_loading_the_sources(compiled: Path) -> None:
+def test_miniet_interpreted_env_var_forces_loading_the_python_sources(
+    compiled: Path,
+) -> None:
     variable = {INTERPRETED_VARIABLE: "1"}
     assert run(compiled, IS_COMPILED, **variable) == (0, "False\n", "")
     assert run(compiled, IMPORT, **variable) == (0, "b'\\xac\\x02'\n", "")
 
 
-def test_empty_interpreted_variable_is_ignored(compiled: Path) -> None:
+def test_empty_miniet_interpreted_env_var_is_ignored(compiled: Path) -> None:
     assert run(compiled, IS_COMPILED, **{INTERPRETED_VARIABLE: ""})[1] == "True\n"
 
 

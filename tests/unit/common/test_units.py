@@ -41,7 +41,9 @@ def test_number_is_formatted_as_an_integer_or_with_two_digits(
 @pytest.mark.parametrize(
     ("count", "text"), [(0, "0 entries"), (1, "1 entry"), (1005, "1,005 entries")]
 )
-def test_counted_picks_singular_or_plural_by_count(count: int, text: str) -> None:
+def test_counted_function_picks_the_singular_or_plural_noun(
+    count: int, text: str
+) -> None:
     assert counted(count, "entry", "entries") == text
 
 

@@ -93,7 +93,7 @@ def test_entry_generator_covers_every_raft_request_kind():
 @pytest.mark.parametrize(
     ("writes", "keys", "others"), [(0, 1, 400_000), (99, 1, 105), (20, 128, 3000)]
 )
-def test_non_write_entries_do_not_count_toward_the_100_write_minimum(
+def test_no_memory_limit_is_advised_before_100_writes_despite_other_entries(
     writes, keys, kind, others
 ):
     diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
@@ -103,12 +103,14 @@ def test_non_write_entries_do_not_count_toward_the_100_write_minimum(
 
 @pytest.mark.parametrize("kind", OTHERS)
 @pytest.mark.parametrize(("before", "keys"), [(0, 1), (0, 20), (300, 1)])
-def test_worst_case_limit_assumes_a_raft_log_full_of_writes(before, keys, kind):
+def test_worst_case_memory_limit_assumes_a_raft_log_full_of_writes(before, keys, kind):
     assert full_log_bytes(member(100, kind, 3000, before=before, keys=keys)) == FULL_LOG
 
 
 @pytest.mark.parametrize(("share", "expected"), [(0.7, SIZE), (0.1, SIZE // 10)])
-def test_mean_write_size_is_used_unless_the_raft_log_is_much_smaller(share, expected):
+def test_raft_log_estimate_uses_the_mean_write_size_unless_the_log_is_much_smaller(
+    share, expected
+):
     facts = Facts(member(300_000, "probes", 0, before=0))
     assert facts.undiluted_bytes(round(share * SIZE * facts.log_count)) == expected
 
@@ -118,18 +120,18 @@ def test_time_series_estimate_assumes_a_raft_log_full_of_writes():
     assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
 
 
-def test_raft_log_full_of_probes_still_requires_the_log_flags():
+def test_advised_limit_needs_raft_log_flags_even_if_most_entries_are_health_probes():
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
     evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
     assert "depends on the raft log flags" in page(evidence)
 
 
-def test_limit_for_a_log_full_of_probes_warns_of_more_writes():
+def test_report_warns_that_writes_would_enlarge_a_raft_log_full_of_health_probes():
     evidence = limited(member(100, "probes", 200_000, before=0), 48)
     assert "would enlarge the raft log" in page(evidence, is_brief=True)
 
 
-def test_limit_is_withheld_if_failed_txns_hide_the_number_of_writes():
+def test_no_memory_limit_is_advised_if_failed_txns_hide_the_number_of_writes():
     assert full_log_bytes(member(100, "probes", 3000, keys=20)) == FULL_LOG
     diagnosis = miniet.diagnose(member(100, "failed txns", 3000, keys=20))
     assert not diagnosis.limits
@@ -162,7 +164,7 @@ def test_delete_revisions_are_not_counted_as_writes():
     assert Facts(with_log(evidence, [101])).write_count_min == 20
 
 
-def test_expired_leases_do_not_withhold_the_limit():
+def test_memory_limit_is_still_advised_after_leases_have_expired():
     evidence = member(200, "failed txns", 50, **revoked(50, key_count=150))
     assert full_log_bytes(evidence) == FULL_LOG
 
@@ -243,14 +245,16 @@ def test_writes_from_before_a_restart_are_found_in_the_wal(tmp_path, writes, kin
         assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_probes_around_the_writes_are_not_part_of_the_load(tmp_path):
+def test_sustained_entry_size_ignores_health_probes_before_and_after_the_writes(
+    tmp_path,
+):
     probes = [{"alarm": {}}] * 600
     wal = wal_of(tmp_path, [*probes, *[{"put": PUT}] * 100, *probes])
     assert min(wal.sustained_entry_bytes) > SIZE
 
 
 @pytest.mark.parametrize(("pauses", "expected"), [(1, SIZE), (5, SIZE * 3 // 500)])
-def test_idle_periods_lower_the_sustained_entry_size_only_if_they_recur(
+def test_idle_periods_lower_the_estimated_raft_entry_size_only_if_they_recur(
     tmp_path, pauses, expected
 ):
     """Pauses that recur are the load: such a log fills with small entries."""

@@ -44,7 +44,7 @@ def needed_bytes(evidence):
 
 
 @pytest.mark.parametrize(("live", "old"), [(SMALL + LARGE, []), (SMALL, LARGE + SMALL)])
-def test_limit_covers_a_batch_of_consecutive_large_values(live, old):
+def test_advised_limit_covers_defragmenting_consecutive_large_values(live, old):
     assert 2 * sum(LARGE) < needed_bytes(scanned(live, old)) < 2.5 * sum(LARGE)
 
 
@@ -53,7 +53,7 @@ def test_evenly_spread_large_values_are_not_treated_as_consecutive(live, old):
     assert needed_bytes(scanned(live, old)) < sum(LARGE) / 2
 
 
-def test_largest_batch_of_uniform_values_is_10000_records():
+def test_largest_defragmentation_batch_of_equal_sized_values_has_10000_records():
     batch = Facts(scanned([4000] * 30_000, [4000] * 30_000)).batch_bytes_max
     assert batch == pytest.approx(10_000 * pair_bytes(len(KEY) + 4000), rel=0.01)
 
@@ -64,7 +64,7 @@ def test_api_scan_assumes_that_large_values_are_consecutive():
 
 
 @pytest.mark.extended
-def test_limit_covers_large_values_made_consecutive_by_advised_deletes():
+def test_advised_limit_covers_large_values_that_the_advised_deletes_make_adjacent():
     report = page(scanned(SPREAD * 5, heap_mib=230))
     assert "Delete the keys" in report
     assert int(DEMAND.search(report)[1]) * MIB > 2 * 5 * sum(LARGE)
@@ -77,11 +77,11 @@ def without_record_sizes(evidence):
     return Evidence.from_json(document)
 
 
-def test_limit_is_withheld_for_old_evidence_without_record_sizes():
+def test_no_memory_limit_is_advised_if_saved_evidence_lacks_value_sizes():
     assert WITHHELD in page(without_record_sizes(scanned(SMALL + LARGE)))
 
 
-def test_snapshot_replaces_a_partial_or_earlier_scan():
+def test_snapshot_file_overrides_a_key_scan_that_is_partial_or_lacks_value_sizes():
     full = scanned(SMALL + LARGE)
     snapshot = replace(Evidence.part(Kind.DATA, "backup.db"), keys=full.keys)
     partial = replace(full, keys=KeyTally().facts(is_complete=False))
@@ -101,7 +101,9 @@ def test_report_asks_for_an_intact_snapshot_if_the_file_is_corrupt():
 
 
 @pytest.mark.parametrize(("later", "is_covered"), [([MIB], True), (LARGE, False)])
-def test_snapshot_does_not_cover_large_values_written_after_it(later, is_covered):
+def test_report_asks_for_a_new_snapshot_if_many_large_values_were_written_since(
+    later, is_covered
+):
     old = scanned(SMALL)
     part = Evidence.part(Kind.DATA, "backup.db")
     snapshot = replace(part, keys=old.keys, capture=old.capture)
@@ -109,7 +111,7 @@ def test_snapshot_does_not_cover_large_values_written_after_it(later, is_covered
     assert ("a new snapshot file" not in report) == is_covered
 
 
-def test_overestimated_history_does_not_rule_out_large_values():
+def test_no_memory_limit_is_advised_if_estimated_history_may_hide_large_values():
     """One key has grown to 4 kB, and another has shrunk from 1 MiB."""
     guess = scanned([4000, 1], [4000] * 200_000, estimated={"old_revision_bytes": "-"})
     assert WITHHELD in page(replace(scanned([4000, 1], SMALL + LARGE), keys=guess.keys))

@@ -105,7 +105,7 @@ def in_cgroup(evidence, ledger):
 @example(scraped(live=300, puts=9, wal=280 * MIB), {}, {})  # 31 MiB per entry
 @example(scraped(live=3000, puts=0, revision=10**6), {}, {})  # a log read at startup
 @example(scraped(live=900), {}, {Part.RAFT_LOG: 890 * MIB})
-def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
+def test_diagnosis_never_reports_a_physically_impossible_size(scrape, log, sizes):
     evidence = with_profile(logged(configured(scrape, FLAGS), **log), sizes)
     diagnosis, facts = miniet.diagnose(evidence), Facts(evidence)
     ledger, file_bytes = diagnosis.ledger, evidence.capture.counts.backend_size_bytes

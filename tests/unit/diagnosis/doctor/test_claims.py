@@ -58,7 +58,7 @@ def limited(evidence, limit_mib, *, kill_mib=None, is_killed=False):
     return replace(evidence, configuration=configuration, log=log)
 
 
-def test_headline_without_a_finding_names_the_largest_part_and_prefix():
+def test_report_without_findings_names_the_largest_component_and_key_prefix():
     counts = PrefixCounts(key_count=1000, value_bytes=190 * MIB)
     rows = [PrefixRow(prefix="/registry/reports/", counts=counts)]
     keys = replace(KeyTally().facts(), prefixes=PrefixTable(rows=rows, total=counts))
@@ -92,7 +92,7 @@ def test_heap_profile_overrides_a_guessed_raft_log_size():
     assert entry(profiled(evidence, 110, LOG), Part.RAFT_LOG).size_bytes == 110 * MIB
 
 
-def test_profile_does_not_hide_newer_writes():
+def test_raft_log_estimate_includes_writes_made_after_the_heap_profile():
     evidence = profiled(scraped(**WRITES | {"live": 70}), 45, LOG)
     assert entry(evidence, Part.RAFT_LOG).size_bytes >= 90 * MIB
 
@@ -102,14 +102,14 @@ def test_profile_overrides_a_raft_log_estimate_larger_than_the_heap():
     assert entry(evidence, Part.RAFT_LOG).size_bytes == 5 * MIB
 
 
-def test_profiled_part_is_marked_sampled_and_garbage_estimated():
+def test_size_from_a_heap_profile_is_labelled_sampled_and_garbage_estimated():
     evidence = profiled(scraped(live=110), 100, FRAMES[Part.LEASES])
     assert entry(evidence, Part.LEASES).method is Method.SAMPLED
     assert entry(evidence, Part.GARBAGE).method is Method.ESTIMATED
     assert "Leases take about 100 MiB." in page(evidence)
 
 
-def test_part_derived_from_an_estimated_count_is_marked_estimated():
+def test_size_derived_from_an_estimated_count_is_labelled_estimated():
     evidence = scraped(live=200, files=3000, watchers=1000)
     assert entry(evidence, Part.CONNECTIONS).method is Method.ESTIMATED
     assert entry(evidence, Part.WATCHERS).method is Method.COUNTED
@@ -168,7 +168,7 @@ def test_lazily_freed_heap_adds_a_madvdontneed_finding_after_its_cause():
     assert diagnosis.ledger.container.unreclaimable_bytes == 60 * MIB
 
 
-def test_oom_kill_at_an_unknown_size_withholds_the_limit():
+def test_no_memory_limit_is_advised_after_an_oom_kill_at_an_unknown_size():
     evidence = limited(scraped(), None, is_killed=True)
     assert not miniet.diagnose(evidence).limits
     assert "depends on the size at the OOM kill" in page(evidence, is_brief=True)
@@ -216,7 +216,7 @@ def test_advice_agrees_with_all_evidence(scrape, go, limit_mib, kill_mib, is_kil
     assert not re.search(r"[\d,]{13}(\.\d)? [KMGT]iB", page(evidence))
 
 
-def test_brief_report_has_the_steps_and_one_limit():
+def test_brief_report_has_every_fix_command_and_only_one_memory_limit():
     evidence = with_default_flags(scraped(**WRITES, db=95))
     diagnosis = miniet.diagnose(evidence)
     brief, whole = (

@@ -65,7 +65,7 @@ def test_many_small_responses_are_not_diagnosed_as_large_ranges(count, kind):
     assert causes(profiled(evidence, 290, ENCODED, count=count)) == [(kind, "certain")]
 
 
-def test_pprof_top_advice_covers_both_unread_and_large_responses():
+def test_advice_from_pprof_top_mentions_both_pagination_and_stalled_clients():
     table = f"""Showing nodes accounting for 290MB, 99% of 291MB total
       flat  flat%   sum%        cum   cum%
      290MB    99%    99%      290MB    99%  {ENCODED}
@@ -83,7 +83,7 @@ def test_history_replay_is_distinguished_from_a_stalled_watch_client(pending, wo
     assert words in first(evidence).steps[-1].text
 
 
-def test_unexplained_stacks_recommend_a_goroutine_profile():
+def test_doctor_advises_a_goroutine_profile_for_unexplained_stack_memory():
     evidence = scraped(stacks=300 * MIB, goroutines=40_000)
     assert "/debug/pprof/goroutine" in first(evidence).command
     assert "the stacks of 40,000 goroutines" in page(evidence)

@@ -58,7 +58,7 @@ def test_working_set_is_read_from_cadvisor_metrics():
     assert "working set 700.0 MiB" in page(evidence)
 
 
-def test_files_on_tmpfs_count_against_the_limit():
+def test_files_on_tmpfs_count_against_the_container_memory_limit():
     evidence = contained(usage=900, shmem=880, limit=1000, tmpfs=880)
     assert [kind for kind, _ in causes(evidence)] == ["memory-limit", "tmpfs"]
 
@@ -135,7 +135,7 @@ def test_normal_gc_rate_produces_no_gogc_finding():
     assert "gogc" not in dict(causes(scraped(live=200, freed=100, series=series)))
 
 
-def test_unknown_gogc_is_named_as_a_candidate():
+def test_high_gogc_is_suggested_as_a_cause_only_if_gogc_is_unknown():
     assert "GOGC above 100" in page(scraped(live=500))
     assert "GOGC above 100" not in page(configured(scraped(live=500), {"GOGC": "100"}))
 

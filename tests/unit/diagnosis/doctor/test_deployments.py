@@ -41,7 +41,7 @@ def test_kubernetes_control_plane_pod_gets_no_auto_compaction_advice(
     assert "auto-compaction" not in findings(tmp_path, **metadata)["history"].command
 
 
-def test_application_pod_is_advised_auto_compaction(tmp_path):
+def test_auto_compaction_is_advised_for_an_etcd_pod_outside_the_control_plane(tmp_path):
     found = findings(tmp_path, namespace="milvus", labels={"k8s-app": "etcd"})
     assert "auto-compaction" in found["history"].command
 
@@ -71,7 +71,7 @@ def test_rancher_advice_uses_etcd_arg(name, tmp_path):
     }
 
 
-def test_distribution_without_a_setting_gets_no_flag(tmp_path):
+def test_no_flag_is_advised_if_the_distribution_has_no_way_to_set_it(tmp_path):
     finding = findings(tmp_path, namespace="openshift-etcd")["raft-log"]
     assert not finding.command
     assert "has no known setting" in finding.price
@@ -87,7 +87,7 @@ def test_druid_advice_uses_only_settings_of_its_custom_resource(tmp_path):
     assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
 
 
-def test_members_of_one_cluster_share_their_distribution(tmp_path):
+def test_distribution_detected_for_one_member_is_applied_to_its_peers(tmp_path):
     peer = 'etcd_network_peer_sent_bytes_total{To="a1"} 1\n'
     data_dir = {"data-dir": "/var/lib/rancher/k3s/server/db/etcd"}
     log = LOG + line("starting an etcd server", **data_dir)

@@ -62,7 +62,7 @@ def test_entry_count_is_derived_from_the_commit_index_at_startup(keys, before):
     assert miniet.diagnose(evidence).limits[0].limit_bytes > 105_000 * 20_000
 
 
-def test_entry_count_uses_the_startup_of_the_scraped_process():
+def test_raft_entry_count_uses_the_logged_startup_of_the_scraped_process():
     startups = {-900: 0, -5: 5000, 1: 6000, 30: 6200, 9000: 6100}
     assert Facts(with_startups(with_txns(), startups)).applied_count == 200
 
@@ -81,7 +81,7 @@ UNCOUNTED = {
 
 
 @pytest.mark.parametrize("name", UNCOUNTED)
-def test_limit_is_withheld_without_an_entry_count(name):
+def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_unknown(name):
     diagnosis = miniet.diagnose(UNCOUNTED[name])
     assert diagnosis.to_json()["memory_limits"] == []
     assert "which may each hold many keys" in diagnosis.notes[0]
@@ -89,7 +89,7 @@ def test_limit_is_withheld_without_an_entry_count(name):
 
 
 @pytest.mark.parametrize("writes", [{"keys": 1}, {"keys": 1, "size": 100}])
-def test_single_puts_get_the_same_limit_without_the_startup_log(writes):
+def test_advised_limit_for_single_key_puts_does_not_depend_on_the_startup_log(writes):
     evidence = with_txns(**writes)
     [limit] = miniet.diagnose(evidence).limits
     assert [limit] == miniet.diagnose(with_startups(evidence, {1: 6000})).limits
@@ -100,7 +100,7 @@ def test_read_only_txns_are_not_counted_as_entries():
     assert Facts(with_txns(keys=1, **reads)).applied_count == 200
 
 
-def test_small_txns_get_a_limit_without_an_entry_count():
+def test_memory_limit_is_advised_for_small_txns_even_without_a_raft_entry_count():
     fsyncs = {"etcd_disk_wal_fsync_duration_seconds_count": 100}  # each has an entry
     assert miniet.diagnose(with_txns(keys=2, size=100, **fsyncs)).limits
     assert not miniet.diagnose(with_txns(keys=2, size=10_000, **fsyncs)).limits
@@ -113,7 +113,7 @@ def test_applied_requests_exclude_the_replayed_entries(startups):
     assert (facts.applied_count, facts.is_restarted) == (200, True)
 
 
-def test_what_if_limit_needs_an_entry_count_or_an_entered_value_size():
+def test_settings_form_advises_no_limit_without_an_entry_count_or_a_value_size():
     assert WITHHELD in submit(with_txns(), {"snapshot_count": "50000"})["advice"]
     assert WITHHELD not in submit(with_txns(), {"value_bytes": "20kB"})["advice"]
 
@@ -159,7 +159,9 @@ def with_puts(sizes, version="3.6.14", *, has_wal=True, **values):
     ],
     ids=["equal", "remote", "just begun", "every 30th", "only large"],
 )
-def test_writes_that_would_exceed_a_known_limit_are_a_finding(evidence):
+def test_doctor_reports_a_raft_log_that_will_outgrow_the_container_memory_limit(
+    evidence,
+):
     [finding] = miniet.diagnose(limited(evidence, 256)).findings
     assert (finding.kind, finding.at_stake_bytes) == ("raft-log", None)
     assert finding.title.startswith(FILLING)
@@ -180,7 +182,9 @@ def test_writes_that_would_exceed_a_known_limit_are_a_finding(evidence):
         (LARGE * 400 + SMALL * 100, 256, "A burst of large writes has ended"),
     ],
 )
-def test_forecast_for_a_small_log_or_a_past_burst_is_a_note(sizes, limit, condition):
+def test_raft_log_forecast_is_only_a_note_for_a_small_log_or_a_past_burst(
+    sizes, limit, condition
+):
     evidence = limited(with_puts(sizes, "3.5.33"), limit)
     assert not miniet.diagnose(evidence).findings
     report = page(evidence, is_brief=True)
@@ -193,7 +197,9 @@ def test_forecast_for_a_small_log_or_a_past_burst_is_a_note(sizes, limit, condit
     [(600, 35, []), (200_600, 70, []), (200_600, 1200, ["limit-too-low"])],
     ids=["import after a restart", "import", "usual load"],
 )
-def test_limit_is_too_low_only_for_entries_that_have_filled_the_log(puts, mib, kinds):
+def test_memory_limit_is_called_too_low_for_sustained_load_but_not_for_an_import(
+    puts, mib, kinds
+):
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), mib * MIB)
     values = {"revision": 200_601, "compacted": 200_601, "snapshots": puts // 100_000}
     evidence = with_default_flags(
@@ -229,7 +235,9 @@ def test_few_large_writes_produce_no_finding(sizes, version, has_wal):
         (with_puts([30_000] * 400), "Go's settings"),
     ],
 )
-def test_log_that_may_exceed_the_limit_is_listed_as_not_checked(evidence, missing):
+def test_raft_log_is_listed_as_not_checked_if_it_only_might_exceed_the_limit(
+    evidence, missing
+):
     diagnosis = miniet.diagnose(limited(evidence, 256))
     assert not diagnosis.findings
     assert dict(diagnosis.not_judged)["the raft log"] == missing
@@ -245,7 +253,7 @@ def test_forecast_includes_garbage_unless_gomemlimit_bounds_the_heap(
     assert (FILLING in report) == is_found
 
 
-def test_no_higher_limit_is_demanded_if_flags_suffice():
+def test_higher_memory_limit_is_not_advised_if_changing_flags_is_enough():
     assert not DEMAND.search(page(limited(with_puts(LARGE * 400), 256)))
 
 
@@ -258,7 +266,7 @@ def test_no_higher_limit_is_demanded_if_flags_suffice():
     ],
     ids=["no catch-up flag", "cluster", "busy cluster"],
 )
-def test_first_step_raises_the_memory_limit_if_flags_do_not_suffice(
+def test_first_advised_step_raises_the_memory_limit_if_flags_are_not_enough(
     evidence, has_flags
 ):
     evidence = limited(evidence, 256)
@@ -270,7 +278,7 @@ def test_first_step_raises_the_memory_limit_if_flags_do_not_suffice(
     assert bool(finding.flags) == has_flags
 
 
-def test_cluster_report_names_the_limit_of_each_member():
+def test_cluster_report_advises_a_memory_limit_for_each_member():
     reports = []
     for name, size in {"a": 100_000, "b": 80_000}.items():
         evidence = limited(with_puts([size] * 400, peers=2, uptime_s=9), 256)

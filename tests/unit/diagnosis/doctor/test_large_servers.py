@@ -54,7 +54,7 @@ def test_paginated_reads_are_not_blamed_for_startup_garbage(value_kib, released)
     assert first(scraped(**data, released=4 * released)).kind == "large-ranges"
 
 
-def test_page_size_advice_uses_the_request_limit_not_the_range_count():
+def test_advised_page_size_is_based_on_the_request_limit_not_the_total_key_count():
     page = SORT.replace("limit:1 sort_order:DESCEND sort_target:MOD", "limit:500")
     page = page.replace(":586", f':{6 * MIB},"response count":22528')
     evidence = scraped(**RESTARTED, db=300, keys=24_000, released=2000)
@@ -67,7 +67,7 @@ def test_replayed_entries_of_unknown_size_are_only_a_possible_cause():
     assert dict(causes(evidence))["raft-log"] == "possible"
 
 
-def test_brief_report_notes_when_the_limit_is_mostly_for_future_log_growth():
+def test_brief_report_notes_if_the_advised_limit_is_mostly_for_raft_log_growth():
     loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
     evidence = with_default_flags(scraped("3.5.33", **loaded, live=120, db=120))
     diagnosis = replace(miniet.diagnose(evidence), limit_during_fixes=None)
@@ -77,7 +77,7 @@ def test_brief_report_notes_when_the_limit_is_mostly_for_future_log_growth():
     assert f"So far, {so_far // MIB} MiB would have been enough, but more" in text
 
 
-def test_a_sorted_range_is_named_despite_its_small_response():
+def test_sorted_range_is_reported_as_the_cause_despite_a_small_response():
     evidence = scraped(**RESTARTED, db=120, keys=4000, released=900)
     finding = first(replace(evidence, log=read(f"{SORT}\n" * 30).log))
     assert finding.kind == "large-ranges"
@@ -85,7 +85,7 @@ def test_a_sorted_range_is_named_despite_its_small_response():
     assert "paginate" not in finding.steps[0].text
 
 
-def test_limit_after_fixes_keeps_the_writers_share_of_a_spike():
+def test_memory_limit_after_fixing_slow_watchers_still_leaves_room_for_writes():
     backlog = {"pending": 500, "slow": 4, "puts": 20_000, "put_bytes": 200 * MIB}
     diagnosis = miniet.diagnose(scraped(**backlog, live=60, freed=1500))
     assert diagnosis.limit_after_remedies.depends_on == ["slow-watchers"]
@@ -93,12 +93,12 @@ def test_limit_after_fixes_keeps_the_writers_share_of_a_spike():
 
 
 @pytest.mark.parametrize(("version", "wal"), [("3.5.33", 200), ("3.6.14", 100)])
-def test_written_bytes_are_not_double_counted(version, wal):
+def test_bytes_seen_in_both_wal_and_network_metrics_are_counted_once(version, wal):
     evidence = scraped(version, wal=wal * MIB, received=100 * MIB)
     assert Facts(evidence).written_bytes == 100 * MIB
 
 
-def test_small_responses_do_not_hide_the_largest_in_a_profile():
+def test_range_size_from_a_heap_profile_is_not_diluted_by_many_small_responses():
     frame = "#\t0x1\tetcdserverpb.(*RangeResponse).Marshal+0x1\tf.go:1\n"
     heap = parse_text(
         "heap profile: 0: 0 [2: 2] @ heap/1048576\n"
@@ -113,7 +113,7 @@ def test_defragmentation_spike_is_not_blamed_on_paginated_reads():
     assert first(scraped(**data, defrags=1)).kind == "defragmentation"
 
 
-def test_profile_of_small_pages_overrides_the_mean_response_size():
+def test_heap_profile_of_small_pages_rules_out_large_ranges_despite_the_metrics():
     evidence = scraped(**PAGINATING)
     page = HeapStack(
         frames=["etcdserverpb.(*RangeResponse).Marshal"],
@@ -124,7 +124,7 @@ def test_profile_of_small_pages_overrides_the_mean_response_size():
     assert not Facts(replace(evidence, heap=HeapProfile(stacks=[page]))).has_large_reads
 
 
-def test_watch_traffic_does_not_rule_ranges_out():
+def test_ranges_remain_a_suspected_cause_of_a_spike_despite_watch_traffic():
     writes = {"puts": 6000, "put_bytes": 600 * MIB, "events": 6000, "responses": 6000}
     evidence = scraped(**writes, db=800, sent=1100 * MIB, released=900)
     suspects = miniet.diagnose(evidence).ledger.spike.suspects

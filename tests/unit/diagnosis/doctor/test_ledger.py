@@ -37,7 +37,9 @@ ETCD = "go.etcd.io/etcd/server/v3/"
     st.sampled_from(["3.3.10", "3.4.3", "3.5.14", "3.6.4", "3.7.1"]),
     st.fixed_dictionaries({}, optional=SIZES | COUNTS),
 )
-def test_ledger_sums_to_rss_and_limit_exceeds_the_peak_for_any_scrape(version, values):
+def test_breakdown_sums_to_rss_and_advised_limit_covers_the_peak_for_any_scrape(
+    version, values
+):
     evidence = scraped(version, **values)
     diagnosis = miniet.diagnose(evidence)
     ledger = diagnosis.ledger
@@ -76,7 +78,7 @@ def test_non_heap_memory_beyond_the_db_file_size_is_unexplained():
     assert causes(scraped(rss=1000)) == [("unexplained", "certain")]
 
 
-def test_several_candidates_leave_the_heap_unexplained():
+def test_heap_is_reported_as_unexplained_if_several_causes_are_possible():
     evidence = scraped(live=500, puts=10**7, dropped=10**7, wal=1 << 33, sent=1 << 33)
     assert dict(causes(evidence)) == {
         "large-ranges": "possible",
@@ -103,7 +105,7 @@ def test_finding_thresholds_scale_with_the_process_size():
     assert not causes(scraped(live=60, watchers=100_000, db=1500))
 
 
-def test_settings_alone_produce_a_no_evidence_finding():
+def test_doctor_reports_missing_evidence_if_given_only_a_config_file():
     diagnosis = miniet.diagnose(read("name: a\ndata-dir: /a\nsnapshot-count: 10000\n"))
     assert [finding.kind for finding in diagnosis.findings] == ["no-evidence"]
     assert not diagnosis.limits
@@ -132,7 +134,7 @@ def test_diagnose_rejects_arguments_that_are_not_sources(sources):
         miniet.diagnose(*sources)
 
 
-def test_profile_from_another_time_does_not_turn_live_heap_into_garbage():
+def test_heap_that_a_mismatched_profile_lacks_is_reported_as_unexplained():
     evidence = profiled(scraped(live=500), 3, f"{ETCD}mvcc.(*keyIndex).put")
     assert causes(evidence) == [("unexplained", "certain")]
 
@@ -161,7 +163,7 @@ def test_few_batched_events_on_a_busy_member_are_not_a_watch_backlog():
     assert causes(scraped(live=500, **busy)) == [("unexplained", "certain")]
 
 
-def test_predict_gives_no_limit_below_the_observed_peak(tmp_path):
+def test_predict_command_advises_no_memory_limit_below_the_observed_peak(tmp_path):
     scraped(freed=900).capture.save(file := tmp_path / "capture.json")
     page = CliRunner().invoke(main, ["predict", f"--counts={file}", "--limit"]).output
     assert int(re.search(r"memory: (\d+)Mi", page)[1]) > 950

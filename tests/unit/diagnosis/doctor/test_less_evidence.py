@@ -26,41 +26,41 @@ def unscanned(db):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
-def test_removing_evidence_never_lowers_the_limit_or_improves_the_verdict(path):
+def test_removing_evidence_never_lowers_the_advised_limit_or_improves_the_verdict(path):
     assert violations(Member.load(path)) == []
 
 
-def test_limit_uses_the_worst_case_when_close_to_the_likely_case():
+def test_advised_limit_assumes_the_worst_case_if_the_likely_case_is_close_to_it():
     limit = miniet.diagnose(unscanned(60)).observed_limit
     assert limit.largest.live_bytes > 2 * 60 * MIB
 
 
 @pytest.mark.parametrize("db", [60, 430])
-def test_limit_between_likely_and_worst_case_is_listed_as_not_checked(db):
+def test_container_limit_between_likely_and_worst_case_is_listed_as_not_checked(db):
     diagnosis = miniet.diagnose(limited(unscanned(db), 160))
     assert not diagnosis.findings
     assert "the memory limit" in dict(diagnosis.not_judged)
 
 
-def test_limit_below_the_likely_need_is_reported_without_a_new_value():
+def test_container_limit_is_reported_too_low_even_if_no_new_limit_can_be_advised():
     report = page(limited(unscanned(900), 160))
     assert "is too low for this workload" in report
     assert WITHHELD in report
     assert not DEMAND.search(report)
 
 
-def test_limit_after_a_kill_is_not_called_sufficient_without_value_sizes():
+def test_limit_raised_after_an_oom_kill_is_not_called_enough_without_value_sizes():
     assert "well above" not in page(limited(unscanned(900), 1500, kill_mib=300))
 
 
-def test_what_if_has_no_limit_without_value_sizes():
+def test_settings_form_advises_no_memory_limit_without_value_sizes():
     advice = submit(unscanned(430), {"snapshot_count": "1000"})["advice"]
     assert WITHHELD in advice
     assert "GOMEMLIMIT" not in advice
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_withheld_limit_is_not_replaced_by_another_members_limit(is_brief):
+def test_member_with_too_little_evidence_is_not_advised_another_members_limit(is_brief):
     members = [
         replace(each, identity=replace(each.identity, name=name))
         for name, each in {"a": scraped(), "b": unscanned(430)}.items()
@@ -77,13 +77,15 @@ def test_leases_from_before_startup_are_not_counted_as_zero():
 
 
 @pytest.mark.parametrize(("objects", "is_checked"), [(60_000, True), (600_000, False)])
-def test_new_leases_do_not_rule_out_earlier_ones(objects, is_checked):
+def test_few_grants_since_startup_do_not_rule_out_a_leak_of_older_leases(
+    objects, is_checked
+):
     heap = {"go_memstats_heap_objects": objects}
     diagnosis = miniet.diagnose(scraped(entries=120_000, granted=5, series=heap))
     assert ("leases" not in dict(diagnosis.not_judged)) == is_checked
 
 
-def test_few_earlier_leases_are_unknown_but_cannot_be_a_leak():
+def test_lease_leak_is_ruled_out_if_too_few_raft_entries_precede_startup():
     evidence = scraped(entries=1050)
     assert "lease_count" in evidence.capture.unseen
     assert "leases" not in dict(miniet.diagnose(evidence).not_judged)
@@ -95,14 +97,14 @@ def test_raft_index_does_not_bound_the_leases_of_a_restored_snapshot():
     assert "leases" in dict(miniet.diagnose(evidence).not_judged)
 
 
-def test_grants_without_the_metric_of_revocations_are_not_checked():
+def test_leases_are_listed_as_not_checked_if_the_revocation_metric_is_missing():
     (sample,) = scraped(entries=121_010, granted=120_000).metrics
     lines = (f"{k} {v}\n" for k, v in sample.series.items() if "revoked" not in k)
     assert "leases" in dict(miniet.diagnose(read("".join(lines))).not_judged)
 
 
 @pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
-def test_limit_is_withheld_for_a_short_raft_log_with_an_unread_wal(
+def test_no_memory_limit_is_advised_for_a_short_raft_log_if_the_wal_was_not_read(
     catch_up, is_withheld
 ):
     written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
@@ -113,7 +115,7 @@ def test_limit_is_withheld_for_a_short_raft_log_with_an_unread_wal(
     assert ("depends on the size of the WAL" in report) == is_withheld
 
 
-def test_steps_warn_of_an_unread_wal_even_if_the_present_limit_is_unknown():
+def test_report_warns_that_the_fixes_need_more_memory_if_the_wal_was_not_read():
     written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
     evidence = scraped(puts=300_000, db=800, **written)
     capture = replace(evidence.capture, flags={"snapshot-catchup-entries": "100"})
@@ -144,7 +146,9 @@ def rewritten(version, count, each, *, before=0, **values):
         ("3.5.33", 900, {"snapshots": 2}, {"snapshot-count": "400", CATCH_UP: "400"}),
     ],
 )
-def test_limit_for_large_writes_needs_the_flags(version, count, values, flags):
+def test_no_memory_limit_is_advised_for_large_writes_if_raft_log_flags_are_unknown(
+    version, count, values, flags
+):
     evidence = rewritten(version, count, 40_000, live=40, **values)
     assert not miniet.diagnose(evidence).limits
     assert "depends on the raft log flags" in page(evidence)
@@ -153,11 +157,11 @@ def test_limit_for_large_writes_needs_the_flags(version, count, values, flags):
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.33", "3.6.14"])
-def test_limit_for_small_writes_does_not_need_the_flags(version):
+def test_memory_limit_is_advised_for_small_writes_even_if_flags_are_unknown(version):
     assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
 
 
-def test_withholding_the_limit_does_not_lengthen_the_brief_report():
+def test_brief_report_is_no_longer_when_no_memory_limit_can_be_advised():
     evidence = rewritten("3.5.33", 2000, 5000, live=16)
     known = configured(evidence, {"snapshot-count": "100000"})
     less, full = (page(each, is_brief=True) for each in (evidence, known))
@@ -182,7 +186,9 @@ def test_wal_from_before_startup_is_not_counted_as_empty(values, is_withheld):
 
 
 @pytest.mark.parametrize("snapshot_count", ["1000", "10000"])
-def test_limit_is_withheld_if_the_raft_log_is_only_a_suspected_cause(snapshot_count):
+def test_no_memory_limit_is_advised_if_the_raft_log_is_only_a_suspected_cause(
+    snapshot_count,
+):
     evidence = rewritten("3.4.23", 150, 100, before=20_300, live=90)
     evidence = configured(evidence, {"snapshot-count": snapshot_count})
     assert "depends on the size of the WAL" in page(evidence)
@@ -229,6 +235,6 @@ def test_rare_snapshots_rule_out_the_default_snapshot_count(snapshots, is_defaul
     assert bool(miniet.diagnose(replace(evidence, wal=wal)).limits) == is_default
 
 
-def test_limit_is_withheld_while_the_replayed_wal_is_still_in_the_heap():
+def test_no_memory_limit_is_advised_while_the_replayed_wal_is_still_in_the_heap():
     evidence = rewritten("3.6.14", 700, 200, before=8000, live=550)
     assert "depends on the size of the WAL" in page(configured(evidence, LONG_WAL))

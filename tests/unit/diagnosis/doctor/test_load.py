@@ -37,7 +37,9 @@ LARGE = {
 
 
 @pytest.mark.parametrize("kind", LARGE)
-def test_100_large_entries_give_a_limit_although_they_store_nothing(tmp_path, kind):
+def test_memory_limit_is_advised_after_100_large_entries_even_if_they_store_no_key(
+    tmp_path, kind
+):
     def after(count):
         folder = tmp_path / str(count)
         folder.mkdir()
@@ -49,7 +51,7 @@ def test_100_large_entries_give_a_limit_although_they_store_nothing(tmp_path, ki
 
 
 @pytest.mark.parametrize(("since_startup", "count"), [(99, 0), (100, 100), (250, 200)])
-def test_load_count_excludes_large_entries_from_before_a_restart(
+def test_workload_entry_count_excludes_large_entries_from_before_a_restart(
     tmp_path, since_startup, count
 ):
     wal = wal_of(tmp_path, [guarded(PUT)] * 400)
@@ -66,18 +68,20 @@ def test_load_count_excludes_large_entries_from_before_a_restart(
         (EntryType.NORMAL, Request(Method="PUT", Path="/1/app", Val="on"), 1),
     ],
 )
-def test_v2_writes_count_but_not_etcds_own_entries(tmp_path, type_, message, count):
+def test_wal_scan_counts_v2_client_writes_but_not_etcds_internal_entries(
+    tmp_path, type_, message, count
+):
     entry = Entry(term=1, index=1, type=type_, data=message.SerializeToString())
     write_log(tmp_path / "wal", [[entry]])
     assert read_wal(tmp_path / "wal", tmp_path, 1).writes.count == count
 
 
-def test_replayed_v2_writes_do_not_lower_the_mean_write():
+def test_v2_writes_replayed_at_startup_are_not_counted_as_new_writes():
     series = {"etcd_debugging_store_writes_total": 5000}
     assert Facts(member(0, "probes", 50, **series)).write_count_min == 0
 
 
-def test_scrape_finds_a_log_of_very_large_failed_txns_but_gives_no_limit():
+def test_metrics_alone_reveal_a_raft_log_of_large_failed_txns_but_no_safe_limit():
     sizes = dict.fromkeys(("wal", "received"), 200 * 200_000)
     scrape = scraped("3.5.33", puts=5, put_bytes=500, entries=205, live=45, **sizes)
     diagnosis = miniet.diagnose(limited(with_default_flags(scrape), 256))
@@ -92,7 +96,7 @@ def test_scrape_finds_a_log_of_very_large_failed_txns_but_gives_no_limit():
 @pytest.mark.parametrize(
     ("before", "between", "after"), [(0, 9, 0), (900, 0, 0), (0, 0, 900)]
 )
-def test_only_interleaved_entries_lower_the_same_traffic_limit(
+def test_limit_for_unchanged_traffic_counts_small_entries_only_between_writes(
     tmp_path, kind, other, before, between, after
 ):
     load = [{"put": PUT}, *[other] * between] * 100
@@ -124,7 +128,7 @@ def test_report_without_findings_states_whether_action_is_needed(
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_cluster_gets_the_highest_limit_for_the_same_traffic(is_brief):
+def test_cluster_report_shows_the_highest_member_limit_for_unchanged_traffic(is_brief):
     evidence = readings_of("probes_between_writes")["On the host"]
     first = miniet.diagnose(evidence)
     busier = replace(
@@ -144,7 +148,7 @@ def test_writes_in_batches_are_averaged_with_the_pauses_between_them(tmp_path):
     assert 1 < log_bytes / (FULL_LOG / 21) < 1.6
 
 
-def test_same_traffic_limit_requires_the_wal():
+def test_memory_limit_for_unchanged_traffic_is_advised_only_if_the_wal_was_read():
     diagnosis = miniet.diagnose(member(100, "probes", 2000, before=0))
     assert diagnosis.limits
     assert diagnosis.same_traffic_limit is None
@@ -157,14 +161,14 @@ def test_failed_txn_size_does_not_replace_the_size_of_earlier_writes(tmp_path, s
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_small_failed_txns_do_not_lower_the_worst_case_limit(tmp_path):
+def test_small_failed_txns_do_not_lower_the_worst_case_memory_limit(tmp_path):
     failed = guarded(KEY | {"value": bytes(300)})
     wal = wal_of(tmp_path, [{"put": PUT}, *[failed] * 20] * 150)
     evidence = replace(member(0, "failed txns", 150, before=150), wal=wal)
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_limit_for_the_fixes_covers_a_raft_snapshot_of_the_v2_history():
+def test_memory_limit_during_fixes_covers_a_raft_snapshot_of_the_v2_history():
     """With the advised flags and little garbage, this load peaked at 509 MiB."""
     diagnosis = miniet.diagnose(readings_of("v2_writes")["On the host"])
     assert 509 * MIB < diagnosis.limit_during_fixes.limit_bytes < 2 * 509 * MIB

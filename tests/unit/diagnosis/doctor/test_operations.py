@@ -60,7 +60,7 @@ def test_heap_is_attributed_to_a_request_running_at_the_last_gc(method, kind):
     )
 
 
-def test_earlier_request_does_not_rule_the_raft_log_out():
+def test_raft_log_remains_a_possible_cause_despite_an_earlier_large_delete():
     evidence = scraped(
         **RESTARTED, live=200, db=110, keys=2000, sent=100 * MIB, deletes=1
     )
@@ -117,7 +117,7 @@ def leader(**values):
 
 
 @pytest.mark.parametrize("has_profile", [False, True])
-def test_log_kept_for_a_snapshot_send_is_not_blamed_on_large_entries(has_profile):
+def test_raft_log_retained_for_a_snapshot_send_is_attributed_to_the_send(has_profile):
     evidence = logged(leader(sends=1), log_compaction_skipped=899)
     evidence = profiled(evidence, 150, ENTRY) if has_profile else evidence
     ledger = miniet.diagnose(evidence).ledger
@@ -178,7 +178,9 @@ def test_sorted_pagination_is_reported_as_large_ranges():
 
 
 @pytest.mark.parametrize(("ended", "kind"), [(90, "large-ranges"), (99, "unexplained")])
-def test_ranges_in_progress_may_hold_more_than_they_return(ended, kind):
+def test_many_unfinished_ranges_are_blamed_even_if_their_responses_are_small(
+    ended, kind
+):
     assert first(scraped(**SORTING, handled=ended)).kind == kind
 
 

@@ -40,7 +40,9 @@ def written(count, each, *, before=0, flags=KUBEADM_LOG, **values):
 
 @pytest.mark.parametrize("before", [0, 600, 9_000, 54_321])
 @pytest.mark.parametrize("count", [0, 20, 99, 100, 900])
-def test_limit_covers_a_full_log_of_the_measured_writes_or_is_withheld(count, before):
+def test_memory_limit_is_advised_only_after_100_writes_and_covers_a_full_raft_log(
+    count, before
+):
     diagnosis = miniet.diagnose(written(count, 30_000, before=before))
     if count >= 100:
         assert diagnosis.limits[0].terms[Term.RAFT_LOG] >= 15_000 * 30_000
@@ -50,23 +52,23 @@ def test_limit_covers_a_full_log_of_the_measured_writes_or_is_withheld(count, be
         assert "try again after 100 writes" in diagnosis.notes[0]
 
 
-def test_limit_from_few_large_writes_is_withheld_soon_after_a_restart():
+def test_no_memory_limit_is_advised_from_few_large_writes_just_after_a_restart():
     assert miniet.diagnose(written(40, MIB, before=600)).limits
     assert "may not have resumed" in page(written(40, MIB, before=600, uptime_s=20))
 
 
-def test_wal_written_under_the_old_flags_is_rated_transient():
+def test_raft_log_replayed_from_before_a_flag_change_is_reported_as_temporary():
     evidence = written(18, 1000, before=7400, flags=SHORT_LOG, live=90)
     assert causes(evidence) == [("raft-log", "likely")]
     assert first(evidence).severity is Severity.PASSES
 
 
 @pytest.mark.parametrize("each", [30_000, 40_000])
-def test_log_near_the_advised_size_needs_no_second_restart(each):
+def test_raft_log_near_the_advised_length_is_not_reported_again(each):
     assert "raft-log" not in dict(causes(written(1900, each, flags=SHORT_LOG)))
 
 
-def test_advice_to_lower_the_flags_explains_when_the_limit_falls():
+def test_advice_explains_that_memory_falls_only_after_a_second_restart():
     assert "after a second restart" in page(written(1900, 90_000), is_brief=True)
     assert "second restart" not in page(written(1900, 1000))
 
@@ -81,7 +83,9 @@ def test_advice_to_lower_the_flags_explains_when_the_limit_falls():
         ({"flags": KUBEADM_LOG}, False),
     ],
 )
-def test_limit_explains_a_peak_from_the_old_wal(changes, is_explained, is_brief):
+def test_report_advises_another_restart_if_the_peak_came_from_the_old_wal(
+    changes, is_explained, is_brief
+):
     values = {"before": 7400, "flags": SHORT_LOG, "released": 200} | changes
     evidence = written(2500, 1000, **values)
     assert not causes(evidence)
@@ -131,7 +135,7 @@ def test_wal_page_cache_after_a_restart_is_not_reported(changes, limit, is_repor
         (SHORT_LOG, 12_000, 2_000, 86_400, True),
     ],
 )
-def test_counters_reset_by_the_advised_restart_do_not_imply_history(
+def test_counters_reset_by_a_restart_are_not_mistaken_for_uncompacted_history(
     flags, keys, each, uptime_s, is_suspected
 ):
     values = dict.fromkeys(("put_bytes", "wal", "received"), 20 * each)
@@ -145,7 +149,7 @@ def test_counters_reset_by_the_advised_restart_do_not_imply_history(
 @pytest.mark.parametrize(("snapshots", "is_first_startup"), [(9, True), (3, False)])
 @pytest.mark.parametrize("uptime_s", [60, 86_400])
 @pytest.mark.parametrize("heap", ["freed", "released"])
-def test_spike_after_lowered_flags_is_reported_with_a_way_to_find_its_cause(
+def test_spike_after_lowering_raft_log_flags_names_wal_replay_as_a_possible_cause(
     snapshots, is_first_startup, uptime_s, heap
 ):
     values = {"before": 7400, "flags": SHORT_LOG, "snapshots": snapshots}
@@ -229,7 +233,9 @@ def pod(*, status=True, **annotations):
         ),
     ],
 )
-def test_settings_advice_names_the_place_that_a_restart_reads(document, place):
+def test_advice_says_where_to_change_settings_so_that_a_restart_applies_them(
+    document, place
+):
     evidence = read(json.dumps(document))
     case = Case(capture=evidence.capture, collected=evidence)
     steps = change_settings(case, {"snapshot-count": 100, "GOGC": 50})

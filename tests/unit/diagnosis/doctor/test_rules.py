@@ -56,13 +56,13 @@ def test_revoking_leases_does_not_free_the_maps_that_held_them():
     assert "until etcd restarts" in finding.price
 
 
-def test_v2_writes_count_only_in_releases_that_serve_v2():
+def test_v2_store_is_blamed_only_on_releases_that_serve_the_v2_api():
     values = {"live": 200, "v2_writes": 10**6, "entries": 10**6, "wal": 50 * MIB}
     assert first(scraped("3.4.23", **values)).kind == "v2-store"
     assert first(scraped("3.6.14", **values)).kind == "unexplained"
 
 
-def test_v2_steps_clear_the_event_history_that_counts_as_reclaimable():
+def test_v2_store_advice_also_clears_the_v2_event_history():
     frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
     finding = first(profiled(scraped("3.5.33", live=200, v2_writes=1000), 190, frame))
     assert finding.at_stake_bytes >= 190 * MIB
@@ -102,7 +102,7 @@ def test_advised_raft_flags_match_the_release_and_respect_minimums(version, flag
     assert first(scraped(version, live=1010, put_bytes=1000 * MIB)).command == flags
 
 
-def test_log_names_the_client_and_prefix_of_large_ranges():
+def test_finding_names_the_client_and_prefix_of_large_ranges_from_the_server_log():
     group = RequestGroup(
         message="request stats",
         method="Range",
@@ -147,7 +147,7 @@ def test_hot_key_at_the_quota_needs_compaction_not_a_larger_quota():
     assert " compact " in first(replace(evidence, capture=capture)).command
 
 
-def test_small_renewals_among_large_values_are_not_history():
+def test_frequent_small_updates_among_large_values_are_not_reported_as_history():
     assert not causes(with_keys(scraped(db=200, puts=4000), 190, 1))
 
 
@@ -167,20 +167,20 @@ def test_heap_of_an_embedding_program_is_not_blamed_on_etcd():
 
 
 @pytest.mark.parametrize(("values", "is_near"), [(LISTED, True), ({"db": 800}, False)])
-def test_only_unreclaimable_memory_counts_against_the_limit(values, is_near):
+def test_only_unreclaimable_memory_counts_against_the_container_limit(values, is_near):
     limited = Configuration(memory_limit_bytes=900 * MIB)
     evidence = replace(scraped(**values), configuration=limited)
     assert ("memory-limit" in dict(causes(evidence))) == is_near
 
 
-def test_limit_below_the_peak_lists_the_fix_it_depends_on():
+def test_memory_limit_advised_below_the_peak_lists_the_fix_it_depends_on():
     diagnosis = miniet.diagnose(scraped(**LISTED))
     reduced = diagnosis.limit_after_remedies
     assert reduced.limit_bytes < 800 * MIB < diagnosis.limits[0].go_limit_bytes
     assert reduced.depends_on == ["large-ranges"]
 
 
-def test_limit_covers_a_full_log_of_the_newest_entries():
+def test_advised_limit_covers_a_raft_log_full_of_entries_like_the_newest():
     evidence = with_default_flags(scraped(live=60, puts=5000, keys=5000))
     wal = WalFacts(
         first_index=1,
@@ -203,7 +203,7 @@ def test_uncompacted_history_is_reported_even_below_half_of_the_file():
     assert first(with_keys(scraped(db=500, puts=1500), 300, 190)).kind == "history"
 
 
-def test_large_values_that_a_sample_missed_are_not_history():
+def test_large_values_missed_by_key_sampling_are_not_reported_as_history():
     evidence = with_keys(scraped(db=200, puts=1050), 20, 1)
     assert not causes(replace(evidence, keys=replace(evidence.keys, is_exact=False)))
 
@@ -246,7 +246,7 @@ def raft_finding(version, chunk_mib):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_reclaimable_estimate_does_not_exceed_what_the_flags_free_now(seed):
+def test_promised_raft_log_saving_does_not_exceed_what_the_advised_flags_free(seed):
     rng = random.Random(seed)
     version = rng.choice(["3.4.23", "3.5.33", "3.6.14"])
     burst, since = rng.randint(4, 25), rng.randint(0, 15)
@@ -264,40 +264,40 @@ def test_reclaimable_estimate_does_not_exceed_what_the_flags_free_now(seed):
         assert finding.at_stake_bytes <= 1.1 * freed
 
 
-def test_flags_alone_shrink_a_long_log_of_evenly_mixed_writes():
+def test_only_a_flag_change_is_advised_for_a_long_raft_log_of_even_writes():
     finding = raft_finding("3.4.23", [0.5] * 900)
     assert (finding.command, finding.condition) == ("--snapshot-count=1000", "")
     assert finding.at_stake_bytes > 400 * MIB
 
 
 @pytest.mark.parametrize("newest", [0, 5, 19])
-def test_raft_log_saving_is_stated_to_exclude_periodic_bursts(newest):
+def test_promised_raft_log_saving_carries_a_caveat_about_bursts_of_large_writes(newest):
     cycle = [0.03] * newest + [90] + [0.03] * (19 - newest)
     finding = raft_finding("3.7.1", (3 * cycle)[:50])
     assert finding.flags
     assert finding.condition == "except during a burst of large writes"
 
 
-def test_projection_notes_when_it_is_based_on_the_newest_entries():
+def test_raft_log_forecast_notes_when_it_is_based_on_the_newest_entries():
     begun, steady = [30] * 5 + [0.02] * 45, [3] * 50
     assert "like the newest" in raft_finding("3.6.14", begun).evidence[0]
     assert "like the newest" not in raft_finding("3.6.14", steady).evidence[0]
 
 
-def test_limit_for_a_shorter_log_covers_a_burst_of_large_writes():
+def test_memory_limit_advised_for_a_shorter_raft_log_covers_a_write_burst():
     diagnosis = after_a_burst()
     lowest = diagnosis.limit_after_remedies or diagnosis.limits[0]
     assert "at most 400 entries" in diagnosis.findings[0].price
     assert lowest.go_limit_bytes > 400 * MIB // 2
 
 
-def test_no_lower_limit_while_the_raft_log_hides_the_peak_of_large_ranges():
+def test_no_lower_limit_is_advised_if_the_raft_log_may_hide_a_large_range_peak():
     diagnosis = after_a_burst(sent=900 * MIB)
     assert [finding.kind for finding in diagnosis.findings] == ["raft-log"]
     assert diagnosis.limit_after_remedies is None
 
 
-def test_limit_after_compaction_leaves_room_for_the_hot_key_in_the_raft_log():
+def test_memory_limit_after_compaction_leaves_room_for_a_hot_key_in_the_raft_log():
     evidence = with_keys(scraped(db=260, puts=5000), 2, 250)
     hot = KeySize(
         key="/hot",
