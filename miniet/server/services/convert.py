@@ -100,8 +100,7 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
     add_repeated(parts, FIELD_2, result.kvs)
     parts.append(_number(b"\x18", result.more))
     parts.append(_number(b"\x20", result.count))
-    # The encoded response stays in memory at most until the client reads it.
-    return b"".join(parts)
+    return b"".join(parts)  # a range's response, at most until the client reads it
 
 
 def range_stream_response(header: bytes, part: RangeResult) -> bytes:
@@ -150,8 +149,7 @@ def watch_events(events: Sequence[bytes]) -> bytes:
 def watch_response(header: bytes, response: WatchResponse) -> bytes:
     """Encode a WatchResponse."""
     head = header + watch_id_field(response.watch_id) + _watch_flags(response)
-    # The encoded response stays in memory at most until the client reads it.
-    return head + watch_events(response.events)
+    return head + watch_events(response.events)  # at most until the client reads it
 
 
 def watch_id_field(watch_id: int) -> bytes:

@@ -109,5 +109,5 @@ def _join_steps(parts: list[bytes]) -> Steps[bytes]:
     response = BytesIO()  # grows in place, and `getvalue` does not copy
     parts.reverse()
     while parts:
-        yield cost(1, response.write(parts.pop()))  # kept until the client reads it
-    return response.getvalue()  # a large response, kept until the client reads it
+        yield cost(1, response.write(parts.pop()))  # until the client reads it
+    return response.getvalue()  # a large response, until the client reads it

@@ -114,7 +114,7 @@ class WatchEncoder:
             messages += [convert.watch_response(header, part) for part in parts]
         else:
             head = header + convert.watch_id_field(watch_id)
-            messages.append(head + field)  # in memory until the client reads it
+            messages.append(head + field)  # a watch response, until the client reads it
             if is_shared:
                 self._messages[queued] = messages[-1]
         return len(header) + len(field)
