@@ -36,7 +36,7 @@ _ZERO: Any = 0
 
 
 def _default(member: IntEnum) -> Any:
-    """Let a type checker accept an enum's member as the default of a `_Choice`."""
+    """Return `member` as `Any`, so that mypy accepts it as an enum field's default."""
     return member
 
 

@@ -210,8 +210,8 @@ class _Check:
         self._random.shuffle(outages)
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
-        # A bug in resuming a watch can show in any outage. Start without a compaction,
-        # where such a bug is easiest to diagnose.
+        # A bug in resuming a watch can show in any outage. Start with an outage that
+        # has no compaction, where such a bug is easiest to diagnose.
         if _may_only_create_keys([*self._writes]):
             self._lose_first_changes()
         else:
@@ -227,13 +227,16 @@ class _Check:
     # ---- outages that each contain a change that a faulty cache would miss
 
     def _lose_first_changes(self) -> None:
-        """Run each outage with just one of the history's changes.
+        """Run each kind of outage with just one of the history's changes in it.
 
-        That leaves changes for the later outages: each key can be created only once.
+        This is for a history that may only create keys. A creation cannot be repeated,
+        so each outage must leave changes for the later ones.
         """
         outages = [self._cut_after_created, self._cut_in_backlog]
-        # The backlog outage needs an extra revision. By default it runs second, so that
-        # it can repeat an earlier put instead of using up a new key.
+        # The backlog outage needs an extra write. Run it second, so that it can repeat
+        # the first outage's put instead of using up a new key. Run it first if there
+        # already is a put to repeat, or if a repeated put could change a later txn's
+        # outcome.
         if self._changes_by_key or self._has_pending_comparison():
             outages.reverse()
         for outage in (*outages, self._compact_after_list, self._write_after_list):
@@ -253,10 +256,13 @@ class _Check:
             return
         self._result = self._stored_puts()
         old, new = (deletes or updates)[0]
-        with self._compared():  # a second key reveals wrongly dropped or kept keys
+        # Also store a second key, if possible, to reveal a cache that wrongly drops or
+        # keeps the unchanged keys.
+        with self._compared():
             self._restore([old, *[put for put, _ in deletes[1:2]]])
         with self._reconnection(cannot_resume):
-            pass  # write nothing, so no event restores a key that the cache drops
+            # Write nothing: an event could restore a key that the cache wrongly drops.
+            pass
         self._repeat(self._cut_in_backlog, old, new)
         self._repeat(self._cut_after_created, new, old)
         self._repeat(self._write_before_watch, old, new)
@@ -430,7 +436,11 @@ class _Check:
             self._add_watched_revision(avoided)
 
     def _add_watched_revision(self, avoided: Collection[bytes] = ()) -> None:
-        """Put a key's current value again, or put a deleted key and delete it again."""
+        """Advance the revision with a write that the cache's watch receives.
+
+        If possible, put a key's current value again, or put a deleted key and delete it
+        again.
+        """
         stored = self._data()
         puts = [
             put
@@ -454,9 +464,10 @@ class _Check:
         return any(map(_compares_revisions, self._writes))
 
     def _restore(self, changes: Iterable[_Change]) -> None:
-        """Send the changes that would alter a stored value. Their keys must differ.
+        """Bring each key to the given state, skipping keys that are already in it.
 
-        A put gets the lease that its key has at the end of the history.
+        Each key may occur only once. A put gets the lease that its key has at the end
+        of the history.
         """
         stored = self._data()
         for change in changes:
@@ -483,7 +494,7 @@ class _Check:
         for key in sorted(self._keys & (before.keys() - after.keys() - {UNUSED_KEY})):
             self._changes_by_key[key].append(DeleteRange(key))
         for key, value in sorted(after.items() - before.items()):
-            if key in self._keys:  # else another client has put it
+            if key in self._keys:  # Ignore keys that another client has put.
                 self._changes_by_key[key].append(Put(key, value))
 
     def _add(self, write: _Change) -> None:
@@ -526,9 +537,9 @@ class _Check:
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
-        """If a block fails, add its steps to the exception.
+        """If a block fails, add the writes and outages in it to the exception.
 
-        If the cache has crashed, raise the cache's own exception, with the steps.
+        If the cache has crashed, raise the cache's own exception, with the same list.
         """
         self._steps.clear()
         try:

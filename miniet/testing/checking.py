@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 _HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
-"""Bugs of old releases that change only what the history's own watches receive."""
+"""Bugs of old releases that `check_history` ignores, because they affect only what the
+history's own watches receive."""
 
 
 def check_history(
@@ -98,7 +99,8 @@ class _Subject:
 
 
 def _of_node(node: ToyNode) -> _Subject:
-    # A node numbers its leases from 1, as histories do.
+    # Reject existing leases too: a node numbers its leases from 1, so their IDs would
+    # clash with the history's.
     if not is_empty(node) or len(node.lessor):
         raise ValueError("check_history needs an empty toy node; create a new one")
     return _Subject(
@@ -125,7 +127,9 @@ def _of_server(server: "Server") -> _Subject:
 
     if not is_empty(server.client()):
         raise ValueError("check_history needs an empty server; call reset() first")
-    # A cluster, or a user's wrapper, needs only `client`, `restart` and `is_running`.
+    # Use optional attributes of the server or of a cluster's first member. They have
+    # defaults, so that a user's wrapper needs only `client`, `restart` and
+    # `is_running`.
     controls = [*getattr(server, "members", ()), server][0]
     canceled_before = getattr(controls, "_canceled_total", 0)
     return _Subject(
@@ -204,7 +208,8 @@ class _Check:
         self._position = position + 1
         self._switch_outage()
         if self._after and self._position == len(self._history):
-            self._after(position)  # no request is left that this could disturb
+            # After the last request, the callback may write or compact.
+            self._after(position)
         elif self._after:
             with self._interference.read_only_code():
                 self._after(position)
@@ -226,7 +231,10 @@ class _Check:
         return [LEASE_BYTES] * len(leases) + self._subject.auth_record_sizes()
 
     def _explained(self, found: Violation) -> Violation:
-        """Raise `ValueError` if the server is not at fault; add a known bug, if any."""
+        """Return the violation with the known bug that explains it, if any.
+
+        Raise `ValueError` if user code, another client or an expired lease caused it.
+        """
         if found.property is Property.AVAILABILITY:
             return found
         interference, subject = self._interference, self._subject
@@ -260,7 +268,7 @@ class _Check:
 
 
 def _difference(found: Violation) -> str:
-    """Describe a wrong response whose cause seems to lie outside the server."""
+    """Return a note that shows the wrong response, for an error that blames others."""
     lines = zip_longest(found.expected, found.actual, fillvalue="nothing")
     expected, actual = next(pair for pair in lines if pair[0] != pair[1])
     return escape(
@@ -270,7 +278,10 @@ def _difference(found: Violation) -> str:
 
 
 def _outage_span(history: History, release: Release) -> tuple[int, int] | None:
-    """Return the positions of the first and the last request of the outage."""
+    """Return the indexes of the first and last request to send during the outage.
+
+    Return None if the history's compactions discard no event.
+    """
     model, revisions, compactions = Model(release=release), [], []
     for request in history:
         model.apply(request)
@@ -279,7 +290,8 @@ def _outage_span(history: History, release: Release) -> tuple[int, int] | None:
     last = model.compact_revision
     if last <= 2:  # the compaction discards no event: the first write is revision 2
         return None
-    # Start at a key's last change, since a later change would hide a missed event.
+    # Start the outage at some key's final change. If the key changed again, the later
+    # event would hide that the client missed one.
     final = (changes[-1].revision for changes in model.histories.values())
     missed = max((revision for revision in final if revision < last), default=last - 1)
     return revisions.index(missed), compactions.index(last)

@@ -103,11 +103,12 @@ def commands(history: History) -> list[str]:
         if isinstance(request, OpenWatcher) and not isinstance(
             following, StreamRequest
         ):
-            text += "; sleep 1"  # or a write could precede the watcher
+            text += "; sleep 1"  # Give the watcher time to start before the next write.
         elif indent and isinstance(request, Restart | StopReading):
             text = f"read -r _  {text} Then press Enter."
         elif isinstance(request, Watch) and following:
-            text = f"# {text.removeprefix('# ')}"  # it would block the next commands
+            # Comment out the watch, which would block the next commands.
+            text = f"# {text.removeprefix('# ')}"
         if isinstance(outcome := model.apply(request), Reason):
             text += "" if isinstance(request, HashKV) else f"  # error: {outcome.value}"
         elif model.revision > before:
@@ -124,7 +125,9 @@ def _closest_line(request: Request, model: Model) -> tuple[str, str]:
     """
     text = line(request)
     if isinstance(request, Grant) and request.lease_id in model.leases:
-        return f"{_COMMENT}{request!r}", ""  # etcdctl would grant another lease
+        # This grant fails because the ID is in use. etcdctl cannot choose the ID, so
+        # its grant would succeed.
+        return f"{_COMMENT}{request!r}", ""
     may_write = not all(isinstance(each, Range) for each in operations_of(request))
     if isinstance(request, Txn) and may_write and text.startswith(_COMMENT):
         simplified = line(Txn(success=tuple(_chosen_operations(request, model))))
@@ -137,7 +140,8 @@ def _chosen_operations(txn: Txn, model: Model) -> Iterator[Operation]:
     for each in txn.success if model.txn(Txn(txn.compare)).succeeded else txn.failure:
         if isinstance(each, Txn):
             yield from _chosen_operations(each, model)
-        elif isinstance(each, Range):  # its revision can still fail the txn
+        # Keep the read: a compacted or future revision would fail the txn.
+        elif isinstance(each, Range):
             yield Range(each.key, each.range_end, revision=each.revision)
         else:
             yield each

@@ -50,9 +50,11 @@ _IDLE_KEY = b"0"
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
 _CROWD = 48
-"""With this many watchers, three writes fill a stream's queue of 128 responses."""
+"""How many identical watchers to open so that three writes fill their stream's queue of
+128 responses."""
 _LARGE_BYTES = 20_000
-"""A value size that fills the HTTP/2 and socket buffers with `_CROWD` watchers."""
+"""A value size that fills the HTTP/2 and socket buffers when it is sent to `_CROWD`
+watchers."""
 SPACE_BYTES = 125_000
 """Size of the values that test freed space; small enough for an etcdctl argument."""
 _SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(SPACE_BYTES))
@@ -76,7 +78,9 @@ def random_history(random: Random, steps: int, *, restarts: bool = True) -> Hist
         generator.step(random.randrange)
     ending: History = [RequestProgress(), Put(_IDLE_KEY, b"v"), ReadEvents()]
     generator.finish()
-    if random.randrange(6) == 0:  # a compacted watcher also stops progress responses
+    # A watcher at a compacted revision also blocks progress responses, so sometimes
+    # cancel the other watchers first.
+    if random.randrange(6) == 0:
         generator.cancel_watchers()
     generator.extend(ending)
     if random.randrange(2):
@@ -88,7 +92,11 @@ def random_history(random: Random, steps: int, *, restarts: bool = True) -> Hist
 
 
 def read_back(history: History) -> History:
-    """Return requests that read a history's retained data, and just beyond it."""
+    """Return requests that check the data that a history leaves on the server.
+
+    They read at and just outside both ends of the readable range of revisions. They
+    also write, and then delete all keys; see `Generator.read_back`.
+    """
     generator = Generator(restarts=False)
     generator.extend(history)
     generator.read_back()
@@ -416,7 +424,7 @@ class Generator:
     # ---- compaction and maintenance
 
     def _compact(self) -> None:
-        """Compact mostly where a key was deleted, or at the newest revision."""
+        """Append a compaction, usually at a deletion or at the newest revision."""
         model = self._model
         now, oldest = model.revision, model.compact_revision
         deletions = [

@@ -11,8 +11,9 @@ def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
 
     Releases before 3.5.10 reject a request at exactly the compact revision. Later
     releases may return a hash that they cached during a compaction. Such a hash starts
-    at the revision of the preceding compaction. They look it up before they replace
-    revision 0 with the current one, so after `Compact(0)` they hash no record.
+    at the revision of the preceding compaction. These releases search the cache before
+    they interpret revision 0 as the current revision. So after `Compact(0)`, a request
+    for revision 0 gets a hash of no records.
     """
     if revision > model.revision:
         return Reason.FUTURE_REVISION
@@ -29,10 +30,11 @@ def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
 
 
 def _hash(model: Model, start: int, revision: int, actual: Outcome) -> int:
-    """Return the hash at `revision` of a history that is compacted at `start`."""
+    """Return the hash at `revision`, given the compact revision `start`."""
     live = set(model.pairs(revision))
     if not live and start > 0 and isinstance(actual, HashAnswer):
         # With no live keys, etcd hashes whatever the compaction has not deleted yet.
+        # That depends on timing, so accept any hash.
         return actual.hash
     crc = crc32c(b"key")
     for change in model.changes():

@@ -35,12 +35,16 @@ from miniet.testing.responses import describe
 _LOST_VALUE_FATAL = "range failed to find revision pair"
 """What etcd logs when it exits because its index names a deleted record."""
 _CAUSES_MAX = 8
-"""Only this many of a bug's most recent possible causes are tried."""
+"""How many requests or changes to try as the cause of a bug; the most recent ones are
+tried."""
 
 
 @dataclass(frozen=True)
 class _Evidence:
-    """A wrong response to the last request; `model` has applied the whole history."""
+    """A wrong response to a history's last request, to match against known bugs.
+
+    `model` has applied the whole history.
+    """
 
     history: History
     model: Model
@@ -111,15 +115,16 @@ def _skips_compacted_events(found: _Evidence) -> bool:
         return False
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         is_continued = actual.events[: len(expected.events)] == expected.events
-        # A later compaction may still cancel the watcher, after further events.
+        # The bug also applies if the watcher got further events first, and only a later
+        # compaction canceled it.
         went_on = actual.events != expected.events or not actual.compact_revision
         if is_continued and expected.compact_revision and went_on:
             return True
     missing = found.missing()
     if not (missing and isinstance(actual, WatchAnswer)):
         return False
-    # The watcher jumps to another watcher's revision, so it can also skip events that
-    # are not compacted.
+    # With this bug, the watcher jumps ahead to another watcher's revision, so the
+    # skipped events need not all be compacted.
     gap = missing[0].revision
     received = [each.revision + 1 for each, _ in actual.events if each.revision < gap]
     starts = [each.start_revision for each in found.model.watchers.values()]
@@ -145,10 +150,10 @@ def _has_lower_revision(found: _Evidence) -> bool:
 
 
 def _compactions_before_restart(found: _Evidence) -> Iterator[tuple[int, int]]:
-    """Yield two revisions for each compaction before the last restart.
+    """Yield (highest mod revision of a live key, compact revision) per compaction.
 
-    They are the highest mod revision of any live key, and the current revision. Only
-    compactions at the current revision are included.
+    Only compactions before the last restart are included, and only if they were at the
+    revision that was then current.
     """
     model = Model(release=found.model.release)
     restarts = [n for n, each in enumerate(found.history) if isinstance(each, Restart)]
@@ -183,9 +188,10 @@ def _has_replayed_txns(found: _Evidence) -> bool:
 
 
 def _replays(found: _Evidence) -> Iterator[History]:
-    """Yield variants of the history in which failed txns have their reads removed.
+    """Yield variants of the history in which txns that had failed succeed.
 
-    This models the last restart applying the writes of those txns.
+    This models a bug in which the last restart applies the writes of txns that failed
+    because of a read. Each variant removes the reads from one more such txn.
     """
     *history, _ = found.history
     model, failed, replayed = Model(release=found.model.release), list[int](), []
@@ -222,7 +228,8 @@ def _lacks_values(found: _Evidence) -> bool:
         return expected.compact_revision == actual.compact_revision
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         return _without(lost, expected) == _without(lost, actual)
-    # A restart rebuilds the index from the records that are left.
+    # A restart rebuilds the index from the remaining records. So check whether the
+    # model gives the same response without some of the lost changes.
     lost = sorted(lost, key=lambda change: change.revision)[-_CAUSES_MAX:]
     before = found.model_after(found.history[:-1])
     for some in (c for n in range(len(lost)) for c in combinations(lost, n + 1)):
@@ -235,10 +242,11 @@ def _lacks_values(found: _Evidence) -> bool:
 
 
 def _unseen_by_hash(model: Model, request: Request) -> list[Change]:
-    """Return the live key-value pairs if HashKV overlooks them all; otherwise none.
+    """Return the live key-value pairs if HashKV overlooks them all; else an empty list.
 
-    HashKV first determines which records a compaction would keep. If it finds none, it
-    hashes every record.
+    HashKV first determines which records a compaction would keep. It overlooks a key
+    that was deleted and put again at the hashed revision. If it finds no record to
+    keep, it hashes every record.
     """
     assert isinstance(request, HashKV)
     revision = request.revision or model.revision

@@ -475,7 +475,7 @@ class Model:
             self._refresh(lease, extend_s)
 
     def demote(self) -> None:
-        """Stop being the primary, so that no lease expires. A restart does this too."""
+        """Stop all lease countdowns, as a loss of leadership or a restart does."""
         self.is_primary = False
         for lease in self.leases.values():
             lease.expiry_s = None

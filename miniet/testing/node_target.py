@@ -65,7 +65,7 @@ class NodeTarget:
             stream.create(WatchCreate(**vars(request)))
             while stream.has_output:
                 responses += stream.take(limit=1)
-                self._node.advance(0)  # refills the stream
+                self._node.advance(0)  # Let the node queue the watcher's next events.
         if responses[0].canceled:
             raise rejected_watcher(request, responses[0].cancel_reason)
         encoded = (event for response in responses for event in response.events)

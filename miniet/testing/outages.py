@@ -90,7 +90,8 @@ def compacted_before_watch(
         return holds.enter_context(server.holding_calls("Watch", times=1))
 
     def wait(cause: str) -> None:
-        # A client that watches first and lists afterwards needs no further Watch.
+        # Wait for a held Watch or a synced watcher. A client that watches before it
+        # lists may already have a watcher, and then sends no further Watch.
         _await_watch(lambda: _is_holding(held) or is_watched(server), cause, timeout_s)
 
     def hold_next() -> None:

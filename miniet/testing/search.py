@@ -50,10 +50,10 @@ from miniet.testing.shrinking import Shrinker, without
 from miniet.testing.wide import is_wide, wide_history
 
 EXERCISES_MIN = 15
-"""How many histories must exercise a property before it is reported as held.
+"""How many histories must exercise a property before it is reported as satisfied.
 
-The rarest property needs about 60 histories to reach this count. One history in eight
-triggers etcd's issue 22376.
+The least often exercised property needs about 60 histories to reach this count. For
+comparison, one history in eight triggers etcd's issue 22376.
 """
 TOO_FEW = f"fewer than {EXERCISES_MIN} histories exercised it"
 DEFAULT_S = 45.0
@@ -65,7 +65,7 @@ REPLAYS = 10
 SHRINK_GRACE_S = 10.0
 """How long shrinking may continue after the time limit."""
 _COLLECT_S = 20.0
-"""Shrinking begins after this time, or after half of the time limit."""
+"""Seconds to collect failures before shrinking them; at most half of the time limit."""
 _STEPS = 30
 _WIDE_FIRST, _WIDE_EVERY = 10, 50
 """The 10th, 60th, ... history has many keys."""
@@ -77,7 +77,8 @@ The final run, which confirms the result, uses the normal timeout.
 _FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
 _BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
 _BATCH_LIMIT = 2
-"""Small batches, with etcd's 10 ms pause after each, let a kill hit a compaction."""
+"""Records per compaction batch. etcd pauses for 10 ms after each batch, so small
+batches give a kill time to interrupt the compaction."""
 _NOT_OF_RESPONSES = Property.AVAILABILITY, Property.SPACE
 
 
@@ -86,7 +87,7 @@ class Finding:
     """A violation, with the shortest history found for it so far.
 
     is_confirmed: whether it occurred again after shrinking; None if not tried.
-    failed_replays: in a replay, how many plays of its history failed.
+    failed_replays: how many times its history failed under `--replay`.
     """
 
     violation: Violation
@@ -352,7 +353,9 @@ class Search:
             if isinstance(error, InvalidRequestError) and self.seed is None:
                 raise
             if isinstance(error, StricterServerError) or is_wide(history):
-                pass  # server flags may limit txns, or slow down a large compaction
+                # Ignore the error: server flags may limit txns, or slow down a large
+                # compaction.
+                pass
             elif isinstance(error, InvalidRequestError) and is_large(error.request):
                 self._skip(Property.SPACE, str(error), MeasureSpace)
             elif may_retry and error.property not in self.undecided:
@@ -372,11 +375,14 @@ class Search:
     ) -> None:
         """Play a history on a new server, and append its violations to `found`.
 
-        The caller thus keeps the earlier violations even if a request raises.
+        They are not returned, so that the caller keeps them even if a later request
+        raises.
         """
         release = self.release or release_of(DEFAULT_RELEASE)
         flags = self.added_flags
-        if is_wide(history):  # it needs several batches even at the default batch size
+        # Keep the default compaction batch size: a history with this many keys needs
+        # several batches anyway.
+        if is_wide(history):
             flags = [flag for flag in flags if flag in _FAST_STARTUP]
         with new_server([*self.command, *flags]) as server:
             target = Remote(server, silence_s)

@@ -119,7 +119,7 @@ class Shrinker:
 def without(
     history: History, kinds: tuple[type, ...], *, spare_last: bool = False
 ) -> History:
-    """Return the history without these kinds of requests."""
+    """Drop all requests of these kinds; `spare_last` keeps the final request."""
     droppable = enumerate(history[:-1] if spare_last else history)
     return edit(history, {n: None for n, each in droppable if isinstance(each, kinds)})
 

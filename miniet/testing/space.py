@@ -20,7 +20,8 @@ _OVERHEAD_BYTES = 24 * PAGESIZE
 _RECORD_BYTES = 100
 """Allowance for a record's header, key in the backend, and numbers."""
 LEASE_BYTES = 0
-"""A lease's record has only numbers."""
+"""The key and value bytes of a lease's record. It has only numbers, which
+`_RECORD_BYTES` covers."""
 
 
 def size_limit(model: Model, other_records: Iterable[int] = ()) -> int:
@@ -37,7 +38,7 @@ def size_limit(model: Model, other_records: Iterable[int] = ()) -> int:
 
 
 def shows_in_size(model: Model) -> bool:
-    """Return whether a server that deletes nothing would exceed the limit."""
+    """Return whether the database would exceed `size_limit` without compaction."""
     return _occupied(_sizes(model.changes())) > size_limit(model)
 
 

@@ -74,7 +74,8 @@ def histories(
     )
     if own:
         generator.put()  # `check_cache` needs at least one put that it can repeat
-    has_ending = _choose(draw, 16) > 0  # Hypothesis shrinks this to False
+    # Usually end with a compaction. Hypothesis shrinks this choice to False.
+    has_ending = _choose(draw, 16) > 0
     # Draw the steps as a list, so that Hypothesis can shrink by deleting whole steps.
     steps = draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     if has_ending:

@@ -10,7 +10,8 @@ from miniet.testing.properties import (
 )
 
 UNUSED_KEY = b"-"
-"""No generated history has this key, so that a read of it cannot crash a server."""
+"""A key that no generated history writes. Reading it cannot crash a server whose data a
+history has corrupted."""
 
 _REASONS = {
     "required revision has been compacted": (Reason.COMPACTED, "OUT_OF_RANGE"),

@@ -95,7 +95,7 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
         elif value is field.default:
             continue
         elif name == "watcher_id" and isinstance(value, str):
-            # The ID is never sent to the server, so a string also works.
+            # A watcher's ID is never sent to the server, so it may be a string.
             values[name] = value
         elif kind is Txn:
             inner = _KINDS_IN_TXN[name]
@@ -106,9 +106,11 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
         else:
             values[name] = _value(value, field, label)
     if kind in (Watch, OpenWatcher):
-        values["key"] = values["key"] or b"\0"  # as in etcd
+        # etcd treats an empty watch key as a zero byte.
+        values["key"] = values["key"] or b"\0"
     if kind is Compact and values["revision"] == 0:
-        # A restart forgets a compaction at revision 0 unless it has finished.
+        # A restart forgets an unfinished compaction at revision 0, so always wait for
+        # it to finish.
         values["physical"] = True
     request = kind(**values)
     _check_predictable(request, f"{place}: {kind.__name__}")

@@ -58,7 +58,8 @@ def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
     replaced = set[tuple[bytes, int]]()
     for change, previous in reversed([*events]):
         if (place := (change.key, change.revision)) in final:
-            # A filter may have removed the final change from the events.
+            # Keep at most the key's last change in the txn. If a watch filter removed
+            # that change, drop the earlier one too.
             if place in replaced or change.is_deletion != final[place].is_deletion:
                 continue
             replaced.add(place)
@@ -244,7 +245,8 @@ class Watchers:
             self._watchers[response.watch_id].take(response)
         elif response.watch_id == _WHOLE_STREAM and self._asked:
             # A server may drop progress requests, so this could respond to any pending
-            # request. The watchers of the oldest request existed in every case.
+            # request. Apply it only to the watchers that were open at the oldest one,
+            # because it covers those in any case.
             for watcher in self._asked.popleft():
                 watcher.take_progress(response.header.revision)
         return response
@@ -257,7 +259,9 @@ class Watchers:
             while watcher.is_waiting(last) and self._receive():
                 pass
             if self._error or watcher.is_waiting(last):
-                break  # avoid the same timeout for each remaining watcher
+                # Stop at the first failure, or each remaining watcher would time out
+                # too.
+                break
         compacted = self._model.compact_revision
         self.has_crossed |= any(
             each.watch.start_revision < compacted and each.events for each in watchers
@@ -286,7 +290,8 @@ class Watchers:
     ) -> tuple[WatchAnswer, Outcome]:
         model, needed = self._model, watcher.too_old or watcher.next_revision
         events = promised(model, watcher.events)
-        # prev_kv may be missing: it is read at send time, and can be compacted by then.
+        # Accept a missing prev_kv: the server reads it when it sends the event, and it
+        # may be compacted by then.
         bare = {each for each, previous in events if previous is None}
         due = [
             (each, None)
@@ -305,7 +310,9 @@ class Watchers:
         if watcher.synced_from and not any(
             watcher.synced_from <= each.revision <= notice for each, _ in due
         ):
-            notice = 0  # a synced watcher falls behind only if it has events to queue
+            # Expect no cancellation: a synced watcher cannot fall behind unless it has
+            # events up to the compact revision.
+            notice = 0
         if notice or (watcher.is_canceling and not watcher.compact_revision):
             due = [each for each in due if each[0].revision < needed]
         actual = watcher.fault or WatchAnswer(events, watcher.compact_revision)

@@ -26,7 +26,8 @@ etcd deletes 1,000 records per batch, and miniet compacts 2,048 index keys per s
 _DELETED = 8
 """How many keys to delete.
 
-The number is small, because a deleted key at a batch's end cannot reveal a lost value.
+The number is small, so that batches usually end on a live key. Only a live key can
+reveal that the server loses the value at the end of a batch.
 """
 _ALL = b"k", b"l"
 _LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))
@@ -67,9 +68,9 @@ def wide_history(random: Random) -> History:
 
 
 def is_wide(history: History) -> bool:
-    """Return whether a history puts too many keys to compact them in tiny batches.
+    """Return whether a history has too many keys for a tiny compaction batch limit.
 
-    This also recognizes a wide history that has been partly shrunk.
+    This is true of a `wide_history`, even one that has been partly shrunk.
     """
     operations = (each for request in history for each in operations_of(request))
     return len({each.key for each in operations if isinstance(each, Put)}) >= _TXN_PUTS

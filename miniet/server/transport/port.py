@@ -40,7 +40,8 @@ KEEPALIVE_S = 30
 """Idle time before the first TCP keepalive probe, and between probes, as in etcd."""
 _KEEPALIVE_OPTIONS = [
     getattr(socket, name)
-    for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")  # by platform
+    # The available options differ by platform.
+    for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")
     if hasattr(socket, name)
 ]
 _TLS_SHUTDOWN_S_MAX = 365 * 86_400.0
@@ -157,7 +158,8 @@ class PortProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         if self._connecting is not None and self._connecting.cancelling():
-            # uvloop is about to close the socket, but would still deliver a request.
+            # The connection's setup was cancelled. uvloop is about to close the socket,
+            # but would still deliver a request first.
             self._transport.abort()
             return
         if self._tls is not None:
@@ -274,7 +276,7 @@ class _Listener:
         asyncio.get_running_loop().remove_reader(self._socket)
         if self._pause is not None:
             self._pause.cancel()
-        with suppress(OSError):  # not on every platform
+        with suppress(OSError):  # Some platforms cannot shut down a listening socket.
             # A forked child may have a copy of the socket, and after `close` alone that
             # copy would still accept connections.
             self._socket.shutdown(socket.SHUT_RDWR)
@@ -332,5 +334,5 @@ class Port:
     async def end_streams(self) -> None:
         """End all open streaming calls; clients may begin new ones."""
         self.clients.end_streams()
-        # The calls' tasks are cancelled in the next event loop iteration.
+        # Wait one event loop iteration, in which the calls' tasks are cancelled.
         await sleep(0)

@@ -77,11 +77,11 @@ class StreamCall(OpenCall):
         self._source = source
 
     def wake(self) -> None:
-        """Signal that the source has new results."""
+        """Signal that the function given to `send_from` has new results."""
         self._client.loop.call_soon(self._pump)
 
     async def wait_sent(self) -> None:
-        """Wait until all results of the source are sent."""
+        """Wait until all results of the function given to `send_from` are sent."""
         self._has_sent = self._client.loop.create_future()
         await self._has_sent
         self._has_sent = None

@@ -17,7 +17,7 @@ _on_failure: ContextVar[WeakMethod[Callable[[ssl.SSLError], None]]] = ContextVar
 
 
 def on_handshake_failure(method: Callable[[ssl.SSLError], None]) -> None:
-    """Set the owner of the connection that the current task is about to accept.
+    """Set the handshake failure callback for the current task's next connection.
 
     Args:
         method: called if the handshake fails; must close the connection later.
@@ -26,7 +26,10 @@ def on_handshake_failure(method: Callable[[ssl.SSLError], None]) -> None:
 
 
 class AlertingObject(ssl.SSLObject):
-    """A TLS connection whose failed handshake stays pending until it is closed."""
+    """A TLS connection that stays open after a failed handshake, to send the alert.
+
+    The event loop sees the handshake as still pending until the connection is closed.
+    """
 
     incoming: ssl.MemoryBIO
     outgoing: ssl.MemoryBIO
@@ -51,7 +54,8 @@ class AlertingObject(ssl.SSLObject):
         raise ssl.SSLWantReadError
 
     def unwrap(self) -> None:
-        # OpenSSL fails on input after a close, and asyncio would then drop its output.
+        # Discard unread input. OpenSSL fails on input after a close, and asyncio would
+        # then drop the unsent output.
         self.incoming.read()
         super().unwrap()
 

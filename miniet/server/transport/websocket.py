@@ -24,8 +24,8 @@ from miniet.server.transport.clients import Clients, uses_tls
 from miniet.server.transport.closing import close_when_sent
 
 _CLOSE_S_MAX: Final = 30.0
-"""Time for the client to confirm the close. After it, the client can still read all
-sent messages."""
+"""Seconds to wait for the client to confirm a WebSocket close. The server then closes
+the connection, but the client can still read all sent messages."""
 _MESSAGE_OVERHEAD_BYTES: Final = 64
 _BEARER: Final = Subprotocol("Bearer")
 

@@ -26,9 +26,9 @@ from miniet.wire import (
 
 _PING: Final = b"keepaliv"
 _BACKLOG_EVENTS_MIN: Final = 256
-"""If one read has at least this many events, calls that are reset within it are not
-run. After a stall, thousands of such calls would delay those that clients still wait
-for."""
+"""If one socket read yields at least this many events, skip the calls that the client
+both started and reset in that read. After a stall, thousands of such calls would delay
+those that clients still wait for."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -202,7 +202,7 @@ class ClientProtocol(asyncio.Protocol):
         self._context.call_metrics.let_go(self._held.pop(stream_id))
 
     def _check_held(self) -> None:
-        """Stop counting responses whose calls the client has reset."""
+        """Stop counting a large response as in flight if the client reset its call."""
         for stream_id in list(self._held):
             if not self.connection.pending_bytes(stream_id):
                 self._let_go(stream_id)
@@ -252,7 +252,10 @@ class ClientProtocol(asyncio.Protocol):
         self._keepalive = self.loop.call_later(max(wait_s, 0.001), self._watch_over)
 
     def drain(self) -> None:
-        """End endless calls; tell the client to use another connection from now on."""
+        """Begin a graceful shutdown: end the calls that could run forever.
+
+        Also tell the client to use another connection from now on.
+        """
         for call in list(self._calls.values()):
             if call.is_endless:
                 call.stop()
@@ -265,9 +268,10 @@ class ClientProtocol(asyncio.Protocol):
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
         self.flush()
-        # After a download, let the client close, which it does once it has read its
-        # last response. Until then it sends acknowledgements, and a proxy that could
-        # not forward them would drop the remaining data.
+        # After a download (a large response or a finite stream), leave it to the client
+        # to close, which it does once it has read everything. Until then it sends
+        # acknowledgements, and a proxy that could not forward them would drop the
+        # remaining data.
         if self._transport.is_closing() or (
             self._is_downloading and not self.call_count
         ):

@@ -18,7 +18,8 @@ from miniet.pb import rpc_pb2 as pb
 _POLL_S = 0.05
 _PROBE_ID = 1  # the experiment's watcher has the ID 0
 _PROBE_DELAYS_S = (0, 0, 0.25)
-"""The last delay covers etcd's loop for unsynced watchers, which runs every 100 ms."""
+"""Seconds to wait before each check for pending watch events. The last delay covers
+etcd's loop for unsynced watchers, which runs every 100 ms."""
 
 
 class EtcdCalls(SlowClient):
@@ -68,7 +69,8 @@ class EtcdCalls(SlowClient):
     def _has_lease(self, lease: int) -> bool:
         request = pb.LeaseTimeToLiveRequest(ID=lease)
         found = self.call("Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
-        return found.grantedTTL > 0  # `TTL` is also -1 while the revocation is pending
+        # Do not use `TTL`: it is already -1 while the revocation is still pending.
+        return found.grantedTTL > 0
 
     def restart(self) -> None:
         """Stop etcd, and start it again with its data. All watchers end."""

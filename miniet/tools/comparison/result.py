@@ -158,7 +158,11 @@ def _cells(stage: Stage) -> _Row:
 
 
 def _cell(size_bytes: int | None, etcd_bytes: int | None = None) -> str:
-    """Format a size in MiB, with at least three digits; `*` if etcd's is far off."""
+    """Format a size in MiB, with at least three digits.
+
+    Append `*` if it differs from `etcd_bytes` by more than a factor of 1.5, and by at
+    least 1 MiB.
+    """
     if size_bytes is None:
         return ""
     low, high = sorted((size_bytes, size_bytes if etcd_bytes is None else etcd_bytes))

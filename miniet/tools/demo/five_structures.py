@@ -25,7 +25,8 @@ CATCHUP_ENTRIES = PUTS  # the log keeps this many entries when it is truncated
 @dataclass
 class Step:
     text: str
-    # The table shows two labeled steps per load: one uses memory, and one frees it.
+    # Only labeled steps appear in the summary table. Each load has two: one uses
+    # memory, and one frees it.
     label: str = ""
 
 

@@ -51,7 +51,7 @@ class Steps:
         self._begin()
 
     def marks(self, rows: Sequence[str]) -> list[Mark]:
-        """Return a mark at the start of each step, with the step's effect on `rows`."""
+        """Return a chart marker per step, with the size change of each of `rows`."""
         samples = result_of(self.trace).samples.all
         begins = [
             place

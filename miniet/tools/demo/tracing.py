@@ -4,11 +4,14 @@ from miniet.embedded.controls import Controls
 
 
 def use_one_frame(etcd: Controls) -> None:
-    """Trace one stack frame per allocation, enough if the process is only a server."""
+    """Record one stack frame per allocation; enough in a server-only process."""
     etcd._link().call("use_one_frame")
 
 
 def trace_only_marks(etcd: Controls) -> None:
-    """Trace one stack frame, and skip recording peaks and keys between marks."""
+    """Record one stack frame, and measure only at each `trace.mark()` and both ends.
+
+    This skips the peak sizes and the usage by key.
+    """
     use_one_frame(etcd)
     etcd._link().call("trace_only_marks")

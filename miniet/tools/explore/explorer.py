@@ -84,7 +84,8 @@ class Explorer:
             "select": self._select,
         }
         with self._lock:
-            with suppress(MinietError):  # even a failed server can be reset
+            # Ignore errors, so that the user can still reset a failed server.
+            with suppress(MinietError):
                 self._refresh(_OUTSIDE)
             own.get(fields.text("action"), self._experiment)(fields)
             return self._describe()
@@ -122,7 +123,7 @@ class Explorer:
         try:
             self._begin_lesson(position)
         except MinietError:
-            # Nothing started, as with a cluster on Windows. Return to the previous
+            # If no member started, as with a cluster on Windows, return to the previous
             # lesson.
             if not self.sandbox.running():
                 self._lesson_name = earlier
@@ -172,8 +173,8 @@ class Explorer:
         self._measure_for_back()
         try:
             for number, each in enumerate(step.actions):
-                # Capture the state between actions, because the predicted RSS depends
-                # on it.
+                # Inspect the members between actions too: the RSS simulation sees only
+                # the states that are inspected.
                 if number:
                     sandbox.settle()
                     Scene.of(sandbox)
@@ -197,10 +198,11 @@ class Explorer:
         try:
             summary = self._run(fields)
         except MinietError:
-            # The server rejects some requests only when it applies their entries.
+            # The server rejects some requests only when it applies their entries, so
+            # even a rejected request may have changed the raft log.
             if self.sandbox.paused_at == paused_at:
                 self._refresh(_REJECTED)
-            else:  # a stepped put, whose entry is already in the log
+            else:  # A paused put was rejected; its entry is already in the log.
                 self._record(_REJECTED, None)
             raise
         is_harmless = self._lesson.allows(fields.text("action"))
@@ -209,7 +211,8 @@ class Explorer:
     def _run(self, fields: Fields) -> str:
         summary = actions.run(self.sandbox, fields)
         if fields.text("action") in ("put", "delete", "lease"):
-            # Otherwise the earlier put's clients would appear to belong to this write.
+            # Forget the clients of earlier step-by-step puts, or the page would seem to
+            # show them as the clients of this write.
             self.sandbox.put_clients.clear()
         return summary
 
@@ -231,7 +234,10 @@ class Explorer:
     # ---- the history
 
     def _refresh(self, cause: str) -> None:
-        """Update the newest moment, or add one named `cause` if the log has changed."""
+        """Add a history row with the text `cause` if there are new client entries.
+
+        Otherwise, update the newest row with the current state.
+        """
         scene, newest = Scene.of(self.sandbox), self._history[-1]
         if not scene.has_requests_since(newest.scene):
             newest.scene = scene
@@ -242,7 +248,7 @@ class Explorer:
 
     def _measure(self) -> None:
         newest, traced = self._history[-1], {}
-        with suppress(MinietError):  # a member has just stopped
+        with suppress(MinietError):  # This fails if a member has just stopped.
             traced = self.sandbox.traced()
         if newest is self._steps[0]:
             self._empty = traced
@@ -252,7 +258,7 @@ class Explorer:
         }
 
     def _measure_for_back(self) -> None:
-        """Measure the current lesson step, if needed, for the Back button."""
+        """Measure the current lesson step's memory, so that Back can show it later."""
         if self._history[-1] is self._steps[-1] and not self._history[-1].traced:
             self._measure()
 
@@ -287,10 +293,15 @@ def _place(fields: Fields) -> tuple[str, int]:
 
 @contextmanager
 def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
-    """Run an explorer in a temporary directory, and delete that afterwards."""
+    """Run an explorer in a temporary directory, which is deleted afterwards.
+
+    Args:
+        owns_process: the process runs nothing else, so `gc.freeze` may be called.
+    """
     _import_untraced()
     if owns_process:
-        # Lets the garbage collection before each measurement skip the modules.
+        # Exclude the imported modules from garbage collection, to speed up the
+        # collection before each measurement.
         gc.freeze()
     with TemporaryDirectory() as directory:
         sandbox = Sandbox(Path(directory, "data"))

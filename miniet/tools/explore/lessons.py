@@ -29,20 +29,21 @@ class Step:
     focus: str
     """The part of the page that the text is about.
 
-    It is a box's name, `table`, `controls`, or the `graph` or `heap` view of
-    `settings`.
+    It is the name of a box in the diagram, `table` or `controls`. If `settings` is set,
+    it can also be `graph` or `heap`, the two views of that workload.
     """
     boxes: str = ""
-    """The boxes to show from this step on, if they change; see `Lesson.boxes`."""
+    """The diagram's boxes to show from this step on; empty for no change. See
+    `Lesson.boxes`."""
     revision: int | None = None
-    """A revision to select."""
+    """The revision that the page selects at this step, if any."""
     member: str | None = None
     """A member to select."""
     is_reached: Callable[[Scene], bool] | None = None
     """Returns whether the effects that the text describes are visible yet."""
     settings: Settings | None = None
-    """A workload too large to run. Its predicted RSS is drawn instead of the
-    diagram."""
+    """If set, a workload that is too large to run. The page draws its predicted RSS
+    instead of the diagram of the server."""
     table: tuple[tuple[str, ...], ...] = ()
     """A heading and rows to show in place of the diagram."""
 
@@ -105,7 +106,8 @@ def _do(action: str, **fields: object) -> dict[str, str]:
 
 
 _CASE, _FIXED = Settings(), Settings(catch_up=100)
-"""The settings of the two runs of `make demo`: the case study and its fix."""
+"""The settings of the two runs of `make demo`: `_CASE` has the default flags, and
+`_FIXED` keeps only 100 catch-up entries."""
 
 _RAFT_LOG = Lesson(
     "Raft log",
@@ -459,7 +461,8 @@ _WATCHERS = Lesson(
         Step(
             "Put 64 values of 512 KiB",
             (
-                # The backlog must exceed the freed heap that these puts leave.
+                # These puts leave freed heap. The watcher's backlog must be larger than
+                # that, or reading it would not raise RSS.
                 *[_do("put", key="job/c", size="512KiB", count=32)] * 2,
                 _do("put", key="other", size=1, count=16),  # truncates the raft log
             ),
@@ -577,7 +580,7 @@ _FOLLOWERS = Lesson(
         Step(
             "Put 6 tiny and 3 large values",
             (
-                # Gets past the first truncation.
+                # These small puts take the raft log past its first truncation.
                 _do("put", key="bar", size=1, count=6),
                 _do("put", key="foo", size="1MiB", count=3),
             ),

@@ -27,14 +27,15 @@ class MemberView:
     response_bytes_max: int = 0
     snapshots_received: int = 0
     sample_number: int = 0
-    """The number of the member's last RSS sample or, while it is down, of the next
-    one."""
+    """The sequence number of the member's last simulated RSS sample. While the member
+    is down, it is the number that the next sample will get."""
     etcd_files: dict[str, int] = field(default_factory=dict)
-    """The used part of the last WAL segment, and the simulated sizes of etcd's `db`."""
+    """File sizes in bytes: the used part of the last WAL segment, and the simulated
+    sizes of etcd's `db` file."""
 
     @property
     def log(self) -> RaftLog:
-        """The raft log. It is always present: only a snapshot file has none."""
+        """The raft log. Only an inspection of a snapshot file would lack one."""
         assert self.inspection.raft_log is not None
         return self.inspection.raft_log
 
@@ -67,7 +68,7 @@ class MemberViewer:
         self._statistics = None
 
     def note_idle(self, seconds: float) -> None:
-        """Record that the clock was advanced, which the counts do not show."""
+        """Record that the clock was advanced, which the statistics do not show."""
         self._model.note_idle(seconds)
         self._statistics = None
 
@@ -108,8 +109,8 @@ class MemberViewer:
         peers = statistics.network.peers
         received = sum(each.snapshots_received_total for each in peers)
         rss = self._model.step(statistics, inspection)
-        # Counts alone do not determine the mapped pages, so give the member the
-        # simulated size to report in its captures.
+        # The member's statistics do not determine how much of etcd's backend would be
+        # resident. So send it the simulated size, to report in its captures.
         mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
         self._member._link().call("note_simulated", mapped_bytes)
         size = replace(backend.size, etcd_bytes=mapped_bytes)

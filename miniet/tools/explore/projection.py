@@ -106,7 +106,7 @@ class Settings:
         )
 
     def raft_flags(self, release: Release) -> dict[str, int]:
-        """Return the raft log flags by name; empty for the default log length."""
+        """Return the etcd flags that shorten the raft log; empty if there are none."""
         flags = {}
         if self.catch_up < CATCHUP_ENTRIES and release.catch_up_flag:
             length, name = LogLength.of(release, {}), release.catch_up_flag
@@ -149,7 +149,8 @@ def project(
     worst = []
     if has_restart:
         stages.append(_restart(simulation, size))
-        # Just before a snapshot on disk, the WAL has the most entries to read.
+        # The worst moment for a restart is just before a snapshot on disk, when the WAL
+        # has the most entries to read.
         count = min(settings.puts, rule.snapshot_count)
         worst = _restart(simulation, size, count * simulation.entry_bytes(size))
 
@@ -160,7 +161,7 @@ def project(
     end = next(row for row in reversed(rows) if row)[-1]
     pace = write_seconds(size)
     puts = f"{counted(settings.puts, 'put')} of {_size(size)}"
-    # Relative widths in the graph.
+    # The relative width of each stage in the graph, by the stage's label.
     shares = {f"{puts} in {duration(settings.puts * pace)}": 4}
     shares |= dict.fromkeys(_LATER[: len(rows) - 1], 1)
     return {
@@ -213,9 +214,10 @@ def _new_samples(simulation: Simulation) -> list[Sample]:
 
 
 def _thinned(samples: list[Sample]) -> list[Sample]:
-    """Keep the first and last sample, and each slice's RSS and garbage extremes.
+    """Reduce the samples to a few for each of the graph's `_SLICES` slices.
 
-    For RSS, that is only the peak.
+    Each slice keeps its samples with the highest RSS, the most garbage and the least
+    garbage. The first and the last sample are kept too.
     """
     length = len(samples) // _SLICES
     if length < 4:

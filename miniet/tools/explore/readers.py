@@ -76,7 +76,8 @@ class RangeReader:
         self.endpoint = endpoint
         self._client = SlowClient(endpoint)
         self._read = self._client.send_range(request)
-        # Return only after the server has received the request.
+        # A round trip on the same connection ensures that the server has received the
+        # first request.
         self._client.range(request.key, count_only=True)
 
     def wait(self) -> None:

@@ -42,7 +42,7 @@ class Rss:
 
     @property
     def likely(self) -> int:
-        """RSS in bytes."""
+        """The best estimate of the current RSS, in bytes."""
         return sum(self.samples[-1].parts.values())
 
     def describe(self) -> dict[str, Any]:
@@ -97,7 +97,7 @@ class RssModel:
         self._simulation.idle(seconds)
 
     def step(self, now: ServerStatistics, found: Inspection) -> Rss:
-        """Replay what has happened since the last state, and return the RSS."""
+        """Replay the member's work since the previous call, and return the RSS."""
         assert found.raft_log is not None
         assert found.watchers is not None
         simulation, counts = self._simulation, Counts.of(now)
@@ -137,10 +137,11 @@ class RssModel:
     def _write(
         self, last_index: int, new: dict[str, int], held: dict[str, int]
     ) -> None:
-        """Replay the new entries: those without a value, then puts of the mean size."""
+        """Replay the new raft entries: first all non-puts, then equally sized puts."""
         simulation, puts = self._simulation, new["puts"]
         count = last_index - simulation.position.applied_index
-        writes = min(puts, max(1, count))  # a txn has several puts
+        # One entry may hold several puts, if it is a txn.
+        writes = min(puts, max(1, count))
         for number in range(max(count, writes), 0, -1):
             if number > writes:
                 simulation.write(0)
@@ -168,7 +169,10 @@ class RssModel:
             self._approach(held, number / rounds)
 
     def _approach(self, held: dict[str, int], share: float) -> None:
-        """Set the structures' sizes to `share` of the way from the last to `held`."""
+        """Interpolate each structure's size between its previous value and `held`.
+
+        `share` is 0 for the previous size, and 1 for the size in `held`.
+        """
         self._simulation.hold(
             {
                 name: share * now + (1 - share) * self._held.get(name, 0)

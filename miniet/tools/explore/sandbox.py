@@ -93,7 +93,8 @@ class Sandbox:
         """Watch clients by the number that the page shows."""
         self.ranges: list[RangeReader] = []
         self.put_clients: deque[dict[str, str]] = deque(maxlen=3)
-        """The `key` of each of the last stepped puts, and its client's `outcome`."""
+        """The last three puts that were run step by step: each one's `key`, and the
+        `outcome` that its client sees."""
         self._holds: dict[str, ExitStack] = {}
 
     @property
@@ -118,7 +119,7 @@ class Sandbox:
 
     @property
     def paused_at(self) -> str | None:
-        """The hold point at which a put is paused; None if no put is paused."""
+        """The step before which a put is paused: `wal`, `apply`, `commit`, or None."""
         return next(iter(self._holds), None)
 
     def running(self) -> list[Server | Member]:
@@ -217,7 +218,7 @@ class Sandbox:
     # ---- faults of a member, and time
 
     def kill(self, member: Member) -> None:
-        """Send SIGKILL. A paused put does not advance any further."""
+        """Send SIGKILL. A put that is paused on the member never completes."""
         member.kill()
         self._respond("connection lost")
         self._disconnect(member.endpoint)
@@ -253,7 +254,7 @@ class Sandbox:
             self.cluster.partition(*cut, *pausing)
 
     def advance(self, seconds: int) -> None:
-        """Move the clock of all members."""
+        """Advance the frozen clock of every member by `seconds`."""
         (self.cluster or self.server).advance(seconds)
         for viewer in self.viewers.values():
             viewer.note_idle(seconds)
@@ -276,7 +277,7 @@ class Sandbox:
         self.put_clients.append({"key": key_text(key), "outcome": "waiting"})
 
     def step(self) -> None:
-        """Let the paused put continue to the next hold, or to the end.
+        """Let the paused put run until its next pause, or to the end.
 
         Errors are ignored: the put usually times out while the user reads the page.
         """
@@ -311,7 +312,8 @@ class Sandbox:
             is_open = any(each.backend.uncommitted_operation_count for each in now)
             return earlier == before and (bool(self._holds) or not is_open)
 
-        with suppress(MinietError):  # a member is waiting for a quorum to start
+        # This fails while a restarted member waits for a quorum.
+        with suppress(MinietError):
             wait_until(is_quiet, _QUIET_S_MAX)
             for member in () if self._holds else self.running():
                 _wait_for_commit(member)
@@ -337,7 +339,7 @@ class Sandbox:
 
 
 def _wait_for_commit(member: Server | Member) -> None:
-    """Wait for the backend's open transaction, but not for later ones."""
+    """Wait until the backend commits its open transaction; ignore later ones."""
     before = member.statistics().backend
     if before.uncommitted_operation_count:
         wait_until(

@@ -34,9 +34,9 @@ _PARTS = {
     "freed-heap": "freed",
     "runtime": "idle",
 }
-"""The page's name for each part of RSS that has no box.
+"""The page's names for the parts of RSS that have no box in the diagram.
 
-The key is the ledger part whose colour it uses.
+Each key is the entry of `COLOURS` that gives the part its colour.
 """
 
 

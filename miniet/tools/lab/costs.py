@@ -100,7 +100,9 @@ def cost_of(
     parts = {part for component in components for part in COUNTERPARTS[component]}
     predicted = _growth(*(_predicted(stage, parts) for stage in ends))
     if predicted is not None and predicted < 0:
-        predicted = None  # the model uses mean sizes, which other clients' data skews
+        # Drop a negative prediction. The model uses mean sizes, which other clients'
+        # data can skew.
+        predicted = None
     if after.capture.go is None:
         return Cost(predicted, _growth(*(_traced(stage, components) for stage in ends)))
     whole = _growth(*(stage.capture.live_heap_bytes for stage in ends))

@@ -58,7 +58,10 @@ def snapshot_count(capture: Capture) -> int:
 
 
 def snapshot_period(capture: Capture) -> int:
-    """Return the number of entries between two entries that truncate the raft log."""
+    """Return how many entries are written between truncations of the raft log.
+
+    The entry that triggers a truncation is not counted.
+    """
     rule = release_of(capture.profile).truncation(snapshot_count(capture))
     return rule.interval - 1
 

@@ -47,7 +47,8 @@ class Record:
             label=label,
             collect=collect,
             new_peak=new_peak,
-            samples=False,  # the load is known: no need to estimate it from samples
+            # The workload is known, so do not estimate key lengths or sample leases.
+            samples=False,
         )
 
     def add(self, capture: Capture, known: Mapping[str, int], idle_s: float) -> Capture:
@@ -56,14 +57,16 @@ class Record:
         model = self._model = self._model or model_of(capture)
         if capture.go is not None and capture.go.is_collected:
             model.collect()
-        # Given the mapped size, the model would repeat it instead of predicting it.
+        # Hide the backend's measured resident size, or the model would copy it instead
+        # of predicting it.
         process = capture.process and replace(capture.process, mapped_bytes=None)
         blind = replace(capture, process=process)
         prediction = step_capture(model, blind, idle_s=idle_s)
         stage = Stage(
             name=capture.label,
             capture=capture,
-            # No prediction with a byte limit, which etcd does not have.
+            # etcd has no --max-raft-log-bytes, so with that flag there is nothing to
+            # predict.
             prediction=None if byte_limit(capture) else prediction,
             inspection=None if capture.go else self._inspect(),
         )
@@ -92,7 +95,8 @@ class Record:
 def _with_known(capture: Capture, known: Mapping[str, int]) -> Capture:
     """Replace missing and estimated counts with those known from the workload."""
     doubtful = {*capture.unseen, *capture.estimated}
-    # etcd reports neither deleted keys nor their lengths.
+    # etcd reports neither deleted keys nor their lengths. So if the key count is
+    # uncertain, the keys' total size is too.
     if "index_key_count" in doubtful:
         doubtful.add("index_key_bytes")
     added = {name: value for name, value in known.items() if name in doubtful}

@@ -14,7 +14,8 @@ from miniet.tools.lab.figures import catchup_entries, snapshot_count, snapshot_p
 from miniet.tools.lab.subject import Subject
 
 _POLLS, _POLL_S = 20, 0.05
-"""Bound the wait for a truncation, because a leader that sent a snapshot skips it."""
+"""How often to poll for a truncation, and the seconds between polls. The wait is
+bounded, because a leader that has just sent a snapshot does not truncate."""
 
 
 def put_across_snapshots(
@@ -37,7 +38,7 @@ def put_across_snapshots(
             subject.put_more([pair])
             _await_truncation(subject, longest)
             capture = subject.sample()
-        else:  # this snapshot truncates nothing
+        else:  # The log is still too short for this snapshot to truncate it.
             subject.put_more([pair])
             capture = subject.read()
     subject.put_more(repeat(pair, puts))
@@ -54,7 +55,7 @@ def _entries_until_snapshot(capture: Capture) -> int:
 
 
 def _await_truncation(subject: Subject, before: Capture) -> None:
-    """Wait for the log's truncation, if it happens only after a snapshot on disk."""
+    """Wait for the truncation, on releases that truncate after a disk snapshot."""
     if snapshot_period(before) < snapshot_count(before):
         return
     for _ in range(_POLLS):

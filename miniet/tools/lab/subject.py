@@ -226,7 +226,9 @@ class Subject:
         """
         capture = self._records[0].read(label, collect=collect, new_peak=new_peak)
         if new_peak:
-            self._samples.append(capture)  # the only record of the previous peak
+            # Keep this capture, since it is the only record of the peak before the
+            # reset.
+            self._samples.append(capture)
         return capture
 
     def sample(self) -> Capture:

@@ -60,7 +60,7 @@ class Setup:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the variant can run on any server."""
+        """Whether the setup needs no flags or emulation, and so suits any server."""
         return not self.flags and not self.emulate
 
 

@@ -81,7 +81,10 @@ def _read(subject: Subject, keys: Sequence[bytes]) -> None:
 
 
 def _opened(subject: Subject) -> dict[str, int]:
-    """Return the newly opened backend's size as a count; etcd does not report it."""
+    """Return the `backend_opened_bytes` count, which etcd does not report.
+
+    It is the backend's size when it was opened, so call this right afterwards.
+    """
     return {"backend_opened_bytes": subject.read().counts.backend_size_bytes}
 
 

@@ -49,7 +49,8 @@ SNAPSHOT_COUNT = 500
 SMALL_CATCHUP = 100
 LIMIT_MIB, LIMIT_MIB_MIN = 64, 2
 FREED_SHARE = 0.5
-"""A variant has freed the log if less than this share of the payload is left."""
+"""A variant has freed the raft log if its log's payload is less than this share of the
+first variant's."""
 
 _KEY = "foo"
 _COMPARED = ("loaded", "compacted", "defragmented", "restarted")
@@ -60,7 +61,8 @@ _MOMENTS = {
 }
 _IDLE_MINUTES = (0, 2, 5, 8)
 _MADV_FREE = "3.4.9"
-"""A release whose Go keeps freed pages resident, for comparison."""
+"""An etcd release whose Go runtime keeps freed pages resident (MADV_FREE). Its
+predicted RSS is shown for comparison."""
 
 
 def need(scale: float) -> Need:
@@ -281,7 +283,10 @@ def _length(capture: Capture) -> LogLength:
 
 
 def _profiles(capture: Capture) -> list[Profile]:
-    """Return the server's build; for miniet, also one that uses MADV_FREE."""
+    """Return the etcd builds to predict for: first the one that ran or was emulated.
+
+    For miniet, add a build that uses MADV_FREE, unless the emulated one does.
+    """
     if capture.go is not None:
         return [profile_of(capture.profile, go=capture.go.version)]
     own = profile_of(capture.profile)
@@ -289,7 +294,10 @@ def _profiles(capture: Capture) -> list[Profile]:
 
 
 def _fixed(variants: Sequence[Variant]) -> Capture | None:
-    """Return the final capture of the first variant whose etcd flags freed the log."""
+    """Return the last capture of the first variant whose flags freed the raft log.
+
+    Variants that use miniet's --max-raft-log-bytes do not count, since etcd lacks it.
+    """
     ends = (stage_of(each, "defragmented").capture for each in variants)
     first = next(ends)
     others = (end for end in ends if not byte_limit(end))

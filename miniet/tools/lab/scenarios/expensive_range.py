@@ -67,7 +67,7 @@ def run(lab: Lab) -> None:
     reply = keys * value_bytes
     for subject in lab.subjects([Setup("requests")]):
         pairs = ((subject.key(f"big-{n:04d}"), bytes(value_bytes)) for n in range(keys))
-        subject.sample()  # the idle server
+        subject.sample()  # Capture the idle server as the baseline.
         subject.put_all(pairs, total=keys, in_flight=4)
         subject.stage(_LOADED)
         for name, count, options in _questions():
@@ -77,7 +77,8 @@ def run(lab: Lab) -> None:
                 subject.restart()
                 if count == AT_ONCE[0]:
                     subject.stage(_BEFORE, known=_known(reply), collect=True)
-                else:  # the startup's garbage must not count as growth
+                # Collect the startup's garbage, so that it does not count as growth.
+                else:
                     subject.read(collect=True)
             _ask(subject, count, options)
             subject.stage(name, known=_known(reply, 0 if options else count))
@@ -149,7 +150,10 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _response_bytes(variant: Variant) -> int:
-    """Return the bytes that the run wrote; an old etcd has no metric for them."""
+    """Return the size of a response with all keys, which equals the bytes put.
+
+    An old etcd has no metric for the bytes put; then use the largest response's size.
+    """
     before, loaded = captures_of(variant)[0].counts, counts_of(variant, _LOADED)
     written = loaded.put_bytes_total - before.put_bytes_total
     return written or counts_of(variant, _whole(1)).range_response_bytes_max

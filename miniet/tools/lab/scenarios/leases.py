@@ -41,7 +41,8 @@ def need(scale: float) -> Need:
 
 def run(lab: Lab) -> None:
     count = lab.scaled(LEASES, 10)
-    # Trace the servers, because counts do not show how many bytes Python uses.
+    # Run the servers under tracemalloc, because their statistics do not show how many
+    # bytes Python uses.
     setups = {_name(each): each for each in KEYS_EACH}
     for subject in lab.subjects([Setup(name, is_traced=True) for name in setups]):
         _grant_and_revoke(subject, count, setups[subject.name])
@@ -91,7 +92,7 @@ def _known(count: int, key_count: int, key: bytes) -> dict[str, int]:
 
 
 def _revoked(known: dict[str, int]) -> dict[str, int]:
-    """Return the counts after all leases are revoked: only the maxima stay."""
+    """Return the counts with all leases revoked: 0, except for high-water marks."""
     stays = ("lease_count_max", "attached_key_count_max")
     return {name: known[name] if name in stays else 0 for name in known}
 
@@ -114,7 +115,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _charts(variants: Sequence[Variant]) -> list[Chart]:
-    """Chart the life of a lease, and what sharing a lease saves."""
+    """Chart a lease's memory from grant to revocation, and the memory per key."""
     life = [
         ("key attached" if name == "attached" else name, _of_lease(variant, name))
         for variant in variants[:1]

@@ -47,7 +47,7 @@ _KEY = "foo"
 class _Case:
     value_bytes: int
     snapshots: bool = True
-    """Whether to set --snapshot-count to SNAPSHOT_COUNT, not to the default."""
+    """True to pass SNAPSHOT_COUNT as --snapshot-count; False to keep the default."""
     emulate: str = ""
 
 
@@ -181,7 +181,8 @@ def _table(variants: Sequence[Variant]) -> Table:
     costs = [*map(_entry, variants)]
     measured, predicted = cost_columns(costs).values()
     method = method_of(costs)
-    # miniet is not traced here, so use its count of the entries' payload.
+    # This scenario does not run miniet under tracemalloc, so use the payload bytes that
+    # miniet reports.
     if ends[0].go is None:
         logs = (end.counts for end in ends)
         measured = [log.raft_payload_bytes // log.raft_entry_count for log in logs]

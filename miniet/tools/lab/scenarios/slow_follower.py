@@ -47,7 +47,8 @@ MORE_PUTS = 8_000
 SNAPSHOT_COUNT = 2_000
 SMALL_CATCHUP = 500
 HELD_TIMES = 1.2
-"""A leader with this multiple of its follower's memory has stopped truncating."""
+"""If the leader uses at least this multiple of its follower's memory, the report
+concludes that it has postponed truncating its log."""
 
 _KEY = "foo"
 _ABSENCES = (("short absence", "back"), ("long absence", "back again"))
@@ -124,7 +125,8 @@ class _Return:
     is_log_known: bool
     """Whether the length of the leader's log is known.
 
-    It is not while a real etcd holds its log after an earlier snapshot transfer:
+    It is unknown while a real etcd postpones truncation after an earlier snapshot
+    transfer:
     neither its metrics nor its files show the length then.
     """
 
@@ -159,18 +161,22 @@ def _own_peak_bytes(capture: Capture) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class _Hold:
-    """The memory of both members after the writes that followed a snapshot transfer."""
+    """The leader's and follower's memory after writes that follow a snapshot transfer.
+
+    The leader postpones truncating its log during these writes.
+    """
 
     setup: str
     what: str
     """The measured quantity: `raft log`, or `live heap` for a real etcd.
 
-    etcd does not report that it holds its log.
+    etcd does not report that it postpones truncation, so its log's size is unknown.
     """
     leader_bytes: int
     follower_bytes: int
     released_bytes: int | None
-    """The leader's bytes at its first snapshot after the hold; None if not awaited."""
+    """The leader's bytes after it truncates again; None if the variant did not wait for
+    that."""
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
@@ -228,7 +234,8 @@ def _held_bytes(member: Variant, stage: str) -> int | None:
 def _log_chart(variants: Sequence[Variant]) -> Chart:
     """Plot the length of each leader's raft log.
 
-    For a real etcd, the line ends at the snapshot transfer; see `_Hold.what`.
+    For a real etcd, the line ends at the snapshot transfer. etcd then postpones
+    truncation without reporting it, so the length is unknown.
     """
     series, marks = [], {}
     for leader in leaders(variants):

@@ -51,7 +51,8 @@ def need(scale: float) -> Need:
 
 
 def run(lab: Lab) -> None:
-    # Trace the servers, because counts do not show how many bytes Python uses.
+    # Run the servers under tracemalloc, because their statistics do not show how many
+    # bytes Python uses.
     names = (*KEY_LENGTHS, HISTORY)
     for subject in lab.subjects([Setup(name, is_traced=True) for name in names]):
         if subject.name == HISTORY:
@@ -68,8 +69,8 @@ def _write_and_delete(lab: Lab, subject: Subject, length: int) -> None:
     loaded = _put(subject, keys, 1)
     subject.rest(before)
     subject.stage("loaded", collect=True, known=known.held(1))
-    # Newer releases keep the tombstones of the compacted revision, so the last revision
-    # deletes only one key.
+    # Newer releases keep the tombstones at the compact revision. Delete the last key
+    # separately, so that only its tombstone can remain.
     subject.client.delete(min(keys), max(keys))
     subject.client.delete(max(keys))
     subject.rest(loaded)
@@ -89,7 +90,8 @@ def _write_history(lab: Lab, subject: Subject) -> None:
     subject.compact()
     cut = REVISIONS - 1
     subject.stage("compacted", collect=True, known=known.held(1, cut=cut))
-    # Revisions for `rest` to compact at. Each compaction drops only one revision.
+    # `subject.rest` needs a revision to compact at. These two puts provide one for each
+    # call, and compacting at either drops only one old revision.
     rests = [subject.client.put(key, _VALUE) for key in keys[:2]]
     _put(subject, keys, FREE_SLOTS)
     subject.rest(rests[0])

@@ -44,7 +44,8 @@ EVENT_BYTES = 1024
 EVENT_KEYS = 100
 HISTORY_EVENTS = 1_000
 PASSES_S = 4.0
-"""Seconds to wait for history events; etcd sends `HISTORY_EVENTS` every 100 ms."""
+"""Seconds to let the server queue past events for a new watcher that does not read.
+etcd sends `HISTORY_EVENTS` events every 100 ms."""
 DOCUMENTED = {"connection": 17_000, "watch stream": 18_000, "watcher": 350}
 """Bytes per item according to etcd's documentation."""
 
@@ -149,7 +150,7 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
 
 
 def explain(variants: Sequence[Variant]) -> Findings:
-    """Fit the three costs, and report what slow watchers cost."""
+    """Report the memory per connection, stream and watcher, and of slow watchers."""
     by_name = {variant.name: variant for variant in leaders(variants)}
     idle, backlog = by_name.get(TRACED, by_name[IDLE]), by_name[BACKLOG]
     costs = [*_idle_costs(idle)]
@@ -204,7 +205,8 @@ def _idle_costs(idle: Variant) -> Iterator[Cost]:
         if fits[1] and fits[1].worst > _MISFIT_MAX:
             yield Cost(predicted, None, server, is_too_small=True).per(count)
             continue
-        # The fit mixes the three costs, so a small one is noise even under tracemalloc.
+        # The fit estimates all three costs together, so a small one is mostly noise,
+        # even if tracemalloc measured the totals.
         yield Cost(predicted, measured, server).without_noise().per(count)
 
 
