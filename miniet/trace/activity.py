@@ -106,7 +106,11 @@ class Activity:
         self._usage.new_keys.on_clear()
 
     def on_counts(self, counts: Counts) -> None:
-        """Record a sample's counts; resample watchers and backlogs after a big rise."""
+        """Record a sample's counts.
+
+        If the number of watchers or their queued bytes rose sharply, record again which
+        keys they watch.
+        """
         self._responses.on_counts(counts)
         self._note_defragmentation(counts)
         usage = self._usage

@@ -40,7 +40,7 @@ _POLL_S = 0.005
 
 
 class Holds(Protocol):
-    """Access to the holds with which a test pauses stages of the write path."""
+    """Access to a server's holds: pauses that a test puts on the write path."""
 
     @property
     def stop_writes(self) -> bool: ...
@@ -111,7 +111,10 @@ class Block:
         self._has_settled = False
 
     async def begin(self, hooks: ExitStack) -> Handle:
-        """Measure the start, and accept marks until `hooks` is closed."""
+        """Measure the server at the start of the trace, and return a `Handle`.
+
+        The handle's methods work until `hooks` is closed.
+        """
         start = await self._read_end()
         self._activity = activity = Activity(
             self._member, start.sizes.counts, lambda: self._sampler.elapsed_s()
@@ -143,7 +146,7 @@ class Block:
         hooks.callback(engine.store.key_observers.remove, activity)
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
-        """Let pending work finish, unless a blocking caller has already done so."""
+        """Let pending work finish before the trace ends; a second call does nothing."""
         if not self._has_settled:
             await self.settle("the end", wait_s_max)
             self._has_settled = True
@@ -183,7 +186,7 @@ class Block:
         )
 
     def mark(self, label: str) -> dict[str, int]:
-        """Measure the server and label the sample; return the sizes by row.
+        """Measure the server and label the sample; return the sizes by name.
 
         A caller on another thread first waits for pending work to finish. A caller on
         the server's thread cannot wait.
@@ -202,7 +205,11 @@ class Block:
         return self.mark(label)
 
     async def settle(self, moment: str, wait_s_max: float = _WAIT_S_MAX) -> None:
-        """Wait for pending work, as far as the holds allow; propose no raft entry."""
+        """Wait for the member's pending work, unless a test has paused it.
+
+        This proposes no raft entry. If the wait fails, `moment` is recorded, so that
+        the report can warn about it.
+        """
         self._check_running()
         try:
             async with asyncio.timeout(wait_s_max):

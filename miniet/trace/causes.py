@@ -66,7 +66,7 @@ class Causes:
         self._start, self._end = result.start.sizes.counts, result.end.sizes.counts
 
     def all(self) -> list[Cause]:
-        """Return the causes that no table shows."""
+        """Return the causes of growth that the tables of the report do not show."""
         causes = (
             *(self.ranges(), self.events(), self.history() or self._backlog()),
             self.open_calls(),
@@ -75,7 +75,7 @@ class Causes:
         return [*filter(None, causes)]
 
     def by_level(self) -> dict[str, Cause]:
-        """Return the causes about peak counts, keyed by the noun that they count."""
+        """Return the causes for the peak numbers of objects, such as leases."""
         return {
             "watcher": self._watchers(),
             "lease": self._leases(),
@@ -83,7 +83,7 @@ class Causes:
         }
 
     def remedy(self, component: Component) -> str:
-        """Describe what frees a component whose growth no cause explains."""
+        """Describe what frees a component's memory, for growth with no known cause."""
         return self._log() if component is Component.RAFT else _REMEDIES[component]
 
     def ranges(self) -> Cause | None:
@@ -199,7 +199,7 @@ class Causes:
         return f"{self._unstored()} {text}".strip()
 
     def _unstored(self) -> str:
-        """Describe large raft log contents that never reached the store, if any."""
+        """Return a sentence if much of the raft log never reached the store, or ""."""
         usage, count = self._usage, self._usage.keyless_count
         if _sizes(raft_entry_count=count)[_RAFT] > usage.written.total:
             return f"{count:,} raft entries had no key, like lease grants and logins."
@@ -211,7 +211,10 @@ class Causes:
         return ""
 
     def _log_holders(self) -> str:
-        """Name the keys in the raft log after truncation, and at a much larger peak."""
+        """Return sentences on which keys' writes fill the raft log after truncation.
+
+        If the log was much larger at its peak, also name the keys that filled it then.
+        """
         held, peak, text = self._usage.logged, self._usage.logged_at_peak, ""
         if _total(peak) > 2 * _total(held):
             text += f" At its peak, it held mostly writes to {_names(peak)}."
@@ -270,7 +273,10 @@ class Causes:
         return self._result.level_rise(level)
 
     def _rise(self, count: str, record: str = "") -> int:
-        """Return the growth of `count` at the peak of `record`, or at its own peak."""
+        """Return how far the `Counts` field `count` had grown when `record` peaked.
+
+        `record` names another field; by default, it is `count` itself.
+        """
         counts = self._usage.records[record or count]
         return int(max(getattr(counts, count) - getattr(self._start, count), 0))
 
@@ -279,7 +285,10 @@ class Causes:
 
 
 def _describe(reads: list[Read], mixed: str = "watcher") -> tuple[int, str, str]:
-    """Return the number of these reads or watchers, their kind, and their keys."""
+    """Return the number of these reads or watchers, their kind, and their keys.
+
+    If they are of several kinds, the kind is `mixed`.
+    """
     kinds = {read.kind for read in reads}
     kind = kinds.pop() if len(kinds) == 1 else mixed
     names = _names([(read.name, 1) for read in reads])

@@ -19,15 +19,16 @@ from miniet.trace.samples import FILE, IN_USE
 
 _BEHIND_BYTES = 512 * KIB
 _STEP_ITEMS = 256
-"""A step that deletes or scans this many keys has large temporary lists."""
+"""Deleting or scanning this many keys between two checkpoints creates large temporary
+lists, so it triggers a sample."""
 _RECORD_SHARE = 0.02
 _RECORD_STEPS = {
     **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
     **dict.fromkeys(("event_bytes", "response_bytes"), 32 * KIB),
     **dict.fromkeys(("connections", "watchers", "leases"), 32),
 }
-"""The levels (gauges) whose new maximum triggers a sample, and the minimum rise since
-the last sample that each triggered."""
+"""The gauges that trigger a sample when they reach a new maximum. Each maps to the
+least amount by which it must rise before it triggers another."""
 
 
 class Counters:
@@ -61,7 +62,7 @@ class Counters:
         self.first = self._levels = self._read_levels()
         self.highest = dict(self._levels)
         self._due = {name: self.first[name] for name in _RECORD_STEPS}
-        # Whether a watcher is behind, a backup is in progress, and a snapshot send
+        # Three flags: a watcher is behind; a backup is in progress; sending a snapshot
         # delays log truncation.
         self._states = False, False, False
         self._changes = Counter[str]()
@@ -74,7 +75,7 @@ class Counters:
         self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
     def poll(self) -> bool:
-        """Read the counters; return whether a level changed enough to need a sample."""
+        """Read the counters; return whether they changed enough to need a sample."""
         calls = self._member.call_metrics
         traffic = calls.received_bytes_total, calls.sent_bytes_total
         live_count = self._engine.store.index.live_count
@@ -109,7 +110,10 @@ class Counters:
         return is_due or self._is_deleting or self._is_scanning
 
     def state(self) -> object:
-        """Return a value that changes if an idle member's memory may have changed."""
+        """Return a value to compare with an earlier one, to detect server activity.
+
+        If the value is unchanged, an idle member's memory is unchanged too.
+        """
         return self._levels, self.events, self.streamed_total()
 
     def counts(self) -> Counts:
@@ -125,7 +129,10 @@ class Counters:
         return self._engine.store.copied_bytes_total
 
     def arriving_bytes(self) -> int:
-        """Return the size of the data just received, which no component owns."""
+        """Return the size of the client data that has arrived but is not yet parsed.
+
+        No component owns that memory.
+        """
         return self._member.call_metrics.arriving_bytes
 
     def unsent_bytes(self) -> int:
@@ -140,7 +147,7 @@ class Counters:
         return self._engine.watch.undelivered.events_total
 
     def holders(self) -> list[Component]:
-        """Return the components that may hold large uncounted objects now.
+        """Return the components that may hold much more than `Counts` shows now.
 
         The most likely component comes first.
         """
@@ -162,7 +169,7 @@ class Counters:
         return read_mapped_bytes(f"{path} (deleted)")
 
     def add_effect(self, mark: marks.Mark) -> None:
-        """Add the effect of a mark's events to it, if the server counts that effect."""
+        """Record in `mark` the bytes that its events freed or held, if known."""
         entries, payload_bytes, revisions, file_bytes = map(
             sub, self._freed(), self._freed_before
         )
@@ -273,8 +280,8 @@ class Counters:
         if is_log_held:
             grown_bytes = levels["log_bytes"] - last["log_bytes"]
             self._grown_bytes[marks.LOG_HELD] += max(grown_bytes, 0)
-        # When events move from a watcher to its connection, the traced size does not
-        # change, so request a sample explicitly.
+        # When events move from a watcher's queue to its connection, tracemalloc's total
+        # does not change, so request a sample explicitly.
         has_moved = last["event_bytes"] - levels["event_bytes"] >= _BEHIND_BYTES // 2
         is_due = has_moved or levels["file_bytes"] < last["file_bytes"]
         for name, level in levels.items():

@@ -1,4 +1,4 @@
-"""`TraceEnd`: the capture at the start or end of a trace, completed on first use."""
+"""`TraceEnd`: the memory capture at the start or at the end of a trace."""
 
 import tracemalloc
 from dataclasses import replace
@@ -10,13 +10,19 @@ from miniet.memory.traced import Traced
 
 
 class TraceEnd:
-    """Defers adding source text and the snapshot, which is slow while tracing is on."""
+    """A capture whose source text and tracemalloc snapshot are added on first use.
+
+    Adding them is deferred because it is slow while tracing is on.
+    """
 
     sizes: Capture
     """The capture without source text or snapshot."""
 
     def read_traced(self) -> Traced:
-        """Measure the heap for `sizes`, and keep the raw traces in compact form."""
+        """Measure the heap, and keep tracemalloc's raw traces in compact form.
+
+        The caller puts the result into the capture `sizes`.
+        """
         traced, traces = tracing.read_sizes()
         self._traces = stacks.interned(traces)
         return traced

@@ -23,8 +23,8 @@ _CALL_BYTES, _PAIR_BYTES = 8192, 200
 excluding its data."""
 _WARM_UP_BYTES = 4 * MIB
 _PUT_BUFFERS = 30
-"""Number of value-sized buffers that large puts add. With puts of 900 kB, etcd 3.6 grew
-by about this many values more than with small puts."""
+"""Large puts add buffers of about this many times the value size to etcd's memory.
+Measured on etcd 3.6, by comparing puts of 900 kB with small puts."""
 _FAN_OUT_SHARE = 0.65
 """Fraction of an event's per-watcher copies that are in memory at the same time. etcd
 sends some copies before it encodes the last. Fitted to etcd 3.6."""
@@ -83,9 +83,9 @@ def heap_growth(release: str, before: Counts, after: Counts) -> dict[GoComponent
 
 
 def buffer_bytes(put_bytes: int, put_squares: int) -> int:
-    """Return the bytes of growth that no count shows: warm-up and large put buffers.
+    """Return the bytes by which etcd grows for warm-up and buffers of large puts.
 
-    `put_bytes` and `put_squares` are the fields of `Usage`.
+    `Counts` shows neither. `put_bytes` and `put_squares` are the fields of `Usage`.
     """
     typical_bytes = put_squares // max(put_bytes, 1)
     return _WARM_UP_BYTES + min(_PUT_BUFFERS * typical_bytes, 2 * put_bytes)
@@ -108,7 +108,7 @@ def peak_growth(
     mapped_bytes: int,
     stream_count: int = 0,
 ) -> tuple[int, str]:
-    """Return etcd's highest RSS growth since `start`, at any moment or burst.
+    """Return etcd's highest RSS growth since `start`, over `moments` and `bursts`.
 
     Args:
         mapped_bytes: the growth of the backend's resident pages on miniet.

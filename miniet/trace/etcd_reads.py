@@ -72,15 +72,16 @@ class EtcdReads:
         return min(total, self._stored_bytes())
 
     def _sample(self, items: range, count: int) -> list[tuple[int, int]]:
-        """Split `items` into even parts; return each part's random item and length."""
+        """Split `items` evenly; return (a random item, the length) of each slice."""
         length = len(items) // count + 1
         parts = (items[n : n + length] for n in range(0, len(items), length))
         return [(self._random.choice(part), len(part)) for part in parts]
 
     def _txn_bytes(self, extents: Extents, main: int) -> int:
-        """Estimate the bytes of revision `main` from one of its records.
+        """Estimate the bytes of revision `main` as record count times record size.
 
-        The records are counted by bisection.
+        The count is found by bisecting the sub-revisions. The size is that of one
+        random record.
         """
         end = 1
         while self._size(extents, main, end):

@@ -28,7 +28,7 @@ class KeyCount:
                 self._thin()
 
     def _thin(self) -> None:
-        """Keep the lowest, the highest and the last count of each interval."""
+        """Drop all points but the lowest, highest and last of each time interval."""
         start, *points = self.points
         interval_s = (points[-1][0] - points[0][0]) / _INTERVAL_COUNT or 1.0
         self.points = [start]

@@ -1,8 +1,8 @@
 """Choose a few keys and prefixes as the rows of a table, and divide amounts among them.
 
 Start at the root of the `key_tree`, and repeatedly descend to the largest child that
-stands out from its siblings. The key or prefix where the descent ends gets a row. Then
-remove it from the tree, and repeat.
+*stands out*: it has far more bytes or keys than its siblings. The key or prefix where
+the descent ends gets a row. Then remove it from the tree, and repeat.
 
 The root's children need not stand out if they all fit into the table.
 """
@@ -24,14 +24,15 @@ _BYTES, _KEYS, _MEAN_KEYS = slice(-2), -2, -1
 mean key count."""
 
 KEYS_MIN = 5
-"""Minimum number of new keys that gets a row, or a sparkline."""
+"""A prefix needs this many new keys to get a sparkline, or to get a table row for its
+number of keys alone."""
 NOTICED_BYTES = 2 * MIB
 """A size that is always reported, however large the other sizes are."""
 _ROWS_MAX = 6
 """Maximum number of rows, including the row `other`."""
 _ROW_SHARE = 0.1
-"""Fraction of a column's total that a key or prefix needs, in any column, to get a
-row."""
+"""A key or prefix qualifies for a table row if it has this fraction of the total of at
+least one column."""
 _MANY_SIBLINGS, _MEDIAN_FACTOR = 4, 3
 """With at least `_MANY_SIBLINGS` siblings, a node stands out if it has `_MEDIAN_FACTOR`
 times their median."""
@@ -62,8 +63,8 @@ def table_names(
 ) -> list[Name]:
     """Choose the rows of the table of keys.
 
-    These are the result of `choose_names`. Any free rows are filled by splitting the
-    prefix that all keys share.
+    Start with the result of `choose_names`. If the table has room for more rows, add
+    the branches of the prefix that all keys share.
     """
     names = choose_names(sizes, key_counts, mean_counts)
     finer = choose_names(sizes, key_counts, mean_counts, splits_shared_prefix=True)
@@ -96,8 +97,8 @@ def choose_names(
         KeyTreeNode(_ALL_KEYS, [e for e in entries if e[0] == _ALL_KEYS])
     )
     *totals, key_count, _ = _sums(entries, len(columns))
-    # Give each column a minimum scale, so that a large share of a nearly empty column
-    # does not get a row.
+    # Treat each column's total as at least `least_bytes`. Otherwise a key could get a
+    # row for a large share of a nearly empty column.
     least_bytes = min(max(totals) / 10, NOTICED_BYTES) or 1
     scales = [max(total, least_bytes) for total in totals]
     roots = {root.name}
@@ -105,8 +106,8 @@ def choose_names(
         roots.add(_shared_prefix(root, [*scales, KEYS_MIN / _ROW_SHARE, inf]))
     names: list[Name] = []
     while len(names) < _ROWS_MAX:
-        # Half of the remaining keys is also enough for a row, so that a bulk load does
-        # not hide a small leak.
+        # A prefix also gets a row if it has half of the keys that are in no row yet, so
+        # that a bulk load does not hide a small leak.
         keys_left = _sums(root.entries(), len(columns))[_KEYS]
         needed = max(min(_ROW_SHARE * key_count, keys_left / 2), KEYS_MIN)
         if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf], roots)):
@@ -116,7 +117,10 @@ def choose_names(
 
 
 def divide(names: Sequence[Name], amounts: Amounts) -> dict[Name | None, Cell]:
-    """Assign each amount to the longest row name that covers it, or else to None."""
+    """Assign each amount to the longest matching key or prefix in `names`.
+
+    Amounts that match none of them are returned under None.
+    """
     cells = {name: Cell() for name in (*names, None)}
     by_length = sorted(names, key=lambda name: (-len(name[0]), name))
     for name, amount in amounts:
@@ -169,8 +173,8 @@ def _largest_child(
     children = [child for child in node.children if child.entries()]
     siblings = [_sums(child.entries(), len(scales)) for child in children]
     shares = [max(map(truediv, sums, scales)) for sums in siblings]
-    # A root's children need not stand out if they all fit, because a single row for the
-    # root would only repeat the totals.
+    # If all children of a root fit into the table, they need not be much larger than
+    # their siblings. A single row for the root would only repeat the totals.
     all_fit = node.name in roots and len(children) <= _ROWS_MAX
     for n in sorted(range(len(children)), key=lambda n: -shares[n]):
         if shares[n] >= _ROW_SHARE and (all_fit or _stands_out(siblings[n], siblings)):
@@ -181,10 +185,11 @@ def _largest_child(
 def _stands_out(sums: list[float], siblings: list[list[float]]) -> bool:
     """Return whether a node's `sums` are much larger than those of its siblings.
 
-    It compares the bytes of all columns together, and the number of keys. A single
-    column would favor whichever sibling came last, such as a tenant that wrote after
-    the last compaction, or the newest batch of a queue. For the same reason, if most
-    siblings end without keys, only their mean number of keys over time is compared.
+    The node can qualify by the bytes of all columns together, by its final number of
+    keys, or by its mean number of keys over time. Comparing a single column would favor
+    the most recently written sibling, such as a tenant that wrote after the last
+    compaction, or the newest items of a queue. For the same reason, the final number of
+    keys is ignored if most siblings have no keys left.
     """
 
     def needed(amounts: list[float]) -> float:

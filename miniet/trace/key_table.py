@@ -112,8 +112,9 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
     # have missed them.
     if stored.is_estimate and (live or cells["created"].total):
         rough.add("Live")
-    # The sizes of values from before the trace include metadata, so they are
-    # approximate too.
+    # Values from before the trace are sized by their backend records, which include
+    # metadata. So `History` is approximate if it has such values, even without
+    # sampling.
     if history and (stored.is_estimate or stored.older_bytes):
         rough.add("History")
     figures = {"Writes": _count(writes.total, writes.is_uncertain)}
@@ -121,7 +122,9 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
         total = cells[column].total
         figures[column] = f"~ {rough_size(total)}" if column in rough else size(total)
     if written.is_uncertain and written.total < _WRITTEN_SHARE_MIN * max(live, history):
-        figures.update(Writes="?", Written="?")  # counted under a shorter prefix
+        # Some of this row's writes were counted under a shorter prefix, so its totals
+        # are unknown.
+        figures.update(Writes="?", Written="?")
     return figures
 
 

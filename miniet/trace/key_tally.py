@@ -52,7 +52,7 @@ class KeyTally:
         return [(name, count) for name, (_, count) in self._items()]
 
     def add(self, name: Name, amount: int = 1, count: int = 1) -> None:
-        """Add to the amount and the number of uses of a name."""
+        """Add `amount` to the total of a key or prefix, and `count` to its uses."""
         total, uses = self._recent.get(name, (0, 0))
         self._recent[name] = total + amount, uses + count
         if len(self._recent) >= _RECENT_MAX:
@@ -64,14 +64,14 @@ class KeyTally:
     def _merge(self) -> None:
         names = sorted(self._older | self._recent)
         keys = [key for key, _ in names]
-        # Weigh recent and older uses separately. Otherwise a key that only recently
-        # became hot would be merged.
+        # Weigh the uses since the last merge separately from older ones. Otherwise a
+        # key that only recently became hot would be merged into its prefix.
         older = [self._older.get(name, (0, 0)) for name in names]
         recent = [self._recent.get(name, (0, 0)) for name in names]
         weights = [[row[n] for row in rows] for n in (0, 1) for rows in (older, recent)]
         self._older, self._recent = {}, {}
         for group in similar_keys(keys, weights, _GROUP_COUNT):
-            # Do not merge a key with a prefix that has the same bytes.
+            # Keep the single key `/a` and the prefix `/a` as separate names.
             is_one_key = keys[group[0]] == keys[group[-1]]
             for places in [[n] for n in group] if is_one_key else [group]:
                 name = common_name(names[places[0]], names[places[-1]])
@@ -87,10 +87,11 @@ def similar_keys(
 ) -> Iterator[Sequence[int]]:
     """Divide sorted keys into about `count` groups; yield each group's indexes.
 
-    The branches of a prefix get equal numbers of groups, whatever their size, so a rare
-    prefix stays separate from a busy one. Where keys branch more widely than there are
-    groups left, as IDs do, the branches share one group. A branch with a large share of
-    any of the `weights` always stays separate.
+    Keys with a common prefix branch at the first byte in which they differ. Each branch
+    gets an equal number of groups, whatever its size, so a rare prefix stays separate
+    from a busy one. If there are more branches than groups left, as with IDs, the
+    branches share one group. Each of the `weights` has one number per key; a branch
+    with a large share of any of them always stays separate.
     """
     # Allocations are slow under tracemalloc, so sum slices instead of building prefix
     # sums.
@@ -118,7 +119,8 @@ def similar_keys(
             if light:
                 yield sorted(light)
             continue
-        # Take the smallest branch first, so that its unused groups go to the others.
+        # Assign groups to the smallest branch first. It needs at most one per key,
+        # which leaves more for the larger branches.
         while parts:
             share = min(count // len(parts), len(parts[-1]))
             pending.append((parts.pop(), share))

@@ -21,7 +21,8 @@ from miniet.compat.deprecated import keep_old_names
 from miniet.trace.key_tally import Kind, Name, branches, shared_prefix
 
 _ID_BRANCHES = 8
-"""A prefix with at least this many branches is assumed to be followed by an ID."""
+"""If at least this many different bytes follow a prefix, they are assumed to begin an
+ID."""
 _WORD_BYTES, _ID_BYTES = 3, 6
 """Minimum lengths at which a shared word, or a shared part of an ID, is unlikely to be
 a coincidence."""
@@ -35,8 +36,8 @@ _PARTIAL_ID = re.compile(
     )\Z"""
 )
 _TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
-"""Matches branch bytes that have no digits or random bytes. Each such branch is a type
-of key, not an ID."""
+"""Matches the distinct bytes that follow a prefix, if all are letters or control
+characters. Each of them then denotes a type of key, and does not begin an ID."""
 
 Entry = tuple[Name, int, float]
 """(key or prefix, column index, amount)"""
@@ -57,7 +58,7 @@ class KeyTreeNode:
 
 @dataclass(frozen=True, slots=True)
 class _Fork:
-    """The offset at which keys with a shared prefix differ, and their bytes there."""
+    """The offset at which keys with a shared prefix diverge, and the bytes at it."""
 
     position: int = 0
     next_bytes: bytes = b""
@@ -80,7 +81,7 @@ def key_tree(entries: list[Entry]) -> KeyTreeNode:
         is_wide = len(parts) >= _ID_BRANCHES or Kind.MERGED in kinds
         name = b""
         if Kind.PREFIX in kinds:
-            name = prefix  # a client requested this prefix
+            name = prefix  # a client requested this exact prefix, so do not trim it
         elif parts or Kind.MERGED in kinds:
             begins_id = is_wide or next_bytes.isdigit()
             name = _tidy(prefix, node.name[0], fork, begins_id)
@@ -119,7 +120,7 @@ def _tidy(prefix: bytes, parent: bytes, fork: _Fork, begins_id: bool) -> bytes:
         return name
     is_chance = shared_bytes < _WORD_BYTES
     if is_chance and fork.is_in_id and not fork.next_bytes.isascii():
-        return b""  # random bytes can look like a separator
+        return b""  # in a binary ID, a separator byte may be a coincidence
     if cut > max(fork.position, 1):
         return name[:cut]
     return b"" if is_chance and (fork.is_in_id or not begins_id) else name

@@ -83,7 +83,9 @@ def wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
         # textwrap counts characters, not columns, so add a filler after each wide
         # character.
         filled = "".join(char.ljust(cell_len(char), _FILLER) for char in text)
-        width = _WIDTH - (filled != text)  # a line break can drop the last filler
+        # Keep one column spare, because a line break can separate a wide character from
+        # its filler.
+        width = _WIDTH - (filled != text)
         for line in wrap(filled, width, subsequent_indent="  ", break_on_hyphens=False):
             yield line.replace(_FILLER, "")
 
@@ -103,7 +105,7 @@ def _needs_ascii() -> bool:
 
 
 def _places(times_s: Sequence[float], width: int) -> Iterator[int]:
-    """Yield each sample's sparkline column. The last column is only for the end."""
+    """Yield each sample's sparkline column; the last sample has one to itself."""
     end_s = times_s[-1] or 1.0
     for time_s in times_s[:-1]:
         yield min(int((width - 1) * time_s / end_s), width - 2)

@@ -22,7 +22,8 @@ from miniet.raft import MemoryStorage
 from miniet.trace.key_tally import Kind, Name
 
 _RUN_SHARE = 1 / 128
-"""A run ends when it reaches this fraction of the log's bytes or entries."""
+"""A run of consecutive writes, which is attributed to one key, ends when it reaches
+this fraction of the log's bytes or entries."""
 _PEAK_STEP = 1.05
 
 
@@ -37,8 +38,8 @@ class LoggedWrites:
         self._runs = deque[tuple[int, Name, int]]()  # (last raft index, name, bytes)
         self._held_bytes = self._peak_bytes = 0
         self.at_peak: list[tuple[Name, int]] = []
-        # The index of the entry that is being applied, and the state of the current
-        # run.
+        # The index of the entry that is being applied. Then the index, bytes and chosen
+        # key of the current run of consecutive writes.
         self._index = self._run_index = self._run_bytes = 0
         self._run_name: Name = b"", Kind.MERGED
         self._run_bytes_max = 0.0

@@ -32,14 +32,14 @@ from miniet.trace.key_tally import (
 
 _PENDING_MAX = 2500
 _GROUP_COUNT, _GROUPS_MAX = 128, 512
-"""The approximate number of groups that a batch or a merge produces, and the number of
-additional groups that triggers the next merge."""
+"""Grouping the pending keys, or merging groups, yields about `_GROUP_COUNT` groups. The
+next merge is due after `_GROUPS_MAX` more groups."""
 _LARGE_BYTES = 4 * KIB
-"""A key whose record is at least this large is grouped immediately, so that its size
-can keep its prefix from being merged."""
+"""A key created by a put of at least this size is counted immediately, with its size. A
+merge can then keep a prefix of large values separate."""
 _BATCH_GROUP_COUNT = 16
-"""Approximate number of groups for keys from before the trace that are deleted
-together."""
+"""When keys from before the trace are deleted together, they are counted under about
+this many prefixes."""
 _INTERVALS_MAX = 80
 _FIRST_INTERVAL_S = 0.002
 _JITTER = 0.8
@@ -61,7 +61,8 @@ class _Group:
     large_bytes: int = 0
     """Total size of the puts of at least `_LARGE_BYTES` that created these keys."""
     recent_count: int = 0
-    """Number of keys created, halved at each merge to favor recent keys."""
+    """Number of keys created. It is halved each time that groups are merged, so that
+    recent keys weigh more."""
     changes: dict[int, int] = field(default_factory=dict)
     """The change of `live_count` in each time interval, by interval number."""
 
@@ -77,7 +78,9 @@ class _Group:
 
 
 class NewKeys:
-    """The `KeyObserver` of a traced store. Call `advance` before each request.
+    """Counts a traced store's new keys. Call `advance` before each request.
+
+    It implements `KeyObserver`.
 
     older_deleted: a tally of the deleted keys that existed before the trace.
     """
@@ -151,8 +154,8 @@ class NewKeys:
     def finish(self) -> None:
         """Count the pending keys; call this before `counts` and `points`."""
         if self._prefix_lengths:
-            # Merge the newest keys like all earlier ones. Otherwise a rare prefix would
-            # appear to grow only at the end.
+            # Earlier keys were merged into prefixes, so merge the newest keys too.
+            # Otherwise a rare prefix would appear to grow only at the end.
             self._group_pending(_GROUP_COUNT)
             self._merge()
         else:

@@ -14,20 +14,24 @@ from miniet.memory.stacks import Lines
 from miniet.trace.samples import HEAP, Sample
 
 Bounds = Mapping[str, tuple[int, int]]
-"""The lower and upper bound in bytes of each heap row, by row name."""
+"""The lower and upper bound in bytes of each component and of the whole heap, by
+label."""
 Tolerance = tuple[float, int]
-"""Allowed uncertainty, as (fraction of a row's rise, bytes). The larger of the two
-applies."""
+"""Allowed uncertainty of a maximum, as (fraction of its growth since the start, bytes).
+The larger of the two applies."""
 
 REQUIRED: Tolerance = 0.06, 64 * KIB
 """A maximum whose uncertainty exceeds this tolerance is reported as an estimate."""
 DESIRED: Tolerance = 0.03, 16 * KIB
 _EXCESS_BYTES = 256 * KIB
-"""A component's measured source lines may always be scaled up by this many bytes."""
+"""If a component exceeds its largest measured size by at most this many bytes, its
+bytes per source line may always be extrapolated from that measurement."""
 
 
 class Peak:
-    """Tracks each row's maximum, which lies between `least[row]` and `most[row]`.
+    """Tracks the maximum size of each row: a component, or the whole heap.
+
+    A row's maximum lies between `least[row]` and `most[row]`.
 
     sample: the sample with the largest heap.
     unattributed_bytes: the largest unattributed rise in traced memory that turned a
@@ -44,7 +48,7 @@ class Peak:
         self._largest = {c: (start.sizes[c.label], lines[c]) for c in Component}
 
     def is_in_doubt(self, bounds: Bounds, tolerance: Tolerance) -> bool:
-        """Return whether these bounds would make a maximum too uncertain."""
+        """Return whether a sample's `bounds` leave a maximum outside `tolerance`."""
         return any(
             self._is_wide(row, least, most, tolerance)
             for row, (least, most) in bounds.items()
@@ -52,11 +56,15 @@ class Peak:
         )
 
     def has_outgrown_lines(self, sample: Sample) -> bool:
-        """Return whether a component is too large to scale up its measured lines."""
+        """Return whether a component has grown far beyond its largest measurement.
+
+        Its bytes per source line can then no longer be extrapolated from that
+        measurement.
+        """
         return any(self._is_outgrown(c, sample) for c in self._largest)
 
     def is_estimate(self, row: str) -> bool:
-        """Return whether the maximum of a row is an estimate."""
+        """Return whether a row's maximum is more uncertain than `REQUIRED` allows."""
         return self._is_wide(row, self.least[row], self.most[row], REQUIRED)
 
     def rise_bytes(self, row: str) -> int:
@@ -64,7 +72,10 @@ class Peak:
         return self.least[row] - self._start.sizes[row]
 
     def add(self, sample: Sample, bounds: Bounds, lines: Lines) -> None:
-        """Record a sample; `lines` is empty unless tracemalloc measured the sample."""
+        """Record a sample. `lines` has its bytes per source line, or is empty.
+
+        It is empty if the sample was estimated instead of measured by tracemalloc.
+        """
         for row, (least, most) in bounds.items():
             if least > self.least[row]:
                 self.least[row] = least
@@ -90,9 +101,9 @@ class Peak:
     def lines(self) -> Lines:
         """Return the growth of each source line at the peak.
 
-        If the peak fell between measurements, the lines of each component's largest
-        measurement are scaled to it. A component that was never measured near its peak
-        size is left out.
+        If the peak fell between measurements, take each component's lines from its
+        largest measurement, and scale them to its size at the peak. A component that
+        was never measured near its peak size is left out.
         """
         if not self.is_scaled:
             return {

@@ -1,7 +1,7 @@
 """`Responses`: count the bytes sent to readers and watchers, in total and concurrently.
 
-A read is in progress from its arrival until its response has left the server. These
-times are measured by the store's count of range requests, not by a clock.
+A read is in progress from its arrival until its response has left the server. To find
+the reads that overlap, the store's running count of range requests serves as the clock.
 """
 
 from collections import Counter
@@ -47,7 +47,10 @@ class _Span:
 
 
 class Responses:
-    """Fills `sent`, `reads`, `events` and `replay` of a `Usage`."""
+    """Records reads and watch responses in a `Usage`.
+
+    It fills the fields `sent`, `reads`, `events` and `replay`.
+    """
 
     def __init__(self, member: BuiltMember, usage: Usage, start: Counts) -> None:
         self._engine, self._calls = member.engine, member.call_metrics
@@ -79,14 +82,15 @@ class Responses:
         self._unpolled_count += 1
         if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
             self._poll()
-        # Adding 0 copies the int. Keeping the store's own object would count toward the
-        # keyIndex.
+        # Adding 0 copies the int. If the trace kept the store's own int alive, its
+        # memory would be attributed to the keyIndex.
         now = self._engine.store.range_total + 0
         span = _Span(read, range_total + 0, now, self._counts)
         if read.sent_bytes >= _FOLLOWED_BYTES and isinstance(call, UnaryCall):
             self._open.append((span, partial(call.client.is_answering, call.stream_id)))
         elif read.sent_bytes >= _FOLLOWED_BYTES and read.is_json:
-            # The call is freed once its JSON is complete.
+            # The gateway call is freed once its JSON response is complete, so a dead
+            # weak reference means that the read has ended.
             self._open.append((span, ref(call)))
         else:
             self._ended.append(span)
@@ -99,7 +103,7 @@ class Responses:
     def on_events(
         self, stream: WatchStream, queued: QueuedEvents, size_bytes: int, call: object
     ) -> None:
-        """Count a response of one watcher, with its previous values."""
+        """Count one response to a watcher, including its `prev_kv` values."""
         watch_id, revision, batch, prev_kv, _ = queued
         if (watcher := stream.watcher(watch_id)) is None:
             return
@@ -135,7 +139,8 @@ class Responses:
             self._middle_revision = (first + last) // 2
             self._is_asked = oldest.min_revision == oldest.start_revision
         if self._history_bytes:
-            # A watcher that started in the newer half needs little of this history.
+            # Leave out the watchers that start in the newer half of these revisions,
+            # because they need little of this history.
             self._replaying = Counter(
                 range_name(each.key, each.range_end)
                 for each in unsynced
@@ -150,7 +155,10 @@ class Responses:
         self._poll()
 
     def find_peak(self) -> None:
-        """Find the costliest overlap among recent reads, then discard most of them."""
+        """Record the concurrent reads that would cost etcd the most memory so far.
+
+        Then discard most of the finished reads.
+        """
         spans = [*self._ended, *(span for span, _ in self._open)]
         changes = Counter({0: 0})
         for span in spans:
@@ -220,7 +228,10 @@ class Responses:
 
 
 def _combined(parts: list[Read]) -> Read:
-    """Combine a txn's reads into one, named after all but the smallest of them."""
+    """Combine a txn's reads into one, under the common prefix of their keys.
+
+    Reads that load very little do not affect that prefix.
+    """
     loaded_bytes = sum(part.loaded_bytes for part in parts)
     names = {p.name for p in parts if 4 * len(parts) * p.loaded_bytes >= loaded_bytes}
     name = common_name(min(names), max(names))

@@ -28,8 +28,8 @@ class Result:
     """Names of the measurements at which the member still had pending work."""
     first: Mapping[str, int]
     highest: Mapping[str, int]
-    """Maximum of each level (gauge) of `Counters`. `first` has their values at the
-    start."""
+    """The maximum during the trace of each gauge that `Counters` reads, such as
+    "watchers". The field `first` has the gauges' values at the start."""
     usage: Usage
     truncation: Truncation
     log_bytes_max: int = 0
@@ -44,7 +44,7 @@ class Result:
 
     @cached_property
     def rises(self) -> dict[str, int]:
-        """The maximum of each row in bytes, relative to the start."""
+        """For each size in the table, its maximum minus its start value, in bytes."""
         return {row: self.samples.rise_bytes(row) for row in self.peak.least}
 
     @cached_property
@@ -59,7 +59,10 @@ class Result:
 
     @property
     def estimated(self) -> frozenset[Component]:
-        """Components that freed memory that was allocated before the trace."""
+        """Components whose growth is partly estimated.
+
+        They freed memory from before the trace, and tracemalloc cannot see such frees.
+        """
         return frozenset(c.component for c in self.growth.components if c.is_estimated)
 
     def is_estimated_maximum(self, row: str) -> bool:
@@ -67,7 +70,11 @@ class Result:
         return self.peak.is_estimate(row) or self.has_estimate(row, self.rises[row])
 
     def has_estimate(self, row: str, size_bytes: int) -> bool:
-        """Return whether a row's estimated frees exceed 2% of `size_bytes`."""
+        """Return whether a row's estimated frees exceed 2% of `size_bytes`.
+
+        Frees of memory from before the trace are estimated, because tracemalloc cannot
+        see them.
+        """
         parts = (c for c in self.growth.components if row in (HEAP, c.component.label))
         return sum(each.untraced_freed_bytes for each in parts) > abs(size_bytes) // 50
 
@@ -105,7 +112,7 @@ class Result:
         return sum(m.count for m in self.marks if m.name == event and not m.is_own)
 
     def level_rise(self, level: str) -> int:
-        """Return the maximum of a level of `Counters`, relative to the start."""
+        """Return how far a gauge of `Counters` rose above its starting value."""
         return self.highest[level] - self.first[level]
 
     def count_growth(self, count: str) -> int:

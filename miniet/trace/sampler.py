@@ -1,7 +1,8 @@
 """`Sampler`: track the size of each component of a server while it is traced.
 
-It takes a sample at each tick. It also takes one at a `steps.checkpoint`, if a server
-event has occurred or the process's traced size could mean a new maximum.
+It takes a sample every `TICK_S` seconds (a *tick*). It also takes one at a
+`steps.checkpoint`, after a server event such as a compaction, or if the *traced size*
+(tracemalloc's total for the process) could mean a new maximum.
 
 A *walk* attributes every traced block to a component, at one or two microseconds per
 block. Most samples are cheaper: they add the change in the server's counts to the last
@@ -35,19 +36,19 @@ from miniet.trace.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
 
 TICK_S = 0.1
 _STEP_SHARE, _STEP_BYTES = 0.02, 32 * KIB
-"""A row may exceed its highest sample by this fraction of its rise, plus this many
-bytes, before a new sample is taken."""
+"""A new sample is due once a component may exceed its maximum so far by `_STEP_SHARE`
+of its growth since the start, plus `_STEP_BYTES`."""
 _SPIKE_BYTES = 4 * MIB
 """A change this large in the traced size triggers a sample, even if it cannot be a
 maximum."""
 _VIEW_BYTES_MAX = 1300 * KIB
 """Maximum memory of a backend scan: two batches of 1,024 key and value memoryviews."""
 _BUDGET_S, _BUDGET_SHARE = 0.05, 0.03
-"""The CPU budget for walks: this many seconds, plus this fraction of the server's own
-CPU time."""
+"""The CPU time that scans of all traced blocks (walks) may use: `_BUDGET_S` seconds,
+plus `_BUDGET_SHARE` of the server's own CPU time."""
 _OVERDRAFT = 12
-"""Multiple of the CPU budget that walks may use to keep a maximum from becoming an
-estimate."""
+"""If a maximum would otherwise be reported as an estimate, scans of all traced blocks
+(walks) may use this many times their CPU budget."""
 _MAPPED_PAUSE_FACTOR = 50
 """After reading the backend's resident size, wait this many times as long as the read
 took before reading it again."""
@@ -127,7 +128,8 @@ class Sampler:
     def tick(self, label: str = "") -> dict[str, int]:
         """Take a sample, and return its sizes.
 
-        A label forces a walk and adds a mark.
+        With a `label`, measure every traced block instead of estimating, and label the
+        sample.
         """
         with self._sampling:
             self._server.poll()
@@ -163,8 +165,8 @@ class Sampler:
                 # caused the change.
                 self._other_bytes += moved_bytes
                 self._set_thresholds()
-        # Lower the threshold after a free, so that the free does not hide the next
-        # rise.
+        # When the traced size falls, lower the threshold for the next sample too.
+        # Otherwise the freed memory would hide the next rise.
         if traced_bytes < self._ebb_bytes:
             self._high_bytes -= self._ebb_bytes - traced_bytes
             self._ebb_bytes = traced_bytes
@@ -184,7 +186,9 @@ class Sampler:
         counts, events = self._server.counts(), self._new_events()
         if label or DEFRAGMENTATION in events or monotonic() >= self._mapped_due_s:
             self._read_mapped()
-        if DEFRAGMENTATION in events:  # read it again when the new file is mapped
+        # The new file is not mapped yet, so read the resident size again at the next
+        # sample.
+        if DEFRAGMENTATION in events:
             self._mapped_due_s = 0.0
         sample, bounds, rise_bytes = self._continue(counts)
         lines: stacks.Lines = {}
@@ -219,7 +223,7 @@ class Sampler:
         return lines
 
     def _measure(self, counts: Counts, lines: stacks.Lines) -> Sample:
-        """Return the sample for a walk's `lines`, and base later samples on it."""
+        """Return a sample from the measured `lines`; base later estimates on it."""
         server, older, estimate = self._server, self._older, estimated_bytes(counts)
         traced = {c: sum(line.bytes for line in lines[c]) for c in _ROWS}
         freed = untraced_frees(self._start, counts, traced)
@@ -243,10 +247,11 @@ class Sampler:
         return sample
 
     def _continue(self, counts: Counts) -> tuple[Sample, Bounds, int]:
-        """Estimate a sample from the counts, without a walk.
+        """Estimate a sample from the counts, without measuring the traced blocks.
 
         Returns:
-            The sample, its bounds, and the rise in traced bytes that is not attributed.
+            The sample, the lower and upper bounds of its sizes, and the rise in traced
+            bytes that is attributed to no component.
         """
         server, estimate = self._server, estimated_bytes(counts)
         errors = error_bytes_max(self._walked, counts)
@@ -259,13 +264,15 @@ class Sampler:
         hidden_bytes = self._hidden_bytes()
         unseen[_SERVER] += hidden_bytes
         if _WATCH in holders and Component.BACKEND in holders:
-            # Freed watch events can mask the memoryviews of a new backend scan, so
-            # assume their maximum size.
+            # A backend scan's memoryviews may not show in the traced size if watch
+            # events are freed at the same time. So assume that they have their maximum
+            # size.
             unseen[Component.BACKEND] = max(
                 _VIEW_BYTES_MAX - sizes[Component.BACKEND], 0
             )
-        # A rise that persists while the server is idle can also be a resized hash table
-        # in the keyIndex or the leases.
+        # Traced memory that stays allocated while the server is idle may be a hash
+        # table that has grown, so raise the upper bounds of the keyIndex and the
+        # leases.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
             if errors[c] and c not in holders:
@@ -276,7 +283,9 @@ class Sampler:
         }
         total, error = sum(sizes.values()), sum(errors.values())
         bounds[HEAP] = total - error, total + error + rise_bytes + hidden_bytes
-        if server.has_own_process:  # in a shared process, it may be the caller's
+        # Attribute the unexplained rise to the most likely component, except in a
+        # shared process, where the calling code may have caused it.
+        if server.has_own_process:
             sizes[holders[0]] += rise_bytes
         return self._sample_of(counts, sizes), bounds, rise_bytes
 
@@ -292,7 +301,11 @@ class Sampler:
         return min(sent_bytes, max(self._other_bytes + self._idle_rise_bytes, 0))
 
     def _rise_bytes(self, counts: Counts, counted_bytes: int, error_bytes: int) -> int:
-        """Fit `_offsets` to the traced size; return the bytes left unattributed."""
+        """Return the rise in traced bytes that no component accounts for.
+
+        First adjust `_offsets`, each component's bytes beyond its estimate, for the
+        temporary objects that were allocated or freed since the last sample.
+        """
         server, offsets = self._server, self._offsets
         kept = dict.fromkeys(_TEMPORARY, 0)
         if counts.stream_count and offsets[_SERVER] > 4 * _STEP_BYTES:
@@ -331,8 +344,8 @@ class Sampler:
     def _sample_of(self, counts: Counts, sizes: Mapping[Component, int]) -> Sample:
         rows = {row: sizes[c] if sizes[c] > 0 else 0 for c, row in _ROWS.items()}
         rows[HEAP] = sum(rows.values())
-        # Adding 0 copies the int. Keeping the backend's own object would count toward
-        # the backend.
+        # Adding 0 copies the int. If the sample kept the backend's own int alive, its
+        # memory would be attributed to the backend.
         rows[FILE] = counts.backend_size_bytes + 0
         rows[IN_USE] = counts.backend_in_use_bytes + 0
         if self._mapped_bytes is not None:

@@ -30,7 +30,8 @@ class Sample:
     time_s: float
     """Seconds since the trace began, without the pauses for measuring."""
     sizes: dict[str, int]
-    """Bytes by row. `MAPPED` is missing if the operating system does not report it."""
+    """Bytes of each component, the whole heap and the backend, by label. `MAPPED` is
+    missing if the operating system does not report it."""
     is_measured: bool
     """Whether the heap sizes come from tracemalloc alone, without estimates."""
     marks: Counter[Mark] = field(default_factory=Counter)
@@ -47,7 +48,7 @@ class Samples:
         self.all: list[Sample] = []
 
     def add(self, sample: Sample) -> None:
-        """Append a sample. Only the first and last of a run of equal sizes are kept."""
+        """Append a sample; of consecutive equal ones, keep the first and the last."""
         last = self.all[-2:]
         if (
             len(last) == 2
@@ -100,9 +101,10 @@ class Samples:
         self.all = [samples[place] for place in sorted(kept)]
 
     def _merge_marks(self, places: list[int], merges_all: bool) -> list[int]:
-        """Move repeated marks to their first sample; return the indexes with marks.
+        """Move each repeated mark to the first sample that has it.
 
-        With `merges_all`, all marks move to the first sample in `places`.
+        `places` has the indexes of the samples to process; return those that still have
+        marks. With `merges_all`, all marks move to the first of these samples.
         """
         firsts: dict[Mark | None, Sample] = {}
         for place in places:

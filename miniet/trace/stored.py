@@ -38,16 +38,17 @@ from miniet.trace.usage import Stored
 _RECENT_MAX = 768
 _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
-"""A sampled put represents at most 1/128 of all bytes, and 1/128 of all puts."""
+"""Approximate size of a sample of puts. Each sampled put stands for at most 1/128 of
+all bytes, and 1/128 of all puts."""
 _SAMPLED_DELETES_MIN = 16
 """Minimum number of keys to sample when keys from before the trace are deleted
 together."""
 
 _Put = tuple[Name, int, bytes, int, int, int]
-"""A put's name, revision, key, size, weight and count.
+"""A put's name (key or prefix), revision, key, size, weight and count.
 
-After sampling, one put represents several. The name, the weight in bytes and the count
-cover all of them.
+After sampling, one put stands for several. The name is then their common prefix, the
+weight their total bytes, and the count their number.
 """
 _NAME, _REVISION, _KEY, _SIZE, _WEIGHT, _COUNT = map(itemgetter, range(6))
 
@@ -203,9 +204,9 @@ class StoredPuts:
     def _sample(
         self, puts: list[_Put], weight_max: float, count_max: float
     ) -> Iterator[_Put]:
-        """Divide the puts into runs, and yield one put to represent each run.
+        """Group the puts by consecutive revisions; yield one put for each group.
 
-        A run of several puts stays within `weight_max` and `count_max`. Its
+        A group of several puts has at most `weight_max` bytes and `count_max` puts. Its
         representative is chosen at random, in proportion to its weight.
         """
         puts.sort(key=_REVISION)  # puts of similar age are compacted together

@@ -30,8 +30,9 @@ _LEADS = {
     OPEN_STREAMS: Causes.open_calls,
 }
 _DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
-"""Rough memory per deleted key and per waiting lock or election call, on etcd 3.4 to
-3.7. It only decides whether the estimate mentions leaving them out."""
+"""Rough memory in etcd 3.4 to 3.7 per deleted key, and per waiting lock or election
+call. The estimate of etcd's growth omits both; these sizes only decide whether the
+summary mentions that omission."""
 
 
 def summarize(result: Result) -> list[str]:
@@ -47,8 +48,8 @@ def summarize(result: Result) -> list[str]:
 
 
 def _by_size(paragraphs: list[tuple[int, str]]) -> list[str]:
-    # Remove duplicates. One cause can explain two rows, because events move from a
-    # watcher to its connection.
+    # Remove duplicates. One cause can explain the growth of two components, because
+    # events move from a watcher to its connection.
     return [*dict.fromkeys(text for _, text in sorted(paragraphs, reverse=True))]
 
 
@@ -72,9 +73,9 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
 def _ranked_store(result: Result) -> list[tuple[int, str]]:
     """Return the store's paragraphs, with their sizes scaled up for ranking.
 
-    Their sizes count only payload, while the components that they are ranked against
-    include overhead. So they are scaled until the main one matches the backend's
-    growth.
+    Each paragraph's size counts only payload, but it is ranked against components whose
+    sizes include overhead. So all are multiplied by one factor, which brings the
+    largest toward the backend's growth.
     """
     parts, growth = [*_store(result)], result.backend_growth()
     grown_bytes = max(growth[FILE] or 0, growth[IN_USE] or 0, 1)
@@ -95,8 +96,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     key_growth = result.usage.key_count.final
     if rows and (new_bytes >= least_bytes or key_growth >= KEYS_MIN):
         size_bytes = new_bytes + _RECORD_BYTES * max(key_growth, 0)
-        # Rank small rows that have stopped growing last, so that they do not open the
-        # summary.
+        # If the new keys are small in total and have stopped increasing, rank their
+        # paragraph last, so that it does not open the summary.
         is_notable = size_bytes >= _STORE_BYTES_MIN or any(r.late_count for r in rows)
         yield size_bytes if is_notable else 0, _new_keys(rows)
 
@@ -104,8 +105,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     history_bytes = sum(n for _, n in stored.history)
     history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
     compactions = result.event_count(COMPACTION)
-    # The size of the history from before the trace is unknown, but it may be what fills
-    # the quota.
+    # After a NOSPACE alarm, also mention history from before the trace. Its size is
+    # unknown, but it may be what fills the quota.
     is_suspect = result.event_count(NOSPACE) and before and revisions
     if history_bytes >= least_bytes or is_suspect:
         yield history_bytes, _history(revisions, compactions)
@@ -121,7 +122,11 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 
 
 def _notable(rows: list[KeyRow]) -> list[KeyRow]:
-    """Return the top two rows that are still growing or large, plus the largest row."""
+    """Return the keys and prefixes that the sentence on new keys should name.
+
+    Of the rows that are still growing or large, these are the two that grew most in the
+    second half of their lifetime, and the largest.
+    """
 
     def size_of(row: KeyRow, count: int) -> float:
         return count * (row.new_bytes / row.new_count + _RECORD_BYTES)
@@ -137,7 +142,7 @@ def _notable(rows: list[KeyRow]) -> list[KeyRow]:
 
 
 def _new_keys(rows: list[KeyRow]) -> str:
-    """Count the new keys, and name the notable rows."""
+    """Return the sentence on how many new keys remained, and under which prefixes."""
     text = f"{counted(sum(row.new_count for row in rows), 'new key')} remained"
     parts = [f"{row.figures[NEW_KEYS]} in {row.label}" for row in _notable(rows)]
     if not parts:

@@ -31,8 +31,8 @@ _COUNTS = {
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
 _UNCERTAIN_BYTES = 32 * KIB
-"""Error of the heap's estimated growth. When the server replaces objects from before
-the trace, that can look like this much growth."""
+"""If the heap's growth is partly estimated, a change below this size may be an error.
+Replacing objects from before the trace can look like this much growth."""
 _ROW_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
 
@@ -52,9 +52,10 @@ def text_of(result: Result) -> str:
 
 
 def rows_of(result: Result, backend_bytes_min: int = 0) -> list[Row]:
-    """Return the table's rows.
+    """Return the rows of the table of components.
 
-    A `backend` row below `backend_bytes_min` is added to `smaller parts`.
+    If the `backend` component is below `backend_bytes_min`, it is included in the row
+    "smaller parts" instead of getting its own.
     """
     grown, samples = result.by_component, result.samples
 
@@ -106,7 +107,7 @@ def rows_of(result: Result, backend_bytes_min: int = 0) -> list[Row]:
 
 
 def is_near_zero(result: Result) -> bool:
-    """Return whether the heap's growth is within the error of its estimated frees."""
+    """Return whether the heap's growth is an estimate too small to tell from zero."""
     total_bytes = sum(result.by_component.values())
     return bool(result.estimated) and abs(total_bytes) < _UNCERTAIN_BYTES
 
@@ -123,7 +124,10 @@ def notes_of(result: Result) -> list[str]:
 
 
 def _highest_note(result: Result, summary: list[str]) -> list[str]:
-    """Return a line with the peak counts that `Contents` and the summary omit."""
+    """Return a line with the peak numbers of watchers, leases and connections.
+
+    It omits those that the "Contents" line or the summary already shows.
+    """
     counts = []
     for noun, cause in Causes(result).by_level().items():
         first, most = result.first[f"{noun}s"], result.highest[f"{noun}s"]

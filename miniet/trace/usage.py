@@ -24,7 +24,8 @@ class Stored:
     trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
-    """The bytes of `history` that were live values before the trace."""
+    """The bytes of `history` whose values were live when the trace began, and have
+    since been overwritten or deleted."""
 
 
 @dataclass(slots=True)
@@ -32,19 +33,20 @@ class Usage:
     """Client activity during a trace, by key. Sizes are bytes; no values are kept."""
 
     records: dict[str, Counts]
-    """For selected fields of `Counts`, the counts of the sample in which that field
-    peaked."""
+    """Maps the names of selected `Counts` fields to the whole `Counts` at the moment
+    when that field peaked."""
     written: KeyTally = field(default_factory=KeyTally)
     """Bytes of each put, delete and compared value in the raft log, including those of
     failed txns."""
     logged: list[tuple[Name, int]] = field(default_factory=list)
     logged_at_peak: list[tuple[Name, int]] = field(default_factory=list)
-    """Sampled raft log bytes by key when the log was largest, just before a truncation.
-    `logged` has those at the end of the trace."""
+    """The raft log's bytes by key, from a sample, when the log was largest: just before
+    a truncation. The field `logged` has the same for the end of the trace."""
     compared_bytes: int = 0
     put_bytes: int = 0
     put_squares: int = 0
-    """Sum of the squared sizes of large puts, for a mean put size weighted by bytes."""
+    """Sum of the squared sizes of the puts above 1 KiB. Divided by `put_bytes`, it
+    gives the mean put size weighted by bytes."""
     keyless_count: int = 0
     """Number of requests in the raft log that write no key."""
     deleted_count_max: int = 0

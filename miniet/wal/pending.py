@@ -23,7 +23,9 @@ class PendingRecords:
     __slots__ = ("_parts", "crc", "size_bytes")
 
     def __init__(self) -> None:
-        self._parts: list[bytes] = []  # one part a record, three if its data is large
+        # One item per record, or three if the record's data is large and so is not
+        # copied.
+        self._parts: list[bytes] = []
         self.size_bytes = 0
         self.crc = 0
 
@@ -45,7 +47,8 @@ class PendingRecords:
         parts: list[bytes] = []
         for entry in entries:
             data = entry.data
-            # Copying small data is cheaper than handling three parts.
+            # For small data, copying the record into one `bytes` is cheaper than
+            # keeping its header, data and padding separate.
             if len(data) < _LARGE_BYTES:
                 encoded = encode_entry(entry)
                 crc = crc32c(encoded, crc)

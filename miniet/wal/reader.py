@@ -174,7 +174,8 @@ class RecordReader:
         sector_end = (self.offset // SECTOR_BYTES + 1) * SECTOR_BYTES
         sector = os.pread(fd, sector_end - self.offset, self.offset)
         if any(sector[:LENGTH_BYTES]):
-            return  # A running server has written the record since the field was read.
+            # The field is no longer 0: a running server has just written the record.
+            return
         if any(sector):
             raise self.damaged(
                 "a zero length field in the WAL is followed by data in the same sector"

@@ -124,7 +124,8 @@ class Wal:
         self._offset = 0  # end of the records in the last segment, bytes
         self._pending = PendingRecords()
         self._hard_state = HardState()  # last appended
-        # Whether the log has a lower commit index than `_hard_state`.
+        # Whether the last state record has a lower commit index than `_hard_state`;
+        # `append` explains why.
         self._is_commit_held_back = False
         self.last_sync_s = 0.0
         """Duration of the last sync in seconds; 0 before the first sync."""
@@ -477,7 +478,9 @@ class Wal:
         self._expect("running CRC", self._pending.crc, crc)
         if not self._is_commit_held_back:
             self._expect("hard state", self._hard_state, state)
-        if self._last_index != last_entry:  # opened before a snapshot, or at one
+        # Matching the last entry is enough: a log that was opened at an earlier
+        # snapshot may contain a snapshot record with a higher index.
+        if self._last_index != last_entry:
             self._expect("last index", self._last_index, last_index)
 
     def _expect(self, what: str, kept: object, found: object) -> None:

@@ -59,8 +59,9 @@ class CatchUp:
         self._events_left = events_max
         self._bytes_left = bytes_max
         self._batches: Batches = {}
-        # Watchers whose shared batch was already taken for an equivalent watcher. Such
-        # a batch must not change, so it is copied before more events are added.
+        # Watchers whose batch `take_batch` has already returned for another watcher
+        # that wants the same events. Such a batch must not change, so it is copied
+        # before more events are added.
         self._taken: set[Watcher] = set()
         self._unfilled_count = 0
 
@@ -100,8 +101,8 @@ class CatchUp:
         """Return a watcher's batch, or None, and stop reading for this watcher.
 
         Call this in the reverse order of `add`, and before the watcher's `min_revision`
-        changes. A very large batch is emptied once it is sent, so all but the last of
-        its watchers get a copy.
+        changes. Sending a very large batch empties it, so if several watchers share
+        one, all but the last get a copy.
         """
         first = self._first_alike[_wanted_by(watcher)]
         batch = self._batches.get(first)

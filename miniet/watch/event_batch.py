@@ -14,7 +14,8 @@ _KV: Final = b"\x12"
 _PREV_KV: Final = b"\x1a"
 
 WATCHERS_PER_ITEM: Final = 8
-"""Adding an event to this many batches counts as one item of a step's budget."""
+"""Adding an event to this many watchers' batches is one item (unit of work) in the
+budget of a step; see `miniet.common.steps`."""
 
 
 class WatchEvent:

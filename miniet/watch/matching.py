@@ -51,7 +51,7 @@ class Latecomers:
     watchers: Watchers | None = None
 
     def note(self, watcher: Watcher) -> None:
-        """Record a newly synced watcher as a latecomer, if a match is running."""
+        """Record a newly synced watcher, if a transaction is being matched now."""
         if self.watchers is not None:
             self.watchers[watcher] = None
 
@@ -74,9 +74,11 @@ class Latecomers:
         return partial(self._deliver, revision, batches, event_count)
 
     def _deliver(self, revision: int, batches: Batches, event_count: int) -> None:
-        """Read the revision again for the latecomers, and send all batches.
+        """Queue the batches of all synced watchers for this revision.
 
-        If reading would take too long, the latecomers become unsynced instead.
+        Watchers that became synced during the transaction missed its first events, so
+        read the revision again for them. If that would take too long, they become
+        unsynced instead.
         """
         late = [w for w in self.watchers or () if w.state is WatcherState.SYNCED]
         self.watchers = None

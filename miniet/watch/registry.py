@@ -173,8 +173,8 @@ class WatchRegistry(ABC):
         """Return the event's encoded prev_kv; None if there is none or it is compacted.
 
         Args:
-            is_shared: other watchers are still waiting for the event, so cache the
-                result.
+            is_shared: whether other watchers are still waiting for the event. If so,
+                the result is cached.
         """
         if event.create_revision == event.mod_revision or event.mod_revision < 2:
             return None
@@ -205,7 +205,10 @@ class WatchRegistry(ABC):
             stream.tick_progress()
 
     def take_cost(self) -> int:
-        """Return and reset the step items that watcher work has added to writes."""
+        """Return and reset the cost that watchers have added to writes.
+
+        The cost is in items of a step's work budget; see `StepCosts`.
+        """
         items, self._costs.items = self._costs.items, 0
         return items
 

@@ -1,8 +1,9 @@
-"""`StepCosts`: ends an apply step sooner when writes cause much work for watchers.
+"""`StepCosts`: makes the server yield sooner when writes cause much work for watchers.
 
-etcd sends events and catches up watchers while it applies entries. miniet does that
-work between two steps, so it charges the work, in step items, to the write that causes
-it. See `miniet.common.steps`.
+The server applies entries in short *steps*, each with a budget of work measured in
+*items*; see `miniet.common.steps`. etcd sends events and catches up watchers while it
+applies entries. miniet does that between two steps, so it charges that work to the
+budget of the write that causes it.
 """
 
 from typing import Final
@@ -14,13 +15,13 @@ from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watcher import Batches
 from miniet.watch.watcher_places import WatcherPlaces
 
-# While any watcher is unsynced, writing an event is charged this many times the step
-# items of reading it. This lets the catch-up passes outrun the writes.
+# While any watcher is unsynced, writing an event uses up this many times as much of the
+# step's work budget as reading it. This lets the catch-up passes outrun the writes.
 _CATCH_UP_LEAD: Final = 4
 
 
 class StepCosts:
-    """Accumulates in `items` the step items charged to writes for watcher work."""
+    """Sums in `items` the watcher work that counts against the writes' step budget."""
 
     def __init__(self, places: WatcherPlaces, undelivered: Undelivered) -> None:
         self._places = places
@@ -29,23 +30,26 @@ class StepCosts:
         self.items = 0
 
     def add_write(self, events: list[Event]) -> None:
-        """Charge the `lead_cost` of each of a transaction's events."""
+        """Charge extra for a transaction's events while any watcher is unsynced."""
         if self._places.unsynced:
             self.items += sum(map(self.lead_cost, events))
 
     def lead_cost(self, event: Event) -> int:
-        """Return the extra step items that keep writes slower than the catch-up."""
+        """Return the extra cost of writing `event`, so that watchers can catch up.
+
+        The cost is in items of a step's work budget; 0 if no watcher is unsynced.
+        """
         return _CATCH_UP_LEAD * cost(1, len(event.kv)) if self._places.unsynced else 0
 
     def end_step(self) -> None:
-        """End the step after this write, so that the streams can send."""
+        """Use up the step's work budget, so that streams can send after this write."""
         self.items = step_items()
 
     def sending(self, batches: Batches) -> "StepCosts":
         """Return a context manager that charges for the events queued inside it.
 
-        If the batches have too many events for one step, `Undelivered` defers counting
-        them.
+        If the batches have too many events to count without stalling the server,
+        `Undelivered` counts them later.
         """
         event_count = sum(map(len, set(batches.values())))
         self._undelivered.defers = exceeds_step(event_count)

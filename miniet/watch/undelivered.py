@@ -11,11 +11,12 @@ from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.previous_pairs import PreviousPairs
 
 _EVENTS_PER_ITEM: Final = 16
-"""Counting this many events is one item of a step's budget."""
+"""Counting this many events is one item (unit of work) in the budget of a step; see
+`miniet.common.steps`."""
 
 
 def exceeds_step(event_count: int) -> bool:
-    """Return whether counting this many events takes more than one step."""
+    """Return whether this many events are too many to count without yielding."""
     return event_count > step_items() * _EVENTS_PER_ITEM
 
 
@@ -108,7 +109,7 @@ class Undelivered:
         self._drop_unneeded_pairs()
 
     def step_backlog(self) -> None:
-        """Run one step of the oldest postponed update, if there is one."""
+        """Continue the oldest postponed counting or freeing of a batch, if any."""
         if self.backlog and self.backlog[0].step():
             self.backlog.popleft()
 

@@ -186,7 +186,8 @@ class WatchStream:
         room.
         """
         revision = self._host.current_revision
-        # With `_UNBOUNDED`, a watcher that waits for a future revision is notified too.
+        # Releases that drop early progress requests also skip a watcher whose start
+        # revision is in the future. Other releases notify it.
         up_to = revision if self._drops_early_requests else _UNBOUNDED
         for watcher in self._watchers.values():
             if not watcher.progress_notify:

@@ -205,8 +205,9 @@ class WatchableStore(WatchRegistry):
     def _catch_up(self, behind: list[Watcher]) -> Steps[None]:
         """Read events from the backend, and queue one batch for each watcher.
 
-        Writes continue between the steps. The pass reads their events too, right before
-        it serves a watcher. Otherwise, no watcher of a long pass would become synced.
+        Writes continue whenever this generator yields. Their events are read too, right
+        before each watcher is served. Otherwise, no watcher of a long pass would become
+        synced.
         """
         window, watchers, unread = yield from self._passes.begin_steps(behind)
         for watcher in watchers:
@@ -227,7 +228,7 @@ class WatchableStore(WatchRegistry):
             yield 1 + len(batch or ()) // WATCHERS_PER_ITEM
 
     def step_unsynced(self) -> bool:
-        """Run `unsynced_steps` without interruption."""
+        """Run one whole catch-up pass without yielding; see `unsynced_steps`."""
         return finish(self.unsynced_steps())
 
     # Changes of state

@@ -91,7 +91,9 @@ class Connection:
                 self._left = data[self._consume(data, at) :]
         except PeerError as error:
             self._fail(error.code, str(error))
-        session.events = []  # do not keep the messages until the next call
+        # Drop the session's reference, or the messages would stay in memory until more
+        # bytes arrive.
+        session.events = []
         return events
 
     def _consume(self, data: bytes, at: int) -> int:

@@ -114,7 +114,9 @@ class Receiver:
         held = reader.held_bytes
         try:
             messages = list(reader.feed(data))
-        finally:  # a rejected message is no longer held
+        # Update the count even if a message is rejected, because its bytes are no
+        # longer buffered.
+        finally:
             self.partial_bytes += reader.held_bytes - held
         if self.partial_bytes * 2 > limits.received_bytes_max:
             raise StreamError(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM)

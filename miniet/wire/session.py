@@ -99,8 +99,9 @@ class Session:
     def spend_cheap(self) -> None:
         """Count a window update, or a frame that arrived after its call ended.
 
-        Such a frame costs less than the call or message that allows it. The allowance
-        has no upper limit, because after a pause all these frames arrive together.
+        Each new call and each sent message allows the client a few such frames, which
+        cost less than the call or message itself. This allowance accumulates without
+        limit, because after a pause all these frames arrive together.
 
         Raises:
             PeerError: as `spend`.

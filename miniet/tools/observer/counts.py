@@ -1,4 +1,4 @@
-"""Improves the evidence about a member with the learner's exact counts."""
+"""Replaces estimated counts in a member's `Evidence` with the learner's exact ones."""
 
 from dataclasses import replace
 
@@ -18,7 +18,7 @@ _REPLICATED = (
 
 
 def with_learner_counts(evidence: Evidence, learner: Counts) -> Evidence:
-    """Return `evidence` with its estimates of replicated state replaced."""
+    """Return `evidence` with the `_REPLICATED` counts taken from the learner."""
     capture = evidence.capture
     exact = {name: getattr(learner, name) for name in _REPLICATED}
     improved = replace(

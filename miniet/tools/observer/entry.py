@@ -48,7 +48,10 @@ class Entry:
         return self.directory / "data"
 
     def close(self) -> None:
-        """Delete the data, and leave the file to the next observer."""
+        """Delete the learner's data, and unlock the entry file.
+
+        The file remains, so that the next observer can remove the learner.
+        """
         remove_directory(self.data_dir)
         self._file.close()
 
@@ -59,7 +62,10 @@ class Entry:
 
 
 def entries_left(cluster_id: int) -> Iterator[Entry]:
-    """Yield the entries of this user's observers that ended without leaving."""
+    """Yield the entries of observers that exited without leaving this cluster.
+
+    Only entry files that the current OS user owns are considered.
+    """
     for path in parent_directory().glob(f"{_PREFIX}*/{_FILE}"):
         try:
             if path.stat().st_uid != os.getuid():
@@ -78,7 +84,9 @@ def entries_left(cluster_id: int) -> Iterator[Entry]:
         if entry.cluster_id == cluster_id:
             yield entry
         else:
-            entry.close()  # an observer of that cluster will find the file
+            # It belongs to another cluster; keep the file for that cluster's next
+            # observer.
+            entry.close()
 
 
 def parent_directory() -> Path:

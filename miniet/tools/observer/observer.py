@@ -143,8 +143,9 @@ class Observer:
         try:
             own = self._find(self._client, self._entry)
         except ClientError:
-            # Not fatal: without a leader, the learner receives nothing new either. Try
-            # the next endpoint at the next capture.
+            # The membership check failed, which is not fatal: if the cluster has no
+            # leader, the learner receives no new data either. Try the next endpoint at
+            # the next capture.
             self._client.close()
             self._client = None
             self._endpoints.append(self._endpoints.pop(0))
@@ -297,7 +298,8 @@ def _watch_startup(peer_url: str, is_over: threading.Event) -> None:
     is_reached = False
     while not is_over.wait(_POLL_S):
         check_resources()
-        # The count is None on systems that do not report it.
+        # On systems that do not report connections, the count is None; assume that a
+        # member has connected.
         is_reached = is_reached or connection_count([port]) != 0
         if not is_reached and time.monotonic() > deadline_s:
             raise ObserveError(

@@ -34,7 +34,8 @@ class Plan:
     listen_url: str
     """URL that the learner listens on."""
     left: Sequence[Entry]
-    """Entries of earlier observers, to be removed first."""
+    """Entry files of earlier observers that exited without leaving the cluster. Their
+    learners are removed before this one joins."""
     disk_bytes: int = 0
     """Estimated disk space for the initial copy; the WAL grows with later writes."""
     memory_bytes: int = 0
@@ -133,7 +134,8 @@ def _listen_url(peer_url: str, members: Sequence[Any]) -> str:
         )
     if _address_towards(host, port) == host:  # an address of this machine
         return peer_url
-    # A host name, or the address of a router that forwards the port.
+    # The host is a DNS name, or a router that forwards the port, so listen on all
+    # interfaces.
     return f"{parts.scheme}://{'[::]' if ':' in host else '0.0.0.0'}:{port}"
 
 
