@@ -195,7 +195,7 @@ def test_leader_that_removed_itself_rejects_learner_promotion() -> None:
         engine.peers.check_learner(4)
 
 
-def test_learner_serves_promptly_if_its_publish_is_in_the_snapshot() -> None:
+def test_new_learner_serves_promptly_if_its_attributes_arrive_in_a_snapshot() -> None:
     cluster = EngineCluster(snapshot_count=20, catchup_entries=5).serve()
     for number in range(50):
         put(cluster, cluster.leader_id, b"k%d" % number)
@@ -272,7 +272,7 @@ def with_promoted_member(**config):
 
 
 @pytest.mark.parametrize("source", ["log", "own_snapshot", "leader_snapshot"])
-def test_promotion_missing_from_the_backend_is_recovered(source):
+def test_restarted_member_recovers_a_learner_promotion_missing_from_its_backend(source):
     cluster = with_promoted_member(snapshot_count=30, catchup_entries=5)
     restarted = follower_of(cluster)
     if source == "leader_snapshot":

@@ -64,7 +64,7 @@ def test_samples_are_taken_while_another_member_leads() -> None:
     assert bench.run(360) == [(360, 260)]
 
 
-def test_steps_between_sample_times_record_no_samples() -> None:
+def test_periodic_compactor_samples_the_revision_only_once_per_interval() -> None:
     clock = ManualClock()
     compactor = PeriodicCompactor(clock, 100)
     for revision in range(50):

@@ -86,6 +86,6 @@ def test_ignore_lease_put_with_a_missing_lease_fails_the_whole_txn() -> None:
     assert rig.state() == before
 
 
-def test_an_orphaned_key_can_be_put_without_its_lease() -> None:
+def test_key_whose_lease_is_missing_can_be_overwritten_without_a_lease() -> None:
     rig = rig_with_orphaned_key()
     assert rig.put(b"orphan").revision == 3

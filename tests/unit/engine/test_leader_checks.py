@@ -31,7 +31,7 @@ def test_concurrent_checks_share_a_heartbeat_round_and_append_no_entry(cluster):
     assert leader.engine.raft_storage.last_index() == index
 
 
-def test_regular_heartbeats_repeat_a_lost_check(cluster):
+def test_leader_check_succeeds_on_a_later_heartbeat_if_its_messages_are_lost(cluster):
     leader = cluster.rigs[cluster.leader_id]
     answers = confirm(leader)
     leader.turn()
@@ -55,7 +55,9 @@ def test_pending_check_fails_on_timeout_and_on_stop(cluster):
     assert list(map(type, first + second)) == [RequestTimeoutError, StoppedError]
 
 
-def test_a_follower_neither_confirms_nor_reports_a_lease_as_unknown(cluster):
+def test_follower_fails_leader_checks_and_unknown_lease_renewals_with_not_primary(
+    cluster,
+):
     follower = next(rig for rig in cluster.rigs.values() if not rig.engine.is_leader)
     answers = confirm(follower) + follower.renew(404)
     assert list(map(type, answers)) == [NotPrimaryError, NotPrimaryError]

@@ -83,7 +83,7 @@ def test_new_leader_resets_leases_to_ttl_plus_election_timeout() -> None:
     assert again.engine.lessor.time_to_live(1, keys=False) == (63, 60, [])
 
 
-def test_an_empty_entry_within_the_term_does_not_prolong_leases() -> None:
+def test_empty_entry_in_the_middle_of_a_term_does_not_extend_leases() -> None:
     rig = EngineRig().started()
     rig.grant(1, 60)
     rig.clock.advance(50)

@@ -52,7 +52,7 @@ def test_sixteen_revokes_are_in_flight_at_most() -> None:
     assert lease_count(rig) == 0
 
 
-def test_one_step_revokes_at_most_half_the_per_second_rate() -> None:
+def test_one_expiry_pass_revokes_at_most_half_the_per_second_revoke_rate() -> None:
     rig = rig_with_leases(REVOKE_RATE // 2 + 1)
     rig.clock.advance(2)
     rig.engine.step_leases()

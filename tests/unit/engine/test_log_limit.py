@@ -23,7 +23,7 @@ def log_bytes(rig):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("line", ["3.4", "3.6"])
-def test_log_fits_the_limit_and_a_restart_loads_at_most_half_the_limit(line):
+def test_raft_log_stays_within_the_byte_limit_and_a_restart_loads_at_most_half(line):
     release, random = release_of(line), Random(1)
     rig = EngineRig(
         log_bytes_max=LIMIT, memory_snapshot_count=release.memory_snapshot_count
@@ -81,14 +81,14 @@ def sending():
     return cluster, leader, away
 
 
-def test_limit_applies_again_when_a_snapshot_send_fails(sending):
+def test_byte_limit_applies_again_when_a_snapshot_send_fails(sending):
     cluster, leader, away = sending
     leader.engine.report_snapshot(away, is_sent=False)
     cluster.tick()
     assert log_bytes(leader) <= LIMIT
 
 
-def test_limit_applies_again_when_the_follower_has_caught_up(sending):
+def test_byte_limit_applies_again_when_the_follower_has_caught_up(sending):
     cluster, leader, away = sending
     leader.engine.report_snapshot(away, is_sent=True)
     cluster.restart(away)
@@ -99,7 +99,7 @@ def test_limit_applies_again_when_the_follower_has_caught_up(sending):
     cluster.settle()
 
 
-def test_limit_applies_again_30_seconds_after_a_snapshot_was_sent(sending):
+def test_byte_limit_applies_again_30_seconds_after_a_snapshot_was_sent(sending):
     cluster, leader, away = sending
     leader.engine.report_snapshot(away, is_sent=True)
     cluster.tick()
@@ -109,13 +109,13 @@ def test_limit_applies_again_30_seconds_after_a_snapshot_was_sent(sending):
     assert log_bytes(leader) <= LIMIT
 
 
-def test_limit_below_the_largest_request_is_rejected():
+def test_max_raft_log_bytes_below_max_request_bytes_is_rejected():
     Config(max_raft_log_bytes=1_000, max_request_bytes=1_000)
     with pytest.raises(ConfigError, match="less than the largest request"):
         Config(max_raft_log_bytes=999, max_request_bytes=1_000)
 
 
-def test_inspection_predicts_truncation_by_the_limit():
+def test_inspect_predicts_when_the_byte_limit_will_drop_an_entry():
     with (
         Server(max_raft_log_bytes=LIMIT, max_request_bytes=LIMIT) as server,
         ApiClient(server.endpoint) as client,

@@ -43,7 +43,7 @@ def rig(request):
         yield rig
 
 
-def test_the_change_is_invisible_and_uncommitted_until_the_last_step(rig):
+def test_large_delete_is_invisible_and_uncommitted_until_it_finishes(rig):
     commits = rig.backend.commit_count
     while rig.engine.is_applying:
         assert list(pairs(rig.engine.store)) == KEYS
@@ -56,13 +56,13 @@ def test_the_change_is_invisible_and_uncommitted_until_the_last_step(rig):
     rig.check()
 
 
-def test_a_crash_between_steps_replays_the_whole_entry(rig):
+def test_large_delete_is_replayed_in_full_after_a_crash_midway(rig):
     restarted = rig.restarted().started()
     rig.engine.finish_apply()
     assert restarted.state() == rig.state()
 
 
-def test_later_entries_commit_during_a_long_entry_and_apply_after_it(rig):
+def test_later_entries_commit_during_a_large_delete_and_apply_after_it(rig):
     applied = rig.engine.applied_index
     put, read = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"k00")), rig.read()
     turns(rig)
@@ -74,7 +74,7 @@ def test_later_entries_commit_during_a_long_entry_and_apply_after_it(rig):
     assert (put[0].revision, read) == (rig.answers[0].revision + 1, [None])
 
 
-def test_long_entry_neither_blocks_lease_renewals_nor_times_out(rig):
+def test_large_delete_neither_blocks_lease_renewals_nor_times_out(rig):
     for _ in range(20):
         rig.clock.advance(1)
         rig.engine.tick()

@@ -71,7 +71,7 @@ def test_a_member_is_written_as_etcd_writes_it(name: str) -> None:
     assert Member.from_json(text) == member
 
 
-def test_absent_and_null_parts_read_as_empty() -> None:
+def test_missing_and_null_fields_of_member_json_are_read_as_empty() -> None:
     text = b'{"id":1,"peerURLs":null,"unknown":3}'
     assert Member.from_json(text) == Member(1, ())
 
@@ -110,7 +110,7 @@ def test_an_update_keeps_name_and_client_urls(membership: Membership) -> None:
     assert (member.name, member.client_urls) == (MEMBER.name, MEMBER.client_urls)
 
 
-def test_a_removed_member_is_remembered(
+def test_id_of_a_removed_member_is_persisted(
     backend: MemoryBackend, membership: Membership
 ) -> None:
     membership.save(MEMBER)

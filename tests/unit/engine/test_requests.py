@@ -393,7 +393,7 @@ COMPARES = {
 
 
 @pytest.mark.parametrize("name", COMPARES)
-def test_a_compare_reads_the_operand_of_its_target(name: str) -> None:
+def test_compare_is_decoded_with_the_operand_that_matches_its_target(name: str) -> None:
     message, compare = COMPARES[name]
     assert decoded_txn(rpc_pb2.TxnRequest(compare=[message])) == TxnRequest([compare])
 
@@ -433,6 +433,6 @@ def test_txn_beyond_the_depth_limit_reports_the_reason():
         decode(encoded(RequestKind.TXN, 1, body))
 
 
-def test_name_that_is_not_utf8_reports_the_reason():
+def test_decode_error_reports_that_a_role_name_is_not_utf8():
     with pytest.raises(ValueError, match="not UTF-8"):
         decode(encoded(AuthKind.ROLE_ADD, 1, b"\x0a\x01\xe9"))

@@ -103,7 +103,7 @@ def test_entries_missing_from_the_backend_are_replayed_from_the_log() -> None:
     assert again.engine.statistics().store.put_total == 1
 
 
-def test_first_turn_advances_the_applied_index_to_the_consistent_index() -> None:
+def test_applied_index_advances_to_the_consistent_index_right_after_a_restart() -> None:
     """So no database is sent with an older index than that of its changes."""
     rig = EngineRig().started()
     rig.put(b"k")
@@ -261,7 +261,7 @@ def state(rig: EngineRig) -> dict[str, object]:
 @pytest.mark.extended
 @settings(deadline=None)
 @given(st.lists(st.tuples(MESSAGES, EVENTS), max_size=25))
-def test_restarts_at_any_point_change_nothing(
+def test_state_with_restarts_at_any_point_equals_the_state_without_restarts(
     history: list[tuple[Message, str]],
 ) -> None:
     straight = EngineRig().started()

@@ -36,7 +36,7 @@ def alarmed_rig() -> EngineRig:
     return rig
 
 
-def test_a_write_that_just_fits_passes_the_check() -> None:
+def test_write_one_byte_below_the_quota_passes_the_quota_check() -> None:
     rig = EngineRig(quota_bytes=QUOTA_BYTES).started()
     rig.engine.check_quota(QUOTA_BYTES - 1)
     with pytest.raises(NoSpaceError):
@@ -141,7 +141,7 @@ def test_writes_resume_after_the_alarm_is_disarmed() -> None:
     assert isinstance(rig.grant(1, 60), LeaseGrantResult)
 
 
-def test_the_alarm_outlives_a_restart() -> None:
+def test_nospace_alarm_survives_a_restart() -> None:
     rig = alarmed_rig()
     rig.backend.commit()
     assert isinstance(rig.restarted().started().put(b"b"), NoSpaceError)

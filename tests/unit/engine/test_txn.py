@@ -156,7 +156,7 @@ def test_an_unknown_target_compares_as_equal(bench: Bench) -> None:
             assert bench.holds(compare) == (result == EQUAL)
 
 
-def test_an_unknown_operator_is_true(bench: Bench) -> None:
+def test_compare_with_an_unknown_operator_is_true(bench: Bench) -> None:
     assert bench.holds(Compare(b"c", b"", 17, MOD, 99))
 
 
@@ -274,7 +274,9 @@ def test_empty_operation_is_rejected(bench: Bench) -> None:
     bench.refuse(KeyNotFoundError, PutRequest(b"other"), EmptyOp())
 
 
-def test_the_branch_that_does_not_run_is_not_checked(bench: Bench) -> None:
+def test_invalid_operations_in_the_branch_not_taken_cause_no_error(
+    bench: Bench,
+) -> None:
     bad: list[TxnOp] = [
         PutRequest(b"absent", lease=77),
         RangeQuery(b"b", revision=99),
@@ -363,7 +365,7 @@ def test_delete_of_a_missing_key_does_not_advance_the_revision(bench: Bench) -> 
     assert [each.revision for each in answer.responses] == [4, 5, 5]
 
 
-def test_put_flags_work_inside_a_txn(bench: Bench) -> None:
+def test_prev_kv_and_ignore_value_work_inside_a_txn(bench: Bench) -> None:
     before = bytes(bench.store.read().range(RangeQuery(b"c")).kvs[0])
     answer = bench.run(PutRequest(b"c", prev_kv=True, ignore_value=True))
     assert answer.responses == [PutResult(5, before)]

@@ -116,7 +116,7 @@ def test_revoke_of_unknown_lease_is_rejected() -> None:
     assert caught.value.lease_id == 7
 
 
-def test_revoke_of_keys_needs_the_range_deleter() -> None:
+def test_revoke_of_a_lease_with_keys_fails_without_a_range_deleter() -> None:
     bench = Bench()
     bench.lessor.grant(7, 10)
     bench.lessor.attach(7, b"a")
@@ -355,7 +355,7 @@ def test_leases_are_listed_by_remaining_time() -> None:
 # ---- promote and demote
 
 
-def test_promote_gives_every_lease_its_ttl_and_the_extension() -> None:
+def test_promote_resets_every_lease_to_its_ttl_plus_the_extension() -> None:
     bench = Bench(primary=False)
     bench.lessor.grant(1, 10)
     bench.lessor.grant(2, 20)
@@ -430,7 +430,7 @@ def test_second_promote_adds_no_duplicate_heap_entries() -> None:
     ("ttl_s", "checkpoints", "scheduled"),
     [(300, True, 0), (301, True, 1), (301, False, 0)],
 )
-def test_checkpoint_needs_a_remaining_ttl_above_the_interval(
+def test_checkpoint_is_scheduled_only_if_the_ttl_exceeds_the_checkpoint_interval(
     ttl_s: int, checkpoints: bool, scheduled: int
 ) -> None:
     bench = Bench(checkpoints=checkpoints)
@@ -470,7 +470,7 @@ def test_checkpoint_is_skipped_for_revoked_expired_or_renewed_leases(why: str) -
     assert bench.lessor.statistics().checkpoint_element_count == 0
 
 
-def test_checkpoints_are_taken_up_to_the_limit() -> None:
+def test_take_checkpoints_returns_at_most_the_requested_number() -> None:
     bench = Bench(checkpoints=True)
     for lease_id in range(1, 6):
         bench.lessor.grant(lease_id, 600)
@@ -489,7 +489,7 @@ def test_promote_continues_from_the_checkpoint() -> None:
     assert bench.lessor.statistics().checkpoint_element_count == 1
 
 
-def test_renew_grants_the_ttl_once_the_checkpoint_is_reset() -> None:
+def test_renew_restores_the_full_ttl_only_after_the_checkpoint_is_reset() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(7, 1000)
     assert not bench.lessor.needs_checkpoint_reset(7)

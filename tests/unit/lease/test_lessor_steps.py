@@ -39,7 +39,7 @@ def run(steps, lessor):
     return work.result
 
 
-def test_stepped_promote_list_and_demote_cover_every_lease(lessor):
+def test_incremental_promote_list_and_demote_process_every_lease(lessor):
     run(lessor.promote_steps(1.0), lessor)
     leases = run(lessor.leases_steps(), lessor)
     assert [lease.id for lease in leases] == list(range(COUNT, 0, -1))

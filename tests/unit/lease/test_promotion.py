@@ -14,7 +14,7 @@ def expiries_after(leases):
     return [expiry_s - expiries[0] for expiry_s in expiries]
 
 
-def test_expiries_are_not_spread_below_the_revoke_rate() -> None:
+def test_expiries_are_not_delayed_for_fewer_leases_than_the_revoke_rate() -> None:
     assert set(expiries_after(leases_of(REVOKE_RATE - 1))) == {0.0}
 
 
@@ -45,7 +45,7 @@ def test_leases_expiring_after_the_window_start_a_new_window() -> None:
     assert later_s == [0.0] * 700 + [2.0] * 700
 
 
-def test_new_window_counts_its_first_lease() -> None:
+def test_first_lease_of_a_new_window_counts_towards_the_rate_limit() -> None:
     later_s = expiries_after(leases_of(700) + leases_of(751, ttl_s=12))
     assert later_s[700:1450] == [2.0] * 750
     assert later_s[1450] == pytest.approx(2 + 751 / 750)

@@ -34,7 +34,7 @@ def by_name(made: Capture) -> dict[str, Account]:
 
 
 @pytest.mark.parametrize("made", CAPTURES.values(), ids=CAPTURES)
-def test_rows_add_up_to_rss(made: Capture) -> None:
+def test_memory_breakdown_adds_up_to_rss(made: Capture) -> None:
     assert made.process is not None
     rows = accounts(made)
     assert sum(row.bytes for row in rows) == made.process.resident_bytes
@@ -42,7 +42,7 @@ def test_rows_add_up_to_rss(made: Capture) -> None:
     assert all(row.note for row in rows)
 
 
-def test_every_component_is_a_row_while_tracing_is_on() -> None:
+def test_breakdown_lists_every_component_while_tracing_is_on() -> None:
     rows = by_name(capture(traced=traced(raft=400, server=100, other=7)))
     assert {name: row.bytes for name, row in rows.items()} == {
         "baseline": 3_900,
@@ -61,7 +61,7 @@ def test_every_component_is_a_row_while_tracing_is_on() -> None:
     }
 
 
-def test_unexplained_row_notes_that_tracing_is_off() -> None:
+def test_unexplained_memory_has_a_note_when_tracing_is_off() -> None:
     rows = by_name(capture())
     assert list(rows) == ["baseline", "mapped database file", "unexplained"]
     assert rows["unexplained"].bytes == 10_000 - 3_900 - 500
@@ -76,25 +76,25 @@ def test_mapped_file_pages_are_not_double_counted_in_the_baseline() -> None:
     assert by_name(made)["unexplained"].bytes == 0
 
 
-def test_a_negative_remainder_is_shown_with_its_reason() -> None:
+def test_negative_unexplained_memory_is_shown_with_its_reason() -> None:
     made = capture(process=ProcessMemory(resident_bytes=3_000))
     remainder = by_name(made)["unexplained"]
     assert remainder.bytes == -900
     assert "also counted in the baseline" in remainder.note
 
 
-def test_etcd_capture_has_rows_for_its_go_heap_parts() -> None:
+def test_breakdown_of_a_real_etcd_itemizes_the_go_heap() -> None:
     rows = by_name(CAPTURES["real etcd, lazily freed"])
     assert [rows[name].bytes for name in list(rows)[:-1]] == [6, 1, 70, 2]
 
 
-def test_a_process_on_another_machine_has_no_accounts() -> None:
+def test_breakdown_is_empty_for_a_process_on_another_machine() -> None:
     assert accounts(capture(process=None)) == ()
 
 
 @pytest.mark.traced
 @needs_proc
-def test_allocation_in_this_process_appears_in_the_accounts() -> None:
+def test_allocation_in_this_process_is_reported_under_other_python_objects() -> None:
     tracing.start()
     try:
         trim()  # otherwise, `kept` can reuse resident memory that earlier tests freed

@@ -45,7 +45,7 @@ def test_components_are_sorted_by_absolute_growth() -> None:
     assert found.other_growth_bytes == 5
 
 
-def test_lines_of_a_component_add_up_to_its_growth() -> None:
+def test_growth_by_source_line_adds_up_to_the_growth_of_the_component() -> None:
     before = traced(raft=400)
     lines = {
         **before.lines,

@@ -46,7 +46,7 @@ _CLUSTER = [
 ]
 
 
-def test_kubernetes_has_a_row_for_each_resource() -> None:
+def test_table_of_kubernetes_keys_has_one_row_per_resource_type() -> None:
     table = _table(_CLUSTER)
     assert _rows(table) == {
         "/registry/events/": 500,

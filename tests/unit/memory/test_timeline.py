@@ -46,7 +46,9 @@ def run(timeline: Timeline, clock: ManualClock, seconds: float) -> None:
         clock.advance(timeline.step())
 
 
-def test_a_point_is_taken_when_it_is_due(clock: ManualClock, source: Source) -> None:
+def test_timeline_records_one_point_per_period(
+    clock: ManualClock, source: Source
+) -> None:
     timeline = Timeline(source.read, clock, period_s=2.0)
     assert timeline.step() == 2.0
     clock.advance(1.5)
@@ -80,7 +82,7 @@ def test_long_timeline_is_downsampled_to_points_max(
     assert source.count < 60
 
 
-def test_peak_is_kept_after_its_point_is_dropped(
+def test_timeline_remembers_the_peak_after_downsampling_drops_its_point(
     clock: ManualClock, source: Source
 ) -> None:
     timeline = Timeline(source.read, clock, points_max=4)

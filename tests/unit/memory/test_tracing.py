@@ -89,7 +89,7 @@ def test_blocks_are_attributed_to_the_allocating_component_and_line() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_blocks_outside_any_component_count_as_other() -> None:
+def test_allocations_outside_any_component_are_reported_as_other_bytes() -> None:
     before = read_traced()
     kept = [varint(1000 + number) for number in range(5000)]
     found = read_traced()
@@ -114,7 +114,7 @@ def test_every_traced_byte_is_attributed_exactly_once() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_reading_reports_tracing_overhead_and_start_time() -> None:
+def test_read_traced_reports_tracing_overhead_and_start_time() -> None:
     spike = bytearray(1_000_000)
     del spike
     found = read_traced()
@@ -125,7 +125,7 @@ def test_reading_reports_tracing_overhead_and_start_time() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_child_process_reading_matches_the_in_process_reading() -> None:
+def test_traces_read_in_a_child_process_match_those_read_in_process() -> None:
     storage = filled_storage(5000)
     here, apart = read_traced(), read_traced_apart()
     for component in Component:
@@ -156,7 +156,9 @@ def test_child_process_closes_inherited_file_descriptors(
 
 
 @pytest.mark.usefixtures("traced", "permit")
-def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
+def test_child_process_that_reads_traces_is_killed_on_timeout(
+    children: Queue[int],
+) -> None:
     with pytest.raises(TracingError, match=f"signal {signal.SIGKILL.value}"):
         read_traced_apart(seconds_max=0)
     with pytest.raises(ChildProcessError):
@@ -164,7 +166,7 @@ def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_child_process_reading_works_when_sigchld_is_ignored(permit: Path) -> None:
+def test_child_process_can_read_traces_when_sigchld_is_ignored(permit: Path) -> None:
     before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
         with pytest.raises(TracingError, match="exit code 1"):
@@ -176,7 +178,7 @@ def test_child_process_reading_works_when_sigchld_is_ignored(permit: Path) -> No
 
 
 @pytest.mark.usefixtures("traced")
-def test_other_threads_keep_running_while_a_child_process_reads(
+def test_other_threads_keep_running_while_a_child_process_reads_traces(
     children: Queue[int], permit: Path
 ) -> None:
     ended = threading.Event()
@@ -195,7 +197,7 @@ def test_other_threads_keep_running_while_a_child_process_reads(
     assert ended.is_set()
 
 
-def test_reading_raises_tracing_error_when_tracing_is_off() -> None:
+def test_read_traced_raises_tracing_error_when_tracing_is_off() -> None:
     assert not tracing.is_tracing()
     for read in (read_traced, read_traced_apart):
         with pytest.raises(TracingError, match="tracing is off"):

@@ -31,7 +31,7 @@ def test_decode_columns_returns_one_item_per_key_value():
     assert columns.leases == [0, -5, 2**62, 0]
 
 
-def test_bare_pairs_strip_only_the_values():
+def test_batched_keys_only_encoding_strips_only_the_values():
     bare, expected = BarePairs(), []
     for batch in (PAIRS[:1], PAIRS[1:]):
         bare.add([memoryview(pair.encode()) for pair in batch])

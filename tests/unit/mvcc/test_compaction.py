@@ -138,7 +138,9 @@ def test_each_full_batch_is_committed(store: Store) -> None:
     assert backend_of(store).commit_count == commits + 2
 
 
-def test_batch_limit_bounds_the_records_of_a_step(store: Store) -> None:
+def test_each_compaction_step_deletes_at_most_one_batch_of_records(
+    store: Store,
+) -> None:
     store.compact(12)
     left = [len(stored_revisions(store))]
     while store.step_compaction(3):
@@ -223,7 +225,7 @@ def test_revision_does_not_go_back_when_the_newest_tombstone_is_compacted() -> N
         finish_compactions(again)
 
 
-def test_keep_set_is_held_only_while_compacting(store: Store) -> None:
+def test_set_of_revisions_to_keep_exists_only_during_compaction(store: Store) -> None:
     store.compact(12)
     assert store.statistics().compaction_keep_count == 0
     store.step_compaction()

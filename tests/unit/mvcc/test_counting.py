@@ -24,20 +24,20 @@ def page(revision, order=SortOrder.NONE):
 
 
 @pytest.mark.parametrize("order", SortOrder)
-def test_a_page_does_not_visit_the_rest_of_its_range(store, order):
+def test_paginated_range_counts_keys_without_scanning_the_whole_range(store, order):
     for revision, count in [(2, 1800), (3, 1790), (4, 1791)]:
         assert store.read().range(page(revision, order)).count == count
         assert sum(store.read().range_steps(page(revision, order))) < 10
 
 
-def test_a_revision_from_before_a_restart_is_counted_by_scanning(store):
+def test_range_at_a_revision_from_before_a_restart_counts_keys_by_scanning(store):
     store.restore()
     assert store.read().range(page(2)).count == 1800
     assert sum(store.read().range_steps(page(2))) > 1800
     assert sum(store.read().range_steps(page(4))) < 10
 
 
-def test_full_key_log_drops_whole_revisions():
+def test_key_log_drops_whole_revisions_when_it_is_full():
     log = KeyLog(range(500_000))
     log.add_all([b"a"] * 40_000, 2)
     log.add_all([b"b"] * 30_000, 3)

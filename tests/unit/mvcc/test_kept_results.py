@@ -75,7 +75,7 @@ def test_server_copies_no_value_for_a_small_read(monkeypatch):
 @pytest.mark.parametrize(
     "owner", [read_tx.Reader, mapped_file.Buckets, ports.ReadTx, records]
 )
-def test_memoryview_results_are_noted_in_the_docstring_summary(owner):
+def test_methods_that_return_a_memoryview_say_so_in_their_docstring(owner):
     first_lines = {
         name: function.__doc__.splitlines()[0]
         for name, function in inspect.getmembers(owner, inspect.isfunction)

@@ -103,7 +103,7 @@ def test_compact_retains_the_expected_revisions(at: int, keeps: str, left: str) 
 
 
 @pytest.mark.parametrize(("at", "keeps", "left"), COMPACTIONS)
-def test_keep_matches_compact_without_modifying_the_entry(
+def test_keep_method_selects_the_same_revisions_as_compact_but_changes_nothing(
     at: int, keeps: str, left: str
 ) -> None:
     entry, keep = worked_example(), set[bytes]()

@@ -150,7 +150,7 @@ def test_range_returns_the_stored_key_value_bytes(store: Store) -> None:
     assert (result.count, result.more, result.revision) == (1, False, 9)
 
 
-def test_results_are_views_until_own_copies_them(store: Store) -> None:
+def test_range_results_are_views_until_the_own_method_copies_them(store: Store) -> None:
     query = RangeQuery(b"a", b"c")
     views, owned = store.read().range(query), store.read().range(query).own()
     assert owned == views

@@ -13,7 +13,7 @@ def test_tombstone_key_encoding_matches_etcd() -> None:
     )
 
 
-def test_put_key_is_the_tombstone_key_without_its_mark() -> None:
+def test_tombstone_key_is_the_revision_key_plus_one_byte() -> None:
     assert tombstone_key(300, 1)[:-1] == revision_key(300, 1)
 
 

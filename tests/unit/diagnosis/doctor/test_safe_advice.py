@@ -38,7 +38,7 @@ HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
 CATCH_UP = "snapshot-catchup-entries"
 
 
-def test_lower_limit_of_a_cluster_covers_a_snapshot_send():
+def test_reduced_memory_limit_allows_for_sending_a_snapshot_to_a_peer():
     diagnosis = miniet.diagnose(
         with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=100))
     )
@@ -48,7 +48,7 @@ def test_lower_limit_of_a_cluster_covers_a_snapshot_send():
     assert Situation.SNAPSHOT_SEND in [n.situation for n in diagnosis.limits[0].needs]
 
 
-def test_busy_cluster_is_advised_to_change_the_client_not_catch_up_entries():
+def test_advice_for_a_busy_cluster_changes_the_client_instead_of_catch_up_entries():
     finding = first(scraped(**LARGE_WRITES, peers=2, uptime_s=4))
     assert CATCH_UP not in finding.command
     assert "only limits what a restart reads" in finding.price
@@ -56,7 +56,7 @@ def test_busy_cluster_is_advised_to_change_the_client_not_catch_up_entries():
     assert finding.condition == "only by changing the client"
 
 
-def test_idle_period_after_a_restart_does_not_lower_catch_up_entries():
+def test_advised_catch_up_entries_ignore_idle_time_after_a_restart():
     restarted = {"keys": 40, "puts": 2, "revision": 1203, "compacted": 1200}
     evidence = scraped(**restarted, live=130, db=4, peers=2, uptime_s=15)
     frame = "go.etcd.io/raft/v3/raftpb.(*Entry).Unmarshal"
@@ -65,7 +65,7 @@ def test_idle_period_after_a_restart_does_not_lower_catch_up_entries():
     assert "the write rate is not known yet" in finding.price
 
 
-def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
+def test_catch_up_entries_are_not_lowered_if_a_clusters_write_rate_is_unknown():
     evidence = with_default_flags(scraped(**LARGE_WRITES, peers=2))
     assert CATCH_UP not in first(evidence).command
     assert miniet.diagnose(evidence).limit_after_remedies is None
@@ -73,24 +73,24 @@ def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
     assert "the write rate is unknown" in page(evidence)
 
 
-def test_time_series_without_peer_metrics_is_assumed_to_have_peers():
+def test_member_is_assumed_to_have_peers_if_its_time_series_lacks_peer_metrics():
     evidence = replace(scraped(**LARGE_WRITES, uptime_s=100), history=History())
     assert first(evidence).flags[CATCH_UP] >= 300
 
 
-def test_endpoint_status_alone_is_assumed_to_have_peers():
+def test_member_is_assumed_to_have_peers_if_only_its_endpoint_status_is_known():
     status = read("db:2379, 8e9e05c52164694d, 3.5.33, 2.1 GB, true, false, 4, 9, 9, ")
     assert Facts(status).has_peers
     assert not Facts(scraped()).has_peers
 
 
 @pytest.mark.parametrize("version", ["", "3.5", "3.9.0"])
-def test_unknown_release_is_not_advised_a_catch_up_flag(version):
+def test_catch_up_flag_is_not_advised_for_an_unknown_etcd_release(version):
     assert "catch" not in first(scraped(version, **LARGE_WRITES)).command
 
 
 @pytest.mark.parametrize("version", ["", "3.9.0"])
-def test_unknown_release_gets_no_limit(version):
+def test_no_memory_limit_is_advised_for_an_unknown_etcd_release(version):
     evidence = scraped(version, **LARGE_WRITES)
     assert not miniet.diagnose(evidence).limits
     assert "No memory limit is advised" in page(evidence)
@@ -113,7 +113,7 @@ def test_retention_advice_includes_the_compaction_mode(settings, step):
 
 
 @pytest.mark.parametrize(("alarm", "kind"), [(0, "quota"), (1, "no-space")])
-def test_full_database_is_advised_regular_compaction(alarm, kind):
+def test_auto_compaction_is_advised_for_a_full_database(alarm, kind):
     series = {
         "etcd_server_quota_backend_bytes": 310 * MIB,
         'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}': alarm,
@@ -123,14 +123,14 @@ def test_full_database_is_advised_regular_compaction(alarm, kind):
     assert "auto-compaction-retention" in finding.steps[-1].text
 
 
-def test_member_that_is_compacted_regularly_is_not_given_a_longer_retention():
+def test_longer_retention_is_not_advised_for_a_regularly_compacted_member():
     regular = {"compactions": 50, "compacted": 297_000, "dropped": 296_000}
     evidence = scraped(**HISTORY | {"put_bytes": 30_000 * MIB}, **regular)
     assert "compact sooner" in page(evidence)
     assert "1h" not in page(evidence)
 
 
-def test_duration_in_revision_mode_is_named_as_the_cause():
+def test_advice_explains_that_a_duration_in_revision_mode_never_compacts():
     settings = {"auto-compaction-retention": "1h", "auto-compaction-mode": "revision"}
     step = first(configured(scraped(**HISTORY), settings)).steps[-1]
     assert "never compacts" in step.precondition
@@ -147,7 +147,7 @@ def test_defragmentation_step_has_a_precondition_about_running_backups(backups, 
 
 
 @pytest.mark.parametrize("field", ["tmpfs_bytes", "locked_bytes"])
-def test_limit_includes_memory_that_cannot_be_reclaimed(field):
+def test_advised_memory_limit_includes_unreclaimable_memory(field):
     evidence = replace(scraped(), process=ProcessFacts(pid=1, **{field: 900 * MIB}))
     [limit], [plain] = (miniet.diagnose(e).limits for e in (evidence, scraped()))
     assert limit.terms[Term.PINNED] >= 900 * MIB
@@ -155,12 +155,12 @@ def test_limit_includes_memory_that_cannot_be_reclaimed(field):
     assert limit.go_limit_bytes <= plain.go_limit_bytes + 16 * MIB
 
 
-def test_mlock_flag_counts_the_database_as_pinned_without_host_data():
+def test_mlock_flag_alone_makes_the_database_count_as_unreclaimable_memory():
     evidence = configured(scraped(db=500), {"memory-mlock": "true"})
     assert miniet.diagnose(evidence).limits[0].terms[Term.PINNED] == 500 * MIB
 
 
-def test_worst_case_is_shown_beside_the_observed_workload():
+def test_diagnosis_has_memory_limits_for_the_worst_case_and_the_observed_load():
     evidence = with_default_flags(
         scraped("3.5.33", live=100, puts=500, keys=5, put_bytes=90 * MIB)
     )
@@ -171,7 +171,7 @@ def test_worst_case_is_shown_beside_the_observed_workload():
 
 
 @pytest.mark.parametrize("limit_mib", range(100, 2600, 250))
-def test_too_low_limit_is_never_reported_as_no_findings(limit_mib):
+def test_too_low_memory_limit_is_never_reported_as_no_findings(limit_mib):
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
     evidence = replace(scraped(db=800), configuration=limited)
     assert ("No findings" in page(evidence)) == (limit_mib > 1650)
@@ -189,7 +189,7 @@ def test_etcd_is_never_advised_the_byte_limit_that_only_miniet_has(version, peer
     assert "max-raft-log-bytes" not in f"{findings} {page(evidence)}"
 
 
-def test_limit_has_the_same_format_in_text_and_table():
+def test_report_prints_the_memory_limit_without_a_thousands_separator():
     text = page(scraped(db=800))
     limit = miniet.diagnose(scraped(db=800)).limits[0].limit_bytes // MIB
     assert limit > 1000
@@ -205,7 +205,7 @@ def test_mlock_flag_produces_no_finding_when_the_database_exceeds_rss():
     assert diagnosis.limits[0].terms[Term.PINNED] == 500 * MIB
 
 
-def test_entry_size_estimate_is_stable_just_after_a_log_truncation():
+def test_raft_entry_size_is_not_overestimated_just_after_a_log_truncation():
     """The profile has 110 entries of 100 KiB, and the log was just truncated to 10."""
     evidence = scraped(live=20, puts=3000, put_bytes=300 * MIB, keys=3000)
     evidence = configured(evidence, {CATCH_UP: "10", "snapshot-count": "10000"})
@@ -215,7 +215,7 @@ def test_entry_size_estimate_is_stable_just_after_a_log_truncation():
     assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
 
 
-def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
+def test_no_memory_limit_is_advised_from_a_guessed_count_of_few_raft_entries():
     """A startup has read 1 MiB of entries, and the guess is that there is one."""
     restarted = {"puts": 0, "put_bytes": 0, "wal": 0, "revision": 40_001}
     evidence = scraped(**restarted, entries=40_005, db=150, keys=40_000, live=20)
@@ -224,11 +224,11 @@ def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
     assert not miniet.diagnose(evidence).limits
 
 
-def test_healthy_member_without_a_limit_is_advised_to_add_headroom():
+def test_report_on_a_healthy_member_advises_headroom_for_more_data_or_clients():
     assert "more data or clients, add room" in page(scraped())
 
 
-def test_small_startup_overhead_is_not_reported_as_the_peak():
+def test_report_omits_the_startup_peak_if_it_is_only_slightly_higher():
     assert "Usage peaks" not in page(scraped(live=500, watchers=900_000))
     assert "Usage peaks" in page(scraped(db=800))
 
@@ -236,7 +236,9 @@ def test_small_startup_overhead_is_not_reported_as_the_peak():
 @pytest.mark.parametrize(
     ("limit_mib", "can_start"), [(512, False), (1024, False), (2000, True)]
 )
-def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_start):
+def test_raising_the_memory_limit_is_advised_first_if_the_wal_does_not_fit(
+    limit_mib, can_start
+):
     counts = replace(IDLE, raft_entry_count=6000, raft_payload_bytes=600 * MIB)
     files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
     stored = capture(counts, product="etcd 3.5", source=Source.DIRECTORY, files=files)
@@ -249,7 +251,7 @@ def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_st
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
 
 
-def test_quota_advice_from_status_alone_tries_compaction_first():
+def test_advice_from_endpoint_status_compacts_before_it_raises_the_quota():
     row = "db:2379, a1, 3.6.14, 3.6.0, 2.1 GB, 2.1 GB, 0%, 2.1 GB, true, false, 4, 9, 9"
     for errors in ("", "memberID:161 alarm:NOSPACE"):
         finding = first(read(f"{row}, {errors}"))
@@ -264,14 +266,14 @@ def quota_step(finding):
 
 
 @pytest.mark.parametrize("old", [10, 500])
-def test_quota_advice_from_a_scrape_tries_compaction_first(old):
+def test_advice_from_metrics_compacts_before_it_raises_the_quota(old):
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=9000, puts=9000 + old, series=series))
     assert finding.command.index(" compact ") < finding.command.index("--quota")
     assert "still above 208 MB" in quota_step(finding).precondition
 
 
-def test_full_quota_with_few_keys_is_attributed_to_history():
+def test_old_revisions_are_blamed_when_few_keys_fill_the_quota():
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=3, puts=300, series=series))
     assert finding.evidence[1].startswith("History fills it")
@@ -297,7 +299,7 @@ def full(**values):
     return scraped(**values, series=series)
 
 
-def test_raised_quota_and_regular_compaction_share_one_restart():
+def test_advice_raises_the_quota_and_enables_auto_compaction_in_one_restart():
     evidence = full(**HISTORY)
     findings = miniet.diagnose(evidence).findings
     both, alone = (step for f in findings for step in f.steps if step.place)
@@ -306,12 +308,12 @@ def test_raised_quota_and_regular_compaction_share_one_restart():
     assert alone.precondition.startswith("Skip this if you raised the quota.")
 
 
-def test_settings_of_several_findings_share_one_restart():
+def test_report_notes_when_several_findings_change_settings():
     assert "Findings 1 and 2 change settings" in page(full(**HISTORY, live=400))
     assert "change settings" not in page(full(**HISTORY))
 
 
-def test_stopped_member_is_advised_auto_compaction_before_startup():
+def test_advice_for_a_stopped_member_enables_auto_compaction_before_startup():
     files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
     stored = capture(ill_members.HISTORY, source=Source.DIRECTORY, files=files)
     settings, start, *others = first(Evidence(capture=stored)).steps
@@ -328,7 +330,7 @@ def test_alarm_list_and_disarm_steps_each_have_a_description():
     assert said["disarm"].endswith("clear it:")
 
 
-def test_estimated_part_is_not_rounded_above_the_total():
+def test_report_never_rounds_an_estimate_above_the_database_size():
     evidence = full(db=15.9, keys=100, puts=100)
     keys = KeyFacts(
         live_bytes=round(15.6 * MIB),
@@ -356,7 +358,7 @@ def test_brief_report_keeps_the_caveats_of_its_estimates():
 
 
 @pytest.mark.parametrize("peers", [0, 2])
-def test_flags_are_not_lowered_again_before_they_take_effect(peers):
+def test_doctor_advises_waiting_if_lowered_raft_flags_have_not_taken_effect(peers):
     restarted = {"keys": 40, "puts": 2, "revision": 1203, "compacted": 1200}
     evidence = scraped(**restarted, live=130, db=4, peers=peers, uptime_s=5)
     evidence = profiled(evidence, 125, "go.etcd.io/raft/v3/raftpb.(*Entry).Unmarshal")
@@ -375,7 +377,7 @@ def test_flags_are_not_lowered_again_before_they_take_effect(peers):
         (800, 4, 20_000, True),
     ],
 )
-def test_garbage_of_an_unknown_gogc_is_not_blamed_on_paginated_lists(
+def test_paginated_lists_are_not_blamed_for_heap_that_a_high_gogc_could_explain(
     mean_kib, collections, profiled_kib, is_blamed
 ):
     series = {
@@ -415,7 +417,9 @@ def test_stopping_a_stalled_backup_is_advised_before_the_quota_fix():
 
 
 @pytest.mark.parametrize(("backups", "in_use_mib"), [(0, 230), (1, 200)])
-def test_backup_is_not_blamed_while_pages_are_free(backups, in_use_mib):
+def test_running_backup_is_not_reported_while_the_database_has_free_pages(
+    backups, in_use_mib
+):
     series = {"etcd_mvcc_db_total_size_in_use_in_bytes": in_use_mib * MIB}
     evidence = scraped(**COMPACTED, backups=backups, series=series)
     assert not miniet.diagnose(evidence).findings
@@ -427,7 +431,7 @@ OF_MINIET = {
 }
 
 
-def test_miniet_scrape_gets_the_exact_log_size_and_byte_limit_advice():
+def test_miniet_metrics_give_the_exact_raft_log_size_and_advise_max_raft_log_bytes():
     evidence = scraped(live=200, series=OF_MINIET)
     assert page(evidence).startswith("miniet as etcd 3.6.14")
     assert first(evidence).title.startswith("The raft log holds 190.0 MiB")
@@ -441,7 +445,7 @@ def test_report_notes_that_etcd_lacks_max_raft_log_bytes():
 
 
 @pytest.mark.parametrize(("put_kib", "confidence"), [(1, "possible"), (30, "likely")])
-def test_pre_startup_history_gets_lower_confidence_if_writes_are_small(
+def test_history_finding_has_lower_confidence_if_writes_since_startup_are_small(
     put_kib, confidence
 ):
     evidence = scraped(

@@ -61,7 +61,7 @@ def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
     assert "no other alarm" in disarm.precondition
 
 
-def test_log_without_sizes_gets_a_size_check_before_the_only_restart(tmp_path):
+def test_nospace_advice_from_a_log_checks_the_db_size_and_restarts_only_once(tmp_path):
     steps = findings(tmp_path, text(1, "raised", "NOSPACE"))["no-space"].steps
     *_, status, _keys, _leak, quota, restart, _, disarm = steps
     assert status.text.endswith("endpoint status --write-out=table")
@@ -92,7 +92,9 @@ def test_alarm_in_a_snapshot_is_reported(alarm, tmp_path):
         ("observe", FULL, "is a path"),
     ],
 )
-def test_unsuitable_file_is_rejected(tmp_path, words, content, error):
+def test_cli_exits_with_a_usage_error_for_an_unsuitable_file(
+    tmp_path, words, content, error
+):
     path = tmp_path / "saved"
     path.write_text(content)
     result = CliRunner().invoke(main, [*words.split(), str(path)])

@@ -58,7 +58,7 @@ def test_flag_value_resolves_to_the_value_etcd_uses(tmp_path, name, given, meant
         ("max-request-bytes", "0", "request_bytes_max", 1536 << 10),
     ],
 )
-def test_derived_fact_interprets_the_flag_value_as_etcd_does(name, given, fact, meant):
+def test_doctor_interprets_flag_values_as_etcd_does(name, given, fact, meant):
     assert getattr(Facts(configured(scraped(), {name: given})), fact) == meant
 
 
@@ -70,7 +70,7 @@ def test_zero_gogc_or_gomemlimit_is_reported_as_continuous_gc(metric, name):
     assert first(scraped(series={metric: 0})).title.startswith(f"{name}=0 makes Go")
 
 
-def test_zero_retention_is_advised_auto_compaction(tmp_path):
+def test_auto_compaction_is_advised_if_the_retention_is_zero(tmp_path):
     evidence = collected(tmp_path, SCRAPE, "etcd --auto-compaction-retention=0h")
     change = regular_compaction(Case(capture=evidence.capture, collected=evidence))
     assert change.settings["auto-compaction-retention"] == "1h"
@@ -88,7 +88,7 @@ def test_quota_of_18_eb_in_endpoint_status_is_read_as_disabled():
     ("max_wals", "tmpfs_mib", "has_limit"),
     [("5", 130, True), ("0", 130, False), ("0", 2, True), ("0", 0, True)],
 )
-def test_limit_is_withheld_for_an_unbounded_wal_on_tmpfs(
+def test_no_memory_limit_is_advised_for_an_unbounded_wal_on_tmpfs(
     max_wals, tmpfs_mib, has_limit
 ):
     process = ProcessFacts(pid=1, tmpfs_bytes=tmpfs_mib * MIB)
@@ -132,7 +132,7 @@ def test_settings_outside_the_config_file_are_ignored_with_a_note(
     assert any(note.endswith(f"no effect: {ignored}.") for note in evidence.notes)
 
 
-def test_passed_config_file_does_not_prove_that_flags_are_ignored(tmp_path):
+def test_flags_still_apply_when_a_config_file_is_only_passed_as_evidence(tmp_path):
     sources = "etcd --snapshot-count=7", "quota-backend-bytes: 9000000\n"
     evidence = collected(tmp_path, SCRAPE, *sources)
     assert Facts(evidence).snapshot_count == 7

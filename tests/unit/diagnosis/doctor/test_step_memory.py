@@ -50,33 +50,33 @@ def advised_mib(evidence):
 
 
 @pytest.mark.parametrize("limit", [300, 352, 448, 600])
-def test_limit_is_raised_before_a_restart_that_exceeds_it(limit):
+def test_advice_raises_the_memory_limit_before_a_restart_that_would_exceed_it(limit):
     evidence = limited(long_wal(), limit)
     before, _ = page(evidence, is_brief=True).split("--snapshot-count=")
     assert RESTART_MIB < int(re.search(RAISE, before)[1]) <= advised_mib(evidence)
 
 
-def test_cluster_report_first_raises_the_limit_of_a_member_not_shown():
+def test_cluster_advice_first_raises_the_memory_limit_if_any_member_needs_it():
     members = [limited(long_wal(), limit) for limit in (2048, 600)]
     reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
     before, _ = write(cluster_page(reports, is_brief=True)).split("--snapshot-count=")
     assert int(re.search(RAISE, " ".join(before.split()))[1]) > RESTART_MIB
 
 
-def test_sufficient_limit_is_not_raised():
+def test_advice_does_not_raise_a_sufficient_memory_limit():
     assert "need more memory" not in page(limited(long_wal(), 1024))
 
 
-def test_gomemlimit_bounds_the_garbage_of_a_restart():
+def test_restart_needs_no_higher_memory_limit_if_gomemlimit_is_set():
     evidence = configured(limited(long_wal(), 600), {"GOMEMLIMIT": "500MiB"})
     assert "need more memory" not in page(evidence)
 
 
-def test_unknown_limit_is_checked_before_the_restart():
+def test_advice_asks_to_check_an_unknown_memory_limit_before_a_restart():
     assert "first check that any memory limit is at least" in page(long_wal())
 
 
-def test_limit_is_raised_before_a_defragmentation():
+def test_advice_raises_the_memory_limit_before_a_defragmentation():
     in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 200 * MIB}
     evidence = limited(scraped(db=900, series=in_use), 256)
     before, _ = page(evidence, is_brief=True).split(" defrag ")
@@ -84,7 +84,9 @@ def test_limit_is_raised_before_a_defragmentation():
 
 
 @pytest.mark.parametrize("small_count", [1000, 300_000])
-def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
+def test_advised_memory_limit_allows_for_defragmenting_adjacent_large_values(
+    small_count,
+):
     """etcd 3.6.14 was killed under 336 MiB, which the mean revision gave."""
     large = PrefixCounts(key_count=1200, value_bytes=1200 * 200_000)
     old = {"old_revision_count": 300_000 - small_count}
@@ -109,13 +111,13 @@ def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
     assert needs[Situation.DEFRAGMENTATION] > 2 * large.value_bytes
 
 
-def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
+def test_advice_raises_the_memory_limit_before_deleting_many_keys_in_batches():
     evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
     before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
     assert re.search(RAISE, before)
 
 
-def test_limit_covers_a_raft_snapshot_of_the_v2_store():
+def test_advice_raises_the_memory_limit_before_deleting_v2_keys():
     frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
     evidence = profiled(scraped("3.5.33", live=200, v2_writes=5000), 190, frame)
     before, _ = page(limited(evidence, 416)).split("delete the v2 keys")
@@ -123,7 +125,7 @@ def test_limit_covers_a_raft_snapshot_of_the_v2_store():
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_report_has_no_limit_below_the_present_usage(is_brief):
+def test_report_never_advises_a_memory_limit_below_the_current_rss(is_brief):
     evidence = long_wal()
     text = page(evidence, is_brief=is_brief)
     limits = map(int, re.findall(r"(\d+) MiB, with GOMEMLIMIT", text))
@@ -131,7 +133,7 @@ def test_report_has_no_limit_below_the_present_usage(is_brief):
     assert "again under the usual load before you lower the limit" in text
 
 
-def test_predictions_cover_the_history_of_the_advised_retention():
+def test_predicted_memory_limit_allows_for_revisions_kept_by_the_advised_retention():
     evidence = with_default_flags(
         writes(2000, 100 << 10, live=215, db=200, uptime_s=7200)
     )
@@ -143,7 +145,7 @@ def test_predictions_cover_the_history_of_the_advised_retention():
     assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
 
 
-def test_early_second_diagnosis_warns_of_the_history_still_to_come():
+def test_report_warns_that_old_revisions_will_grow_until_the_first_compaction():
     flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
     evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720)
     evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
@@ -154,20 +156,20 @@ def test_early_second_diagnosis_warns_of_the_history_still_to_come():
 
 
 @pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
-def test_write_burst_is_not_extrapolated_over_the_retention_period(uptime_s):
+def test_advised_memory_limit_does_not_extrapolate_a_short_write_burst(uptime_s):
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
     assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
     assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
 
 
-def test_period_beyond_the_advised_retention_is_explained():
+def test_report_explains_why_revisions_outlive_the_advised_retention():
     evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
     text = " ".join(page(evidence, is_brief=True).split())
     assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
-def test_precondition_is_added_by_step_effect_not_step_text(effect):
+def test_precondition_is_added_to_advice_by_its_effect_not_its_wording(effect):
     finding = miniet.diagnose(long_wal()).findings[0]
     steps = by_hand("Restart the server; defragment."), by_hand("Go.", **{effect: True})
     found = with_precondition([replace(finding, steps=[s]) for s in steps], "First.")
@@ -222,7 +224,9 @@ DEPLOYMENTS = {
 @pytest.mark.parametrize(
     ("path", "is_withheld"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
 )
-def test_limit_is_withheld_for_data_on_a_memory_backed_volume(form, path, is_withheld):
+def test_no_memory_limit_is_advised_for_data_on_a_memory_backed_volume(
+    form, path, is_withheld
+):
     file = DEPLOYMENTS[form]
     text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
     report = page(replace(long_wal(), configuration=read(text).configuration))

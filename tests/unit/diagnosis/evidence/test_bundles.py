@@ -61,7 +61,9 @@ def test_findings_are_attributed_to_the_right_members(name, count, expected):
 @pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(st.sampled_from(sorted(BUNDLES)), st.sampled_from(bundles.FORMS), st.data())
-def test_unrelated_files_copies_and_repacking_change_no_finding(name, form, data):
+def test_findings_are_unaffected_by_unrelated_files_duplicates_and_repacking(
+    name, form, data
+):
     files = dict(BUNDLES[name])
     paths = st.sampled_from(sorted(files)).map(PurePosixPath)
     for path in data.draw(st.lists(paths, max_size=3)):
@@ -97,14 +99,14 @@ def test_oom_kill_matching_several_members_is_not_attributed():
     assert "dmesg shows an OOM kill" in " ".join(members[0].notes)
 
 
-def test_scrape_is_not_attributed_to_the_first_of_several_pods():
+def test_metrics_of_another_member_are_not_merged_with_an_oom_killed_pod():
     pods = {f"pod{n}": bundles.pod(n, is_killed=n == 1) for n in (1, 2)}
     members = read(pods | {"metrics": scrape(2)})
     assert not any(m.metrics and m.configuration.was_oom_killed for m in members)
     assert any(member.configuration.was_oom_killed for member in members)
 
 
-def test_status_table_links_a_manifest_to_a_scrape():
+def test_endpoint_status_table_matches_a_config_file_to_a_members_metrics():
     table = texts.STATUS + "| two:2379 | a2 | 3.5.14 | 5 MB | false | |\n"
     config = "advertise-client-urls: http://two:2379\nsnapshot-count: 7\n"
     one, two = read({"a": scrape(1), "b": scrape(2), "status": table, "etcd": config})
@@ -112,14 +114,14 @@ def test_status_table_links_a_manifest_to_a_scrape():
     assert two.capture.flags["snapshot-count"] == "7"
 
 
-def test_copy_and_excerpt_of_a_log_count_once():
+def test_log_lines_repeated_in_copies_and_excerpts_are_counted_once():
     log = bundles.start(1) + bundles.lists()
     excerpt = "".join(log.splitlines(keepends=True)[3:6])
     (member,) = read({"a": log, "b": bundles.cri(log), "c": excerpt})
     assert (member.log.requests[0].count, member.log.event_counts) == (7, {"start": 1})
 
 
-def test_folders_do_not_count_as_files(monkeypatch):
+def test_folders_do_not_count_towards_the_maximum_number_of_files(monkeypatch):
     monkeypatch.setattr(reader, "FILES_MAX", 2)
     files = {"a/b/c/d/metrics": texts.SCRAPE, "e/f/g/log": texts.LOG}
     assert read(files)[0].notes == ()
@@ -150,7 +152,7 @@ def test_gzip_bomb_log_is_rejected_early(tmp_path, monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("form", ["gzip", "zip", "tar.gz"])
-def test_text_just_above_the_expansion_ratio_is_rejected_early(
+def test_text_that_expands_just_beyond_the_maximum_ratio_is_rejected(
     form, tmp_path, monkeypatch
 ):
     text = texts.line("x", padding="y" * 9000).encode() * 8000
@@ -166,7 +168,7 @@ def test_text_just_above_the_expansion_ratio_is_rejected_early(
         collect(path)
 
 
-def test_manifest_without_an_image_is_read_in_a_folder():
+def test_memory_limit_is_read_from_a_pod_patch_without_an_image():
     patch = "kind: Pod\nspec:\n  containers:\n  - name: etcd\n"
     patch += "    resources: {limits: {memory: 2Gi}}\n"
     (member,) = read({"metrics": texts.SCRAPE, "patch.yaml": patch})

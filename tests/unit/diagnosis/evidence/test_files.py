@@ -43,7 +43,7 @@ def read(*contents):
 
 
 @every_kind
-def test_encoding_and_prompts_do_not_change_the_result(text):
+def test_file_encoding_and_pasted_shell_prompts_do_not_affect_parsing(text):
     expected = read(text)
     for variant in (
         text.replace("\n", "\r\n").encode("utf-16"),
@@ -81,7 +81,7 @@ def test_corrupt_text_is_parsed_or_rejected_with_the_file_name(text):
         assert "file0" in str(result)
 
 
-def test_scrape_gives_counts_and_marks_the_rest_unknown():
+def test_counts_missing_from_a_metrics_scrape_are_marked_unavailable():
     evidence = read(SCRAPE)
     assert evidence.capture.process.resident_bytes == 1 << 30
     assert evidence.capture.counts.key_count == 1200
@@ -90,7 +90,7 @@ def test_scrape_gives_counts_and_marks_the_rest_unknown():
     assert evidence.rate("grpc_server_started_total") is None
 
 
-def test_scrapes_form_a_series_in_any_order():
+def test_scrapes_are_sorted_by_time_regardless_of_input_order():
     later = SCRAPE.replace("total 10", "total 20")
     for evidence in (read(later, SCRAPE), read(SCRAPE + later)):
         assert [s.get("process_cpu_seconds_total") for s in evidence.metrics] == [
@@ -99,7 +99,7 @@ def test_scrapes_form_a_series_in_any_order():
         ]
 
 
-def test_manifest_corrects_the_raft_estimate_of_a_scrape():
+def test_pod_manifest_flags_correct_the_raft_entry_count_estimated_from_metrics():
     assert read(SCRAPE).capture.counts.raft_entry_count == 25_000
     evidence = read(POD, SCRAPE, LOG)
     assert evidence.capture.counts.raft_entry_count == 25_000 - 2 * 10_001 + 5000
@@ -109,7 +109,7 @@ def test_manifest_corrects_the_raft_estimate_of_a_scrape():
     assert evidence.notes == ()  # the log links the name to the member ID
 
 
-def test_logged_setting_wins_over_an_edited_file():
+def test_setting_in_the_etcd_log_overrides_a_different_one_in_the_config_file():
     evidence = read(texts.TEXT_LOG, "snapshot-count: 5\n")
     assert evidence.capture.flags["snapshot-count"] == "10000"
     assert (
@@ -145,7 +145,7 @@ def test_templated_setting_is_unknown_not_default():
     assert "snapshot-count" not in read(POD.replace("10000", "$(N)")).capture.flags
 
 
-def test_pprof_top_keeps_omitted_bytes_as_an_empty_stack():
+def test_bytes_omitted_from_pprof_top_output_are_kept_under_an_empty_stack():
     assert {s.frames: s.in_use_bytes >> 20 for s in read(texts.TOP).heap.stacks} == {
         ("mvccpb.(*KeyValue).Unmarshal", "main.main"): 1024,
         ("bytes.growSlice",): 512,
@@ -155,7 +155,7 @@ def test_pprof_top_keeps_omitted_bytes_as_an_empty_stack():
 
 
 @pytest.mark.parametrize("log", [LOG, texts.TEXT_LOG], ids=["json", "text"])
-def test_log_wrappers_are_ignored(log):
+def test_log_is_parsed_the_same_from_cri_journald_and_docker_output(log):
     for wrap in (
         "2026-01-01T00:00:00.123456789Z stderr F {}".format,
         "Jan 01 00:00:00 node etcd[7]: {}".format,
@@ -171,7 +171,7 @@ def test_log_reformatted_by_jq_is_parsed_like_the_original():
     assert read("\n".join(json.dumps(each, indent=2) for each in records)) == read(LOG)
 
 
-def test_lists_are_grouped_by_client_and_prefix():
+def test_logged_range_requests_are_grouped_by_client_and_prefix():
     (group,) = read(LOG).log.requests
     assert (group.client, group.prefix, group.count) == (
         "10.0.0.7",
@@ -194,7 +194,9 @@ def test_rotated_logs_and_the_kernel_log_are_merged():
     assert [event.value for event in log.events if event.kind == "oom"] == [2 << 20]
 
 
-def test_long_log_samples_only_small_reads(monkeypatch):
+def test_parser_samples_small_reads_in_a_long_log_but_counts_every_large_read(
+    monkeypatch,
+):
     monkeypatch.setattr(digest, "DETAILED_LINES_MAX", 1)
     evidence = read(
         LOG + texts.listing(40, size=9999) * 50 + texts.listing(41, size=10**4)
@@ -203,7 +205,7 @@ def test_long_log_samples_only_small_reads(monkeypatch):
     assert "1 in 25 slow reads" in evidence.notes[0]
 
 
-def test_only_logs_may_exceed_the_document_limit(monkeypatch):
+def test_only_log_files_may_exceed_the_maximum_file_size(monkeypatch):
     monkeypatch.setattr(documents, "DOCUMENT_BYTES_MAX", 2 << 20)
     evidence = read(LOG + texts.line("x" * (3 << 20)) + texts.listing(40))
     assert evidence.log.requests[0].count == 4
@@ -212,7 +214,7 @@ def test_only_logs_may_exceed_the_document_limit(monkeypatch):
         read("x" * (3 << 20))
 
 
-def test_status_table_contributes_only_the_matching_row():
+def test_each_member_gets_only_its_own_row_of_an_endpoint_status_table():
     table = texts.STATUS + "| two:2379 | b2 | 3.5.14 | 5 MB | false | |\n"
     assert read(table, OTHER_SCRAPE).capture.counts.backend_size_bytes == 5 * 10**6
     assert read(table, SCRAPE).capture.health.alarms[0].kind == "NOSPACE"
@@ -235,7 +237,7 @@ def test_different_members_are_not_merged(contents):
     assert len(collect_members(*write(*contents))) == 2
 
 
-def test_anonymous_file_joins_the_member_in_its_folder():
+def test_file_without_a_member_id_is_assigned_to_the_member_in_its_folder():
     with pytest.raises(EvidenceError, match="file2 could belong to"):
         collect_members(*write(SCRAPE, OTHER_SCRAPE, HEAP))
     write(SCRAPE, folder="all/one")
@@ -259,7 +261,7 @@ def test_archive_is_read_like_a_folder(kind):
     assert any("unsupported kinds (1)" in note for note in evidence.notes)
 
 
-def test_expansion_and_nesting_are_limited(monkeypatch):
+def test_gzip_bombs_and_deeply_nested_archives_are_rejected(monkeypatch):
     monkeypatch.setattr(streams, "FREE_EXPANSION_BYTES", 1 << 20)
     with pytest.raises(EvidenceError, match="expands to more than 200 times"):
         read(gzip.compress(b"x" * (4 << 20)))
@@ -290,7 +292,7 @@ def test_yaml_aliases_are_not_expanded():
     ],
     ids=range(9),
 )
-def test_unusable_file_is_explained(content, message):
+def test_error_for_an_unusable_file_names_the_file_and_the_problem(content, message):
     with pytest.raises(EvidenceError, match=f"file0.*{message}"):
         read(content)
 
@@ -332,7 +334,7 @@ def test_truncated_last_value_is_skipped_with_a_note(line, end):
         "etcd_mvcc_put_total 7",
     ],
 )
-def test_plausible_last_value_needs_no_newline(line):
+def test_plausible_last_metric_is_accepted_without_a_trailing_newline(line):
     name, value = line.split()
     evidence = read(f"etcd_debugging_mvcc_keys_total 12\n{line}")
     assert evidence.metric(name) == float(value)

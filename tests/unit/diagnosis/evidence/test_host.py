@@ -43,12 +43,16 @@ def cgroup_of(files, folder):
         (V2, True),
     ],
 )
-def test_limit_of_an_ancestor_cgroup_is_marked_shared(tmp_path, files, is_shared):
+def test_memory_limit_of_an_ancestor_cgroup_is_reported_as_shared(
+    tmp_path, files, is_shared
+):
     assert cgroup_of(files, tmp_path).is_limit_shared is is_shared
 
 
 @pytest.mark.parametrize("kernel", ["kernel 30\nslab 20", "slab 20\npagetables 10"])
-def test_usage_is_split_by_kind(tmp_path, kernel):
+def test_cgroup_usage_is_split_into_anonymous_shmem_file_and_kernel_bytes(
+    tmp_path, kernel
+):
     stat = f"anon 1\nshmem 2\ninactive_file 3\nsock 4\n{kernel}"
     cgroup = cgroup_of(V2 | {"sys/pods/one/etcd/memory.stat": stat}, tmp_path)
     assert (cgroup.anonymous_bytes, cgroup.shmem_bytes) == (1, 2)
@@ -65,7 +69,7 @@ def test_effective_limit_includes_ancestor_cgroups(tmp_path, files, limit):
 
 
 @needs_proc
-def test_client_that_does_not_read_has_a_send_queue():
+def test_send_queue_is_reported_for_a_client_that_does_not_read():
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
         socket.create_connection(server.getsockname()),

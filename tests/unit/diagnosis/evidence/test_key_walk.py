@@ -60,7 +60,9 @@ def test_walk_finds_every_key_once(keys: set[bytes], limit: int) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("shape", SHAPES)
-def test_small_pages_need_few_requests_and_narrow_ranges(shape: str, seed: int) -> None:
+def test_walk_with_small_pages_bounds_the_requests_sent_and_the_keys_counted(
+    shape: str, seed: int
+) -> None:
     keys = generate_keys(shape, 20_000, seed)
     answers = Answers(keys)
     assert _read(answers, PAGE_KEYS_MIN) == keys

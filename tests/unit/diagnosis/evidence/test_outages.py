@@ -157,7 +157,7 @@ def test_kill_of_another_program_is_ignored(read, other):
         "10.0.0.1: kern:     err: [2025-12-31T23:02:11Z]: ",
     ],
 )
-def test_time_of_a_kill_is_read(read, prefix):
+def test_oom_kill_timestamp_is_parsed_from_each_format(read, prefix):
     events = read(LOG, prefix + KILL("etcd")).log.events
     assert [each.time_s for each in events if each.kind == "oom"] == [KILLED_S]
 
@@ -167,12 +167,12 @@ def test_time_of_a_journal_record_is_read(read):
     assert read(json.dumps(record)).log.events[0].time_s == KILLED_S
 
 
-def test_year_is_not_guessed(read):
+def test_year_is_not_guessed_for_a_syslog_timestamp(read):
     (event,) = read("Dec 31 23:02:11 n kernel: " + KILL("etcd")).log.events
     assert (event.time_s, event.stamp) == (None, "Dec 31 23:02:11")
 
 
-def test_outage_is_found_after_any_amount_of_other_lines(read, monkeypatch):
+def test_oom_kill_is_found_in_a_large_journal_of_unrelated_lines(read, monkeypatch):
     monkeypatch.setattr(documents, "DOCUMENT_BYTES_MAX", 1 << 20)
     noise = journal("n", "kubelet[5]", "probe succeeded " * 20) * 8000
     assert kills(read(noise + journal("n", "kernel", KILL("etcd")) + noise)) == 1
@@ -183,7 +183,7 @@ def test_memory_limit_is_parsed_from_each_format(read, name, text):
     assert read(text, name=name).configuration.memory_limit_bytes == 512 << 20
 
 
-def test_talos_table_gives_sizes_and_leader(read):
+def test_db_size_and_leader_are_parsed_from_a_talos_status_table(read):
     status = read(TALOS("")).status
     assert (status.db_in_use_bytes, status.is_leader) == (560 * 10**6, True)
 

@@ -296,7 +296,7 @@ def test_setting_without_effect_is_not_applied_but_noted(members, text, note):
     assert any(note in each for each in member.notes)
 
 
-def test_limit_of_an_override_file_wins_and_the_other_is_noted(tmp_path):
+def test_memory_limit_of_a_compose_override_file_wins_with_a_note(tmp_path):
     base, override = tmp_path / "compose.yml", tmp_path / "compose.override.yml"
     base.write_text(f"services:\n  etcd:\n    image: {IMAGE}\n    mem_limit: 2g\n")
     override.write_text("services:\n  etcd:\n    mem_limit: 400m\n")

@@ -42,12 +42,12 @@ def test_truncated_log_size_is_estimated_from_the_mean_write_size():
 
 
 @pytest.mark.parametrize("member", [TRUNCATED, RESTARTED])
-def test_heap_profile_overrides_the_mean_write_size(member):
+def test_raft_log_size_estimate_prefers_the_heap_profile_to_the_mean_write_size(member):
     payload, basis = estimate_payload(member, 86 * MIB)
     assert (payload // MIB, basis) == (80, "the heap profile")
 
 
-def test_entries_from_before_a_restart_are_unknown():
+def test_raft_log_size_is_unknown_if_entries_predate_a_restart():
     assert estimate_payload(RESTARTED, None) is None
 
 

@@ -29,7 +29,7 @@ def test_ambiguous_or_fractional_count_is_rejected(text):
         parse_count(text)
 
 
-def test_missing_files_are_not_host_names(tmp_path, monkeypatch):
+def test_is_path_distinguishes_nonexistent_files_from_host_names(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     files = ["metrics.txt", "etcd.log.1", "a/b", r"C:\x", "heap.pb.gz", "~", "-"]
     hosts = ["etcd-0.etcd", "db:2379", "a:1/metrics", "a,b", "unix:///a.db", "[::1]:1"]

@@ -45,7 +45,7 @@ def words(*members):
     return " ".join(text.write(cluster_page(members)).split())
 
 
-def test_outlier_and_its_setting_are_shown():
+def test_page_shows_the_member_with_the_highest_rss_and_its_differing_setting():
     page = words(member("b", 900, "100000"), member("a", 100), member("c", 110))
     assert "b uses 800.0 MiB more than a. Largest difference: raft log" in page
     assert "RSS 100.0 MiB 900.0 MiB 110.0 MiB" in page
@@ -78,14 +78,14 @@ def diagnosed(name, live_mib, *, cluster_id=None, is_leader=False):
     return MemberReport(evidence, miniet.diagnose(evidence))
 
 
-def test_verdict_names_the_member():
+def test_headline_names_the_member_only_if_there_are_several():
     members = [member("a", 100), member("b", 110)]
     assert "On b: Log of 110." in words(*members)
     assert diagnosis_page(members).headline == "On b: Log of 110."
     assert diagnosis_page(members[1:]).headline == "Log of 110."
 
 
-def test_each_cluster_is_sized_like_its_busiest_member():
+def test_busiest_member_of_each_cluster_sets_the_advised_memory_limit():
     page = words(
         diagnosed("a", 8, cluster_id=1),
         diagnosed("b", 100, cluster_id=1, is_leader=True),
@@ -98,7 +98,7 @@ def test_each_cluster_is_sized_like_its_busiest_member():
     assert "Give y the same limit" in second
 
 
-def test_members_get_separate_limits_if_there_are_two_leaders():
+def test_members_get_separate_memory_limits_if_there_are_two_leaders():
     page = words(diagnosed("a", 8, is_leader=True), diagnosed("b", 900, is_leader=True))
     assert "may belong to different clusters" in page
     assert page.count("container memory limit") == 2

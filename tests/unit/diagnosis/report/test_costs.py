@@ -17,7 +17,7 @@ BAND = Band(90 * MIB, 103 * MIB, 130 * MIB)
         (MIB - 1, BAND, "-"),
     ],
 )
-def test_prediction_error_is_computed_from_the_likely_value(
+def test_prediction_error_is_relative_to_the_most_likely_estimate(
     measured: int | None, band: Band | None, text: str
 ) -> None:
     assert error_text(measured, band) == text

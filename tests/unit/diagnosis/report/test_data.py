@@ -7,13 +7,13 @@ from miniet.diagnosis.report import data, text
 from tests.unit.diagnosis.report.records import real_run, run
 
 
-def test_run_round_trips_through_save_and_load(tmp_path: Path) -> None:
+def test_experiment_result_round_trips_through_save_and_load(tmp_path: Path) -> None:
     path = tmp_path / "run.json"
     data.save(run(), path)
     assert data.to_json(data.load(path)) == data.to_json(run())
 
 
-def test_reloaded_run_renders_the_same_report(tmp_path: Path) -> None:
+def test_saved_and_reloaded_experiment_renders_the_same_report(tmp_path: Path) -> None:
     path = tmp_path / "run.json"
     data.save(real_run(), path)
     assert text.render(data.load(path)) == text.render(real_run())
@@ -38,7 +38,7 @@ def test_json_keys_are_stable() -> None:
         ('{"format": "miniet run", "version": 1}', "is missing"),
     ],
 )
-def test_file_that_is_not_a_run_is_rejected_in_one_line(
+def test_invalid_experiment_file_is_rejected_with_a_one_line_error(
     content: str, message: str, tmp_path: Path
 ) -> None:
     path = tmp_path / "run.json"

@@ -95,7 +95,7 @@ def test_nospace_alarm_ranks_above_memory_findings() -> None:
     assert kinds == ["no-space", "raft-log"]
 
 
-def test_finding_fixed_by_an_earlier_findings_steps_is_omitted() -> None:
+def test_finding_is_omitted_if_the_advice_of_an_earlier_finding_fixes_it() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     finding = only(HISTORY, health=ill, flags=AT_QUOTA)
     assert (
@@ -108,7 +108,7 @@ def test_compaction_is_not_advised_for_an_already_compacted_store() -> None:
     assert "compact" not in steps_of(only(FULL, health=ill))
 
 
-def test_command_without_a_known_endpoint_requires_one() -> None:
+def test_advised_command_requires_a_variable_if_the_endpoint_is_unknown() -> None:
     [finding] = diagnose(capture(FREE_PAGES)).findings
     assert (
         steps_of(finding)
@@ -129,18 +129,18 @@ def test_raft_log_finding_omits_the_maximum_size_if_flags_are_unknown() -> None:
     assert "would take" not in text
 
 
-def test_traced_bytes_take_precedence_over_counted_bytes() -> None:
+def test_finding_prefers_tracemalloc_sizes_to_sizes_estimated_from_counts() -> None:
     log = found(capture(LOG_OF_LARGE_VALUES, traced=traced()))[0]
     assert "tracemalloc" in log.basis
     assert log.resident_bytes == 1002 * MIB
 
 
-def test_tracing_that_began_later_hides_no_finding():
+def test_raft_log_finding_is_still_reported_if_tracing_started_late():
     finding, _ = found(capture(LOG_OF_LARGE_VALUES, traced=traced(log_mib=1)))
     assert (finding.kind, finding.resident_bytes) == ("raft-log", 1000 * (MIB + 137))
 
 
-def test_tracing_from_the_start_replaces_estimates():
+def test_tracemalloc_sizes_replace_estimates_if_tracing_was_on_from_startup():
     leases, flags = Counts(lease_count=400_000), {**FLAGS, "memory-trace": "true"}
     assert only(leases).kind == "leases-without-keys"
     assert only(leases, traced=traced(log_mib=1), flags=flags).kind == "tracing"

@@ -38,7 +38,9 @@ def forecast(largest: GoComponent, mib: float = 100) -> Forecast:
 
 
 @pytest.mark.parametrize("key", GoComponent)
-def test_component_that_dominates_is_named_and_explained(key: GoComponent) -> None:
+def test_prediction_text_names_the_largest_heap_component_and_its_share(
+    key: GoComponent,
+) -> None:
     said = dominant(forecast(key))
     assert said.startswith(
         f"Largest part of the live heap at the end: {key.label}, about 100 MiB (93%). "
@@ -46,13 +48,13 @@ def test_component_that_dominates_is_named_and_explained(key: GoComponent) -> No
     assert said.endswith(".")
 
 
-def test_raft_log_is_explained_by_its_counts() -> None:
+def test_raft_log_explanation_states_the_entry_count_and_mean_size() -> None:
     said = dominant(forecast(GoComponent.RAFT))
     assert "2 entries of 1.5 MiB on average" in said
     assert "--snapshot-count" in said
 
 
-def test_remainder_lists_the_rss_outside_the_live_heap() -> None:
+def test_prediction_text_itemizes_the_rss_outside_the_live_heap() -> None:
     assert remainder(forecast(GoComponent.RAFT)) == (
         "Predicted RSS is about 300 MiB (range 150 MiB to 600 MiB): 110 MiB of live "
         "heap, 10 MiB for the mapped backend, and 180 MiB for Go garbage, Go "

@@ -67,7 +67,7 @@ def test_rendering_is_deterministic(page: str) -> None:
     assert html.render(run()) == page
 
 
-def test_run_of_a_real_etcd_renders_with_its_version() -> None:
+def test_report_of_an_experiment_on_real_etcd_shows_the_etcd_version() -> None:
     assert "etcd 3.4.23" in parse(html.render(real_run())).text
 
 
@@ -81,7 +81,7 @@ def test_page_without_a_timeline_omits_the_charting_library():
     assert len(html.write(Document("etcd", []))) < 50_000
 
 
-def test_every_part_has_its_own_colour():
+def test_every_memory_category_has_its_own_colour():
     assert len({COLOURS[part] for part in Part}) == len(Part)
 
 

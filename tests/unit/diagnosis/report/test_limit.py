@@ -68,7 +68,7 @@ def test_still_growing_raft_log_is_reported() -> None:
     assert "still growing" not in words("3.6")
 
 
-def test_reduced_limits_are_exact_and_include_their_gomemlimit() -> None:
+def test_page_states_the_reduced_memory_limit_exactly_with_its_gomemlimit() -> None:
     """A rounded saving, subtracted from a large limit, leaves too little."""
     flags = {"snapshot-count": "1000"}
     profile = profile_of("3.5.13")
@@ -79,7 +79,7 @@ def test_reduced_limits_are_exact_and_include_their_gomemlimit() -> None:
     ) in words("3.5.13")
 
 
-def test_hint_to_paginate_names_no_lower_limit() -> None:
+def test_pagination_advice_does_not_promise_a_specific_lower_memory_limit() -> None:
     text = words("3.6", listing_clients=9)
     assert "needs less if clients paginate" in text
     assert "The limit can be" not in text

@@ -21,7 +21,7 @@ def test_non_terminal_output_gets_only_the_last_page() -> None:
     assert shown("first\n", "last\n", is_terminal=False) == "last\n"
 
 
-def test_terminal_gets_every_page_and_keeps_the_last() -> None:
+def test_terminal_shows_every_update_and_ends_with_the_last() -> None:
     written = shown("first\n", "last\n", is_terminal=True)
     assert "first" in written
     assert written.endswith("last\n")

@@ -45,7 +45,7 @@ def test_plot_names_its_stages_and_its_units() -> None:
     assert "growth, MiB" in growth
 
 
-def test_axis_reaches_the_peak_of_a_later_variant() -> None:
+def test_y_axis_includes_the_peak_rss_of_a_later_experiment_variant() -> None:
     first = run().variants[0]
     *stages, last = first.stages
     process = ProcessMemory(resident_bytes=60_000 * MIB)
@@ -56,7 +56,7 @@ def test_axis_reaches_the_peak_of_a_later_variant() -> None:
     assert resident.axes[1].get_ylim()[1] >= 60_000 - idle_mib
 
 
-def test_run_charts_are_drawn_with_their_values() -> None:
+def test_bar_and_line_charts_of_an_experiment_are_drawn_with_their_values() -> None:
     bars = Chart(
         title="a", categories=["x", "y"], series=[Series("s", [3 * MIB, None])]
     )
@@ -74,7 +74,7 @@ def _texts(run):
 
 
 @pytest.mark.extended
-def test_deprecated_figures_and_split_still_work():
+def test_deprecated_functions_figures_and_split_warn_and_still_work():
     loaded = real_run().variants[0].stages[1].capture
     with pytest.deprecated_call():
         assert ">loaded<" in plot.figures(real_run())[0].svg
@@ -82,7 +82,7 @@ def test_deprecated_figures_and_split_still_work():
         assert series.split(loaded)[series.PartOf.FREED] == 1012 * MIB
 
 
-def test_run_without_variants_has_no_plots() -> None:
+def test_experiment_without_variants_has_no_plots() -> None:
     assert _texts(replace(run(), variants=())) == []
 
 
@@ -95,7 +95,7 @@ def test_missing_matplotlib_error_suggests_pip_install(
 
 
 @pytest.mark.parametrize("resident_mib", [10, 100, 1120, 5000])
-def test_ledger_parts_sum_to_rss(resident_mib: int) -> None:
+def test_memory_breakdown_sums_to_rss(resident_mib: int) -> None:
     stage = run().variants[0].stages[1]
     process = replace(stage.capture.process, resident_bytes=resident_mib * MIB)  # type: ignore[type-var]
     ledger = Moment(0, replace(stage.capture, process=process)).ledger()
@@ -103,13 +103,13 @@ def test_ledger_parts_sum_to_rss(resident_mib: int) -> None:
     assert min(entry.size_bytes for entry in ledger.entries) >= 0
 
 
-def test_freed_go_heap_is_a_separate_ledger_part() -> None:
+def test_memory_breakdown_shows_the_freed_go_heap_separately() -> None:
     loaded = real_run().variants[0].stages[1].capture
     freed = Moment(0, loaded).ledger().size(Part.FREED_HEAP)
     assert freed == pytest.approx(1012 * MIB, rel=0.1)
 
 
-def test_moments_list_stages_and_samples_in_time_order() -> None:
+def test_time_series_lists_experiment_stages_and_samples_in_time_order() -> None:
     found = [moment for moment in moments(run().variants[0]) if not moment.is_peak]
     assert [moment.time_s for moment in found[:3]] == [0.0, 1.0, 2.0]
     assert [moment.stage for moment in found if moment.stage] == [
@@ -120,7 +120,7 @@ def test_moments_list_stages_and_samples_in_time_order() -> None:
     ]
 
 
-def test_capture_without_process_data_is_omitted_from_moments() -> None:
+def test_capture_without_process_data_is_left_out_of_the_time_series() -> None:
     blind = replace(
         capture("", Counts(), ProcessMemory(resident_bytes=1)), process=None
     )
@@ -128,7 +128,7 @@ def test_capture_without_process_data_is_omitted_from_moments() -> None:
     assert moments(Variant(name="", stages=[stage])) == []
 
 
-def test_growth_uses_traced_bytes_if_first_and_last_stages_were_traced() -> None:
+def test_component_growth_comes_from_tracemalloc_if_both_ends_were_traced() -> None:
     first, *_, last = run().variants[0].stages
     stages = [
         replace(first, capture=replace(first.capture, traced=traced(log_mib=2))),

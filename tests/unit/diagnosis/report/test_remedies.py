@@ -84,7 +84,7 @@ def test_corruption_advice_is_read_only_without_a_proven_majority(hashes):
     assert {step.arguments[4] for step in found[:-1]} == {"save", "hashkv"}
 
 
-def test_member_name_stays_one_positional_argument():
+def test_advised_member_add_command_quotes_the_name_as_one_argument():
     first, *others = members(7, 8, 8)
     found = advice("corrupt", [replace(first, name="-b $(c)"), *others], CORRUPT)
     [add] = (step for step in found if "add" in step.arguments)
@@ -96,7 +96,7 @@ def test_nospace_advice_does_not_disarm_a_corrupt_alarm():
     assert not any(step.arguments for step in found)
 
 
-def test_alarm_of_a_removed_member_is_only_disarmed():
+def test_only_alarm_disarm_is_advised_for_an_alarm_of_a_removed_member():
     alarm = replace(NOSPACE, member_id=9)
     [step] = advice("no-space", members(7, 7, 7), alarm, counts=HISTORY)
     assert step.arguments[3:] == ("alarm", "disarm")
@@ -115,7 +115,7 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
     assert found[2].arguments[-1] == "--command-timeout=68m"
 
 
-def test_unverified_client_url_is_never_a_target():
+def test_advised_commands_never_use_an_unverified_client_url():
     counts = replace(HISTORY, backend_size_bytes=2 * GIB)
     *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=counts)
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
@@ -136,7 +136,7 @@ ONLINE = (
         (Source.SNAPSHOT, "", None, ONLINE),
     ],
 )
-def test_defragmentation_step_depends_on_the_examined_files(
+def test_defragmentation_advice_depends_on_the_kind_of_files_examined(
     source, data_dir, is_in_use, expected
 ):
     files = Files(
@@ -148,7 +148,7 @@ def test_defragmentation_step_depends_on_the_examined_files(
     assert steps("free-pages", reading, "")[-1].text == expected
 
 
-def test_each_setting_keeps_its_name_and_form():
+def test_advice_keeps_each_settings_existing_name_and_flag_or_variable_form():
     current = {
         "experimental-snapshot-catchup-entries": Setting("9", Form.VARIABLE),
         "GODEBUG": Setting("gctrace=1,madvdontneed=0", Form.VARIABLE),
@@ -170,7 +170,7 @@ def test_each_setting_keeps_its_name_and_form():
 @pytest.mark.parametrize(
     ("kind", "alarm"), [("no-space", NOSPACE), ("corrupt", CORRUPT)]
 )
-def test_advice_from_saved_evidence_uses_no_saved_url(kind, alarm):
+def test_advised_commands_never_use_a_url_from_saved_evidence(kind, alarm):
     saved = capture(HISTORY, health=health(*members(7, 8, 8), alarms=[alarm]))
     commands = [step.text for step in steps(kind, saved, "") if step.how == "run"]
     assert commands

@@ -26,7 +26,7 @@ def test_peak_is_drawn_once_although_later_captures_repeat_it():
     assert drawn_mib((50, 50), (60, 300), (70, 300)) == [50, 300, 60, 70]
 
 
-def test_lower_peak_after_a_reset_is_drawn_too():
+def test_lower_peak_is_drawn_after_the_peak_rss_counter_is_reset():
     assert drawn_mib((50, 50), (60, 300), (70, 200)) == [50, 300, 60, 200, 70]
 
 
@@ -42,7 +42,7 @@ def ledger(sizes):
     return Ledger(entries=[Entry(p, n, Method.MEASURED, "") for p, n in sizes.items()])
 
 
-def test_reused_memory_is_deducted_from_unexplained_before_live_data():
+def test_reuse_of_freed_heap_is_subtracted_from_unexplained_growth_first():
     idle = ledger({Part.RUNTIME: 50, Part.FREED_HEAP: 10})
     loaded = ledger({Part.RUNTIME: 50, Part.RAFT_LOG: 30, Part.UNEXPLAINED: 12})
     assert growth_above(idle, loaded) == {Part.RAFT_LOG: 30, Part.UNEXPLAINED: 2}
@@ -52,7 +52,7 @@ LEDGERS = st.dictionaries(st.sampled_from(Part), st.integers(0, 1000)).map(ledge
 
 
 @given(LEDGERS, LEDGERS)
-def test_growth_parts_sum_to_the_total_growth(idle, later):
+def test_growth_by_category_sums_to_the_total_growth(idle, later):
     grown = growth_above(idle, later)
     assert sum(grown.values()) == max(later.total_bytes - idle.total_bytes, 0)
     assert all(size > 0 for size in grown.values())

@@ -53,7 +53,7 @@ def test_unresponsive_voter_produces_a_finding(states, title, outlook):
     assert len(starts) == states.count("down")
 
 
-def test_members_behind_a_firewall_are_not_checked():
+def test_connected_members_that_do_not_respond_are_listed_as_not_checked():
     """The member has a leader, so some of those that do not respond are running."""
     found = diagnose(evidence("up connected connected"))
     assert not found.findings
@@ -64,7 +64,7 @@ def test_members_behind_a_firewall_are_not_checked():
     ("states", "read_count", "status"),
     [("up up up learner", 3, 0), ("up up connected", 2, 1), ("up connected", 1, 2)],
 )
-def test_cluster_passes_only_if_every_voter_was_read(
+def test_doctor_succeeds_on_a_cluster_only_if_every_voter_was_read(
     monkeypatch, states, read_count, status
 ):
     read = [evidence(states, number + 1) for number in range(read_count)]

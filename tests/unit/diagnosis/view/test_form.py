@@ -29,20 +29,24 @@ def advice(evidence, **fields):
         ({"release": "3.4", "catch_up_count": "500"}, 105_000),
     ],
 )
-def test_raft_log_follows_the_settings_and_the_release(fields, entries):
+def test_predicted_raft_log_size_depends_on_the_settings_and_the_release(
+    fields, entries
+):
     found = predicted_mib(scraped("3.5.33"), "raft-log", value_bytes="1Mi", **fields)
     assert found == pytest.approx(entries, rel=0.01)
 
 
 @pytest.mark.parametrize(("retention", "kept_s"), [("5m", 600), ("8", 9 * 3600)])
-def test_history_covers_the_retention_and_one_compaction_interval(retention, kept_s):
+def test_predicted_db_size_includes_the_retention_plus_one_compaction_interval(
+    retention, kept_s
+):
     load = {"value_bytes": "1MiB", "writes_per_s": "0.5/s", "retention_s": retention}
     found = predicted_mib(scraped(), "mapped-file", **load)
     assert found == pytest.approx(kept_s / 2, rel=0.02)
     assert ("rejects writes" in advice(scraped(), **load)) == (found > 2048)
 
 
-def test_each_list_holds_about_two_copies_of_the_data():
+def test_each_list_request_is_predicted_to_need_about_twice_the_data_size():
     member = scraped(db=100)
     assert predicted_mib(member, "ranges") == 0
     assert 1900 < predicted_mib(member, "ranges", list_count="10") < 2600
@@ -56,7 +60,7 @@ def test_unexplained_memory_stays_in_the_prediction():
     assert now == then > 400 * MIB
 
 
-def test_limit_below_the_observed_peak_has_a_warning():
+def test_form_warns_if_the_advised_memory_limit_is_below_the_observed_peak():
     assert "Do not lower" in advice(scraped(freed=2000), list_count="1")
     assert "Do not lower" not in advice(scraped(), list_count="1")
     samples = [*scraped(rss=2000).metrics, *scraped().metrics]
@@ -76,14 +80,14 @@ def test_only_changed_settings_are_advised():
     assert "--auto-compaction-retention=48h<" in advice(scraped(), retention_s="2d")
 
 
-def test_retention_under_kubernetes_is_set_on_the_apiserver():
+def test_retention_advice_for_kubernetes_sets_the_apiserver_flag():
     member = replace(scraped(), context=Context(has_apiserver_compaction=True))
     text = advice(member, retention_s="2m")
     assert "--etcd-compaction-interval=2m" in text
     assert "auto-compaction" not in text
 
 
-def test_upgrade_replaces_the_experimental_flag():
+def test_upgrade_advice_replaces_the_experimental_catch_up_flag():
     old = "experimental-snapshot-catchup-entries"
     configuration = Configuration(settings={old: Setting("500", Form.FLAG)})
     member = replace(scraped("3.5.33"), configuration=configuration)
@@ -120,13 +124,13 @@ def test_bad_values_are_rejected(name, text, message):
         submit(scraped(peers=2, uptime_s=100), {name: text})
 
 
-def test_warning_precedes_a_limit_below_the_observed_peak():
+def test_warning_about_the_observed_peak_is_shown_before_the_memory_limit():
     text = advice(scraped(freed=2000), list_count="1")
     assert text.index("Do not lower") < text.index("container memory limit")
 
 
 @pytest.mark.parametrize("gogc", [100, 400])
-def test_limit_below_the_peak_names_the_limit_without_gomemlimit(gogc):
+def test_advice_also_states_the_memory_limit_needed_without_gomemlimit(gogc):
     member = scraped()
     values = {**member.metrics[0].series, "go_gc_gogc_percent": gogc}
     member = replace(member, metrics=[replace(member.metrics[0], series=values)])
@@ -136,7 +140,7 @@ def test_limit_below_the_peak_names_the_limit_without_gomemlimit(gogc):
     assert "backend" not in result["advice"]
 
 
-def test_limit_below_the_peak_names_the_reclaimable_file_and_the_quota():
+def test_advice_explains_a_memory_limit_below_the_peak_by_reclaimable_db_pages():
     load = {"value_bytes": "10K", "writes_per_s": "100", "retention_s": "1h"}
     text = advice(scraped(), **load)
     assert "of backend, which the kernel reclaims" in text

@@ -23,7 +23,7 @@ def followed():
     return Watched(named="a", cluster=True, **cluster("abc"))
 
 
-def test_frozen_member_becomes_stale_while_its_reading_is_under_way():
+def test_member_is_shown_as_stale_while_a_request_to_it_hangs():
     watched = Watched(a=scraped())
     assert watched.page.status.tone == "good"
     watched.read(10 + GRACE_S - 1, frozen="a")
@@ -37,7 +37,7 @@ def test_frozen_member_becomes_stale_while_its_reading_is_under_way():
     assert (watched.shown, watched.page.problem) == ("a", "")
 
 
-def test_blocked_reading_does_not_block_the_page_or_other_members():
+def test_hanging_member_does_not_block_the_page_or_other_members():
     entered, thawed = threading.Event(), threading.Event()
 
     class Frozen(Watched):
@@ -71,7 +71,7 @@ def test_surviving_members_are_still_read_after_a_failure(running, shown):
     assert watched.page.status.tone != "good"
 
 
-def test_cluster_is_found_again_without_the_named_member():
+def test_view_reconnects_to_the_cluster_while_the_given_endpoint_stays_down():
     watched = followed()
     watched.read()
     assert watched.shown == "a? b? c?"
@@ -93,7 +93,7 @@ def test_removed_member_leaves_and_added_one_appears(after, shown):
     assert (watched.shown, watched.page.problem) == (shown, "")
 
 
-def test_only_named_members_are_read_without_the_cluster_option():
+def test_only_the_given_endpoints_are_read_without_the_cluster_option():
     watched = Watched(named="a", **cluster("abc", "a"))
     watched.read(**cluster("abc"))
     assert (watched.shown, watched.asked) == ("a", {"a"})
@@ -106,7 +106,7 @@ def test_member_stays_listed_when_a_lagging_peer_omits_it():
 
 
 @pytest.mark.parametrize("name", "ax", ids=["same member ID", "other member ID"])
-def test_new_cluster_at_the_named_url_replaces_the_unreachable_one(name):
+def test_new_cluster_at_the_given_url_replaces_the_unreachable_cluster(name):
     watched = followed()
     for _ in range(2):
         (new,) = watched.read(a=member(name, name, cluster_id=8)).members[-1:]
@@ -115,7 +115,7 @@ def test_new_cluster_at_the_named_url_replaces_the_unreachable_one(name):
     assert [target.urls for target in watched.monitor.targets()] == [("a",)]
 
 
-def test_other_server_at_an_advertised_url_is_not_shown():
+def test_server_of_another_cluster_at_a_members_url_is_not_shown():
     watched = followed()
     stranger = member("x", "xy", cluster_id=8)
     for _ in range(2):
@@ -135,7 +135,7 @@ def test_member_behind_a_broken_tunnel_is_read_at_its_own_url():
 
 
 @pytest.mark.parametrize("follows", [False, True])
-def test_named_endpoint_that_was_down_at_startup_appears_once(follows):
+def test_given_endpoint_that_was_down_at_startup_is_listed_only_once(follows):
     watched = Watched(named="ab", cluster=follows, **cluster("ab", "a", unverified="b"))
     assert (watched.shown, watched.page.problem) == ("a b?", "Not read yet: b.")
     watched.read(**cluster("ab"))
@@ -155,7 +155,7 @@ def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
     assert reading.ages[0].reason == "only its metrics respond"
 
 
-def test_stale_finding_is_marked_and_left_out_of_the_headline():
+def test_finding_of_a_stale_member_gets_a_badge_and_leaves_the_headline():
     watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
     title = watched.page.findings[0].title
     assert title in watched.page.headline

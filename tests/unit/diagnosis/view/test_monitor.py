@@ -13,7 +13,7 @@ from tests.unit.diagnosis.doctor.members import scraped, with_default_flags
 from tests.unit.diagnosis.view.watched import KEYS, Watched
 
 
-def test_history_is_bounded(monkeypatch):
+def test_monitor_keeps_only_the_newest_readings(monkeypatch):
     monkeypatch.setattr(history, "POINTS_MAX", 3)
     watched = Watched(a=scraped())
     for rss in range(50, 55):
@@ -23,7 +23,7 @@ def test_history_is_bounded(monkeypatch):
     assert len(member.evidence.metrics) == 3
 
 
-def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
+def test_timeline_records_a_gap_and_a_restart_for_a_member_outage():
     watched = Watched(a=scraped(), b=scraped())
     for _ in range(3):
         watched.read(a=scraped(), b=scraped())
@@ -94,7 +94,7 @@ def test_text_and_chart_show_the_same_rss_of_a_local_process():
     assert "between 50.0 MiB and 355.0 MiB" in timeline.summary
 
 
-def test_memory_limit_of_an_idle_member_is_unchanged_by_a_refresh():
+def test_advised_memory_limit_of_an_idle_member_is_unchanged_by_a_refresh():
     wal = WalFacts(
         first_index=1,
         entry_count=1000,
@@ -110,7 +110,7 @@ def test_memory_limit_of_an_idle_member_is_unchanged_by_a_refresh():
     assert after.limit_bytes == before.limit_bytes > 500 * MIB
 
 
-def test_what_if_starts_from_the_write_rate_that_the_view_has_seen():
+def test_prediction_form_defaults_to_the_observed_write_rate():
     watched = Watched(a=scraped(uptime_s=5))
     for puts in (1000, 1020, 1040):
         evidence = watched.read(a=scraped(uptime_s=5, puts=puts)).members[0].evidence

@@ -15,7 +15,7 @@ def behind_port_forward(name):
     return replace(evidence, capture=replace(evidence.capture, health=health))
 
 
-def test_member_is_unresponsive_only_while_its_named_endpoint_is_down():
+def test_port_forwarded_member_is_unresponsive_only_when_its_endpoint_is_down():
     members = {name: behind_port_forward(name) for name in "abc"}
     watched = Watched(**members)
     watched.read(**members)

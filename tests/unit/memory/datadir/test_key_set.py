@@ -16,7 +16,7 @@ def test_add_returns_true_only_for_a_new_key() -> None:
         seen.add(key)
 
 
-def test_key_takes_six_bytes() -> None:
+def test_key_set_uses_six_bytes_per_key() -> None:
     keys = KeySet()
     empty = sum(map(sys.getsizeof, keys._parts))
     for i in range(100_000):

@@ -68,7 +68,7 @@ def test_damage_reports_for_public_samples_match_etcdutl():
         read(SAMPLES / "db" / "auger-temp1.db")
 
 
-def test_wal_error_that_does_not_recur_is_not_damage(data_dir, monkeypatch):
+def test_transient_wal_read_error_is_not_reported_as_damage(data_dir, monkeypatch):
     def purged_meanwhile(*_):
         monkeypatch.undo()
         raise WalMissingError("a segment is gone")
@@ -100,7 +100,9 @@ def test_snapshot_path_in_the_filesystem_root_is_resolved(monkeypatch):
     assert (place.log, place.below("/backup.db")) == (None, "backup.db")
 
 
-def test_wal_that_catches_up_with_the_database_is_not_damage(data_dir, monkeypatch):
+def test_wal_that_lags_the_database_only_on_the_first_read_is_not_damaged(
+    data_dir, monkeypatch
+):
     def before_the_last_write(*_):
         monkeypatch.undo()
         return WalContents()

@@ -53,7 +53,7 @@ def test_victim_watchers_are_listed_first_with_their_pending_events():
     assert victim.event_bytes == found.event_bytes
 
 
-def test_limit_leaves_out_synced_watchers():
+def test_truncated_watcher_list_omits_synced_watchers_first():
     found, _ = scan(busy_rig(), limit=2)
     assert [each.state for each in found.watchers] == ["victim", "unsynced"]
     assert found.omitted_count == 2

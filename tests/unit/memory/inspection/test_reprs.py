@@ -9,7 +9,7 @@ from miniet.mvcc import TreeIndex
 from miniet.raft import Entry, MemoryStorage
 
 
-def test_log_shows_sizes_instead_of_data():
+def test_raft_log_repr_shows_sizes_instead_of_data():
     log = MemoryStorage()
     log.append([Entry(1, index, data=bytes(1 << 20)) for index in range(1, 6)])
     assert repr(log.entries(5, 6, 0)) == "[<Entry 5 term=1 1.0 MiB>]"
@@ -19,7 +19,7 @@ def test_log_shows_sizes_instead_of_data():
     )
 
 
-def test_long_history_shows_its_newest_revisions():
+def test_repr_of_a_key_with_many_revisions_shows_the_newest():
     index, key = TreeIndex(), b"\xff" + b"k" * 1_000
     for revision in range(2, 1_000):
         (index.put if revision % 100 else index.tombstone)(key, revision, 0)

@@ -46,13 +46,13 @@ def heap(**sizes: int) -> GoMemory:
     )
 
 
-def test_complete_capture_is_predicted_from_its_counts() -> None:
+def test_prediction_for_a_complete_capture_has_no_unknown_components() -> None:
     prediction = predict_capture(CAPTURE)
     assert prediction == GoModel(profile_of("3.5.14")).step(CAPTURE.counts)
     assert prediction.unknown == ()
 
 
-def test_uncounted_raft_log_size_comes_from_the_heap_profile() -> None:
+def test_raft_log_size_comes_from_the_heap_profile_if_counts_are_missing() -> None:
     """Measured: 291 MiB of log after a restart, where 23 to 34 MiB RSS were said."""
     prediction = predict_capture(replace(RESTARTED, go=heap(raft=291 * MIB)))
     assert prediction.components[GoComponent.RAFT].likely == 291 * MIB
@@ -60,7 +60,7 @@ def test_uncounted_raft_log_size_comes_from_the_heap_profile() -> None:
     assert prediction.unknown == ()
 
 
-def test_raft_log_is_reported_as_unknown_without_counts_or_profile() -> None:
+def test_raft_log_size_is_unknown_without_entry_counts_or_a_heap_profile() -> None:
     prediction = predict_capture(RESTARTED)
     assert prediction.unknown == (GoComponent.RAFT,)
     assert prediction.notes[0].startswith(
@@ -83,7 +83,9 @@ def test_prediction_for_another_release_uses_its_default_flags() -> None:
 
 
 @pytest.mark.parametrize("source", [Source.DIRECTORY, Source.SNAPSHOT])
-def test_capture_of_files_is_predicted_as_a_restarted_server(source: Source) -> None:
+def test_prediction_from_data_files_assumes_a_freshly_restarted_server(
+    source: Source,
+) -> None:
     counts = replace(CAPTURE.counts, backend_size_bytes=MIB, backend_opened_bytes=MIB)
     model = GoModel(profile_of("3.5.14"))
     model.restart()
@@ -98,7 +100,7 @@ def test_cluster_peers_increase_the_predicted_heap() -> None:
     assert three.live_heap.likely - predict_capture(CAPTURE).live_heap.likely > 7 * MIB
 
 
-def test_mapped_bytes_are_taken_from_the_process_only_for_etcd() -> None:
+def test_prediction_uses_measured_mapped_bytes_for_etcd_but_not_for_miniet() -> None:
     process = ProcessMemory(resident_bytes=500 * MIB, mapped_bytes=300 * MIB)
     etcd = replace(CAPTURE, go=heap(), process=process)
     assert predict_capture(etcd).mapped.likely == 300 * MIB

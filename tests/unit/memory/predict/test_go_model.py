@@ -48,7 +48,7 @@ def test_predicted_rss_matches_each_stage_of_the_case_study() -> None:
         assert resident.low <= measured * MIB <= resident.high
 
 
-def test_release_with_madv_free_keeps_freed_pages_resident() -> None:
+def test_etcd_version_that_uses_madv_free_keeps_freed_pages_resident() -> None:
     rested = []
     for profile in ("3.4.9", "3.4"):
         model = GoModel(profile_of(profile))
@@ -64,7 +64,7 @@ def test_madvdontneed_overrides_the_release_default() -> None:
     assert model.step(DEFRAGMENTED, idle_s=480).resident.likely < 1_300 * MIB
 
 
-def test_single_step_predicts_the_measured_live_heap() -> None:
+def test_range_predicted_from_one_reading_contains_the_measured_live_heap() -> None:
     """Measured after a forced collection: 1,012."""
     prediction = GoModel(profile_of("3.4")).step(DEFRAGMENTED)
     live, resident = prediction.live_heap, prediction.resident

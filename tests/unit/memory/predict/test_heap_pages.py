@@ -41,7 +41,7 @@ def test_load_grows_the_heap_to_the_gc_goal(gogc: int, measured: int) -> None:
     assert loaded.likely == pytest.approx(measured * MIB, rel=0.1)
 
 
-def test_low_churn_adds_only_its_own_size_to_the_heap() -> None:
+def test_small_amount_of_garbage_grows_the_heap_only_by_its_size() -> None:
     assert step(heap(), LIVE, churn=10).likely == (LIVE + 10) * MIB
 
 

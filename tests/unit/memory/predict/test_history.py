@@ -38,19 +38,19 @@ def test_compaction_keeps_the_revision_array_capacity_of_a_live_key() -> None:
     assert slots(counts(64), compacted) == 64
 
 
-def test_growth_after_compaction_copies_only_the_remaining_revisions() -> None:
+def test_revision_array_regrows_from_its_remaining_length_after_compaction() -> None:
     one_more = counts(2, cut=63, left=1, compacted=True)
     assert slots(counts(64), one_more) == 2
 
 
-def test_array_with_spare_capacity_is_kept_until_full() -> None:
+def test_revision_array_is_not_reallocated_until_it_is_full() -> None:
     """100 revisions have room for 128: 28 more puts fit, the 29th does not."""
     still = counts(1 + 28, cut=99, left=1, compacted=True)
     grown = counts(1 + 29, cut=99, left=1, compacted=True)
     assert [slots(counts(100), now) for now in (still, grown)] == [128, 64]
 
 
-def test_array_capacity_is_the_same_from_one_reading_or_many() -> None:
+def test_predicted_array_capacity_does_not_depend_on_intermediate_readings() -> None:
     late = counts(1 + 28, cut=99, left=1, compacted=True)
     assert slots(late) == slots(counts(40), counts(100), late)
 
@@ -91,7 +91,7 @@ def test_restart_loads_the_log_in_a_single_allocation() -> None:
     assert history.log_slots == 1_005
 
 
-def test_commit_without_puts_frees_stale_key_values() -> None:
+def test_commit_without_puts_frees_stale_key_values_in_the_write_buffer() -> None:
     history = History(profile_of("3.4"))
     put = Counts(
         put_total=10, backend_last_commit_count=10, backend_last_commit_bytes=10_000
@@ -108,7 +108,7 @@ def test_commit_without_puts_frees_stale_key_values() -> None:
     assert history.stale_count == 0
 
 
-def test_freed_stale_key_values_stay_freed_until_the_next_write() -> None:
+def test_stale_write_buffer_contents_stay_freed_until_the_next_write() -> None:
     """Counts go on to tell of the last commit, as a defragmentation makes none."""
     history = History(profile_of("3.4"))
     put = Counts(
@@ -132,7 +132,7 @@ def batch(total: int, count: int, size: int) -> Counts:
 @pytest.mark.parametrize(
     ("count", "size", "stale_bytes"), [(20, 200, 200), (5, 50, 5_050), (10, 100, 100)]
 )
-def test_new_batch_frees_only_the_stale_slots_it_overwrites(
+def test_new_commit_frees_only_the_stale_write_buffer_slots_that_it_overwrites(
     count: int, size: int, stale_bytes: int
 ) -> None:
     history = History(profile_of("3.4"))

@@ -45,7 +45,7 @@ def limit_after(load: Workload, release: str = "3.6", clients: int = 2) -> Memor
         ),
     ],
 )
-def test_predicted_peak_of_each_situation_matches_the_measurement(
+def test_predicted_peak_of_each_scenario_matches_the_measurement(
     load: Workload, situation: Situation, measured_mib: int
 ) -> None:
     """Anonymous memory of 3.6.14 whose GOMEMLIMIT left no room for garbage."""
@@ -76,7 +76,7 @@ CYCLED = Counts(
 )
 
 
-def test_limit_assumes_the_maximum_length_of_a_compacted_log() -> None:
+def test_memory_limit_assumes_that_the_raft_log_regrows_to_its_maximum_length() -> None:
     """3.5 goes up to 105,000 entries before the next cut, 3.6 to 5,100."""
     old, new = (memory_limit(CYCLED, profile_of(name)) for name in ("3.5", "3.6"))
     assert old.needs[0].live_bytes > 1_000 * MIB
@@ -89,7 +89,7 @@ def test_restart_of_3_6_needs_more_memory_than_a_running_member() -> None:
     assert restart.live_bytes > 1.5 * load.live_bytes
 
 
-def test_never_compacted_log_reports_its_projected_maximum() -> None:
+def test_maximum_size_is_projected_for_a_raft_log_that_was_never_compacted() -> None:
     young = replace(CYCLED, raft_first_index=1, raft_last_index=5_050)
     limit = memory_limit(young, profile_of("3.5"))
     assert limit.needs[0].live_bytes < 100 * MIB

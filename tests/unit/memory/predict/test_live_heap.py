@@ -131,7 +131,7 @@ def test_revoked_leases_still_use_map_memory() -> None:
     )
 
 
-def test_stream_of_3_4_9_has_a_channel_of_1024_responses() -> None:
+def test_watch_stream_of_etcd_3_4_9_buffers_1024_responses() -> None:
     counts = Counts(stream_count=1_000)
     early, late = (
         component(GoComponent.WATCH, counts, profile).likely
@@ -148,7 +148,7 @@ def test_watchers_of_the_same_key_share_the_per_key_overhead() -> None:
     assert each == pytest.approx([467, 294], rel=0.02)
 
 
-def test_unread_response_is_counted_once_in_the_likely_estimate() -> None:
+def test_unread_response_is_estimated_at_one_copy_and_at_most_two() -> None:
     counts = Counts(response_in_flight_bytes=100 * MIB)
     requests = component(GoComponent.REQUESTS, counts)
     assert (requests.likely, requests.high) == (100 * MIB, 200 * MIB)

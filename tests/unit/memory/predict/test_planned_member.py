@@ -27,7 +27,9 @@ def put(plan: PlannedMember, count: int, value_bytes: int = 100, keys: int = 1) 
         (18_000, 8_000),
     ],
 )
-def test_log_length_follows_the_measured_compaction_cycle(puts: int, kept: int) -> None:
+def test_predicted_raft_log_length_matches_the_measurement(
+    puts: int, kept: int
+) -> None:
     """Measured with --snapshot-count=5000, in both releases."""
     plan = member(snapshot_count=5_000)
     put(plan, puts)
@@ -35,7 +37,9 @@ def test_log_length_follows_the_measured_compaction_cycle(puts: int, kept: int) 
 
 
 @pytest.mark.parametrize("profile", ["3.4", "3.6"])
-def test_whole_compaction_cycles_do_not_change_the_log_size(profile: str) -> None:
+def test_raft_log_size_is_the_same_after_any_number_of_full_compaction_cycles(
+    profile: str,
+) -> None:
     """Whole cycles of the log are skipped: the rest is what remains of the last."""
     few, many = member(profile), member(profile)
     cycle = profile_of(profile).release.snapshot_count + 1 + 8
@@ -60,7 +64,7 @@ def test_large_entries_are_freed_when_the_log_is_compacted() -> None:
     assert plan.counts().raft_payload_bytes < 2 * MIB
 
 
-def test_log_compaction_is_uncertain_within_a_batch_of_the_last_entry() -> None:
+def test_raft_log_compaction_is_uncertain_if_it_falls_due_near_the_last_write() -> None:
     plan = member(snapshot_count=5_000)
     put(plan, 8_000)
     assert not plan.is_cut_open
@@ -148,7 +152,7 @@ def test_compaction_keeps_tombstones_at_the_compact_revision(
     assert plan.counts().index_key_count == 1
 
 
-def test_compaction_keeps_only_the_last_transaction_of_deletes() -> None:
+def test_compaction_keeps_only_the_tombstones_of_the_last_delete_txn() -> None:
     plan = member("3.6")
     put(plan, 1_000, keys=1_000)
     plan.delete(1_000, per_txn=100)

@@ -62,7 +62,7 @@ def test_unsynced_watcher_temporarily_decodes_the_remaining_history() -> None:
     assert moment(in_sync, Counts()) == NOTHING
 
 
-def test_dropped_log_bytes_use_the_peak_length_before_compaction() -> None:
+def test_bytes_freed_by_raft_log_compaction_are_based_on_the_peak_log_length() -> None:
     before = Counts(
         raft_entry_count=100_000,
         raft_payload_bytes=100 * MIB,

@@ -46,7 +46,9 @@ def test_advised_catchup_entries_depend_on_write_rate_and_db_size(replication, c
     st.integers(0, 8000),
     st.integers(1, MIB),
 )
-def test_advised_log_covers_a_follower_restart(name, per_s, database_mib, each):
+def test_advised_flags_keep_the_entries_that_a_restarting_follower_misses(
+    name, per_s, database_mib, each
+):
     present, replication = (
         LogLength.of(release_of(name), {}),
         cluster(per_s, database_mib),

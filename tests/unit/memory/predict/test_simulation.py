@@ -45,7 +45,7 @@ def test_gc_sets_the_goal_to_twice_the_live_heap_and_keeps_rss():
 
 
 @pytest.mark.parametrize("gogc", [50, 100, 400])
-def test_large_heap_is_collected_at_its_goal(gogc):
+def test_gc_is_due_when_a_large_heap_has_grown_by_gogc_percent(gogc):
     heap = Collector(gogc)
     heap.collect(500 * MIB)
     while not heap.is_due:
@@ -100,7 +100,9 @@ def test_frequent_commits_make_more_of_the_file_resident():
 
 
 @pytest.mark.parametrize(("size", "mapped"), [(1.1, 2), (9, 16), (20, 36)])
-def test_defragmented_file_is_mapped_with_its_unused_end(size, mapped):
+def test_resident_size_after_defragmentation_includes_the_files_unused_end(
+    size, mapped
+):
     """Measured with bbolt 1.4.3."""
     file = BoltFile(release_of("3.6"))
     file.replace(size * MIB, is_defragmented=True)
@@ -133,7 +135,9 @@ def test_only_etcd_35_extends_its_file_at_the_first_growth_after_a_restart(
 
 
 @pytest.mark.parametrize(("version", "most"), [("3.5", 22), ("3.6", 16)])
-def test_resident_range_covers_each_commit_that_may_extend_the_file(version, most):
+def test_upper_bound_of_resident_pages_allows_for_any_commit_growing_the_file(
+    version, most
+):
     """The small value may or may not fit into free pages."""
     file = BoltFile(release_of(version))
     file.open()
@@ -146,7 +150,7 @@ def test_resident_range_covers_each_commit_that_may_extend_the_file(version, mos
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_sample_parts_are_nonnegative_and_allocation_is_monotonic(seed):
+def test_simulated_sizes_are_never_negative_and_total_allocation_never_falls(seed):
     random, simulation = Random(seed), loaded(0)
     for _ in range(20):
         size = random.choice((1, KIB, 100 * KIB, MIB, 20 * MIB))

@@ -122,7 +122,7 @@ def test_watchers_get_one_stream_per_connection_by_default() -> None:
         (Workload(puts=500, keys=500, puts_per_txn=128), {}),
     ],
 )
-def test_loaded_stage_reports_the_flags_it_needs(
+def test_workload_reports_the_etcd_flags_needed_to_load_its_data(
     load: Workload, flags: dict[str, int]
 ) -> None:
     stages = {stage.name: stage for stage in load.stages(profile_of("3.4"))}

@@ -53,7 +53,7 @@ def drawn(rng):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_another_stage_or_more_load_never_lowers_the_limit(seed):
+def test_adding_operations_or_load_never_lowers_the_memory_limit(seed):
     load, words = drawn(rng := random.Random(seed))
     changes = dict.fromkeys(STAGES, True)
     for name, most in LOAD.items():
@@ -74,7 +74,7 @@ def test_limit_covers_each_printed_stage(seed):
         assert (advised["go_limit_bytes"] or advised["limit_bytes"] / 2) >= live
 
 
-def test_final_restart_keeps_the_limit_of_the_load():
+def test_restart_at_the_end_of_a_workload_does_not_change_the_memory_limit():
     load = Workload(puts=2000, value_size=MIB // 4, snapshot_count=1000, compact=True)
     assert limit(replace(load, restart=True)) == limit(load) >= 752 * MIB
 
