@@ -59,7 +59,7 @@ def reading(**mib):
 
 
 @pytest.mark.parametrize("first", [0, 7 * BLOCK])
-def test_seed_block_covers_every_cause_and_is_one_fifth_healthy(first):
+def test_block_of_seeds_plans_every_cause_and_one_healthy_incident_in_five(first):
     plans = [plan_incident(seed) for seed in range(first, first + BLOCK)]
     counts = Counter(len(plan.causes) for plan in plans)
     assert (counts[0], set(counts)) == (BLOCK / 5, {0, 1, 2})
@@ -69,7 +69,7 @@ def test_seed_block_covers_every_cause_and_is_one_fifth_healthy(first):
     assert [plan.causes for plan in plans if plan.is_huge] == [[], []]
 
 
-def test_three_seed_blocks_cover_every_cause_variant():
+def test_three_blocks_of_seeds_plan_every_variant_of_every_cause():
     plans = map(plan_incident, range(3 * BLOCK))
     planted = {
         (p.cause, p.variant) for plan in plans if plan.causes for p in plan.planted
@@ -77,14 +77,14 @@ def test_three_seed_blocks_cover_every_cause_variant():
     assert planted >= {(name, v) for name, c in CAUSES.items() for v in c.variants}
 
 
-def test_plan_is_repeatable_and_a_redraw_keeps_the_cause():
+def test_incident_plan_is_repeatable_and_a_retry_keeps_the_cause():
     for seed in range(BLOCK):
         plan, redrawn = plan_incident(seed), plan_incident(seed, attempt=1)
         assert plan == plan_incident(seed)
         assert causes(plan) & causes(redrawn) or plan.causes == redrawn.causes == []
 
 
-def test_planned_causes_are_compatible_with_the_planned_setup():
+def test_injected_causes_are_compatible_with_the_planned_cluster_setup():
     for plan in map(plan_incident, range(500)):
         assert len(causes(plan) & set(STORED)) <= 1
         assert "v2-store" not in causes(plan) or "--enable-v2" in plan.flags
@@ -106,12 +106,14 @@ def test_planned_causes_are_compatible_with_the_planned_setup():
         ("garbage", {"heap": 40, "anonymous": 300}, 220),
     ],
 )
-def test_effect_counts_only_memory_attributable_to_the_cause(cause, after, mib):
+def test_measured_effect_of_a_cause_includes_only_memory_attributable_to_it(
+    cause, after, mib
+):
     assert effect(cause, reading(), reading(**after), reading(**after)) == mib * MIB
 
 
 @pytest.mark.parametrize(("collections", "mib"), [(12, 0), (41, 0), (102, 900)])
-def test_frequent_gc_counts_as_a_cause_from_four_times_the_default(collections, mib):
+def test_gc_counts_as_a_cause_from_four_times_the_default_frequency(collections, mib):
     after = replace(reading(allocated=100), collections=collections)
     assert effect("frequent-collections", reading(), after, after) == mib * MIB
 
@@ -151,7 +153,7 @@ def test_incident_is_valid_only_if_measurements_confirm_the_plan(
         (outcome(HEALTHY, "raft-log"), False, True),
     ],
 )
-def test_outcome_classifies_claims_as_right_or_certain_and_wrong(
+def test_scoring_detects_right_findings_and_confidently_wrong_findings(
     result, is_right, is_wrong
 ):
     assert (result.is_right, result.is_certain_and_wrong) == (is_right, is_wrong)
@@ -161,7 +163,7 @@ def test_outcome_classifies_claims_as_right_or_certain_and_wrong(
     ("history_mib", "states_residency", "is_wrong"),
     [(200, True, False), (200, False, True), (5, True, True)],
 )
-def test_certain_claim_of_on_disk_history_must_state_its_resident_size(
+def test_certain_finding_of_on_disk_history_is_wrong_without_its_resident_size(
     history_mib, states_residency, is_wrong
 ):
     truth = Truth({"raft-log": 200 * MIB}, {}, history_mib * MIB)
@@ -172,7 +174,7 @@ def test_certain_claim_of_on_disk_history_must_state_its_resident_size(
     assert Outcome(truth, claims).is_certain_and_wrong == is_wrong
 
 
-def test_undetected_container_cause_counts_as_a_miss_in_every_view():
+def test_undetected_container_problem_is_a_miss_even_without_host_evidence():
     unseen = [outcome(Truth({"page-cache": 300}, {}))]
     host, scrape = rates("host", unseen), rates("scrape-and-log", unseen)
     assert not scrape["Planted cause first"].is_met
@@ -187,7 +189,7 @@ def test_missing_apiserver_error_names_the_package_to_install(monkeypatch, tmp_p
         apiserver.find_apiserver()
 
 
-def test_rates_and_confusion_summarize_the_outcomes():
+def test_success_rates_and_confusion_counts_summarize_the_diagnoses():
     outcomes = [
         *[outcome(TWO_CAUSES, "raft-log")] * 8,
         outcome(TWO_CAUSES, "watchers"),
@@ -211,7 +213,7 @@ def test_rates_and_confusion_summarize_the_outcomes():
 @pytest.mark.parametrize(
     ("hits", "false_alarms", "count"), [(24, 0, 0), (20, 0, 0), (19, 0, 2), (24, 1, 2)]
 )
-def test_regression_is_judged_by_the_recorded_run_not_the_target(
+def test_regressions_are_measured_against_recorded_scores_instead_of_targets(
     hits, false_alarms, count
 ):
     planted = Truth({"raft-log": 200}, {})
@@ -234,7 +236,9 @@ def test_regression_is_judged_by_the_recorded_run_not_the_target(
         ("raft-log", "members-away", 1, False),
     ],
 )
-def test_overload_excuses_only_the_documented_findings(cause, kind, count, is_excused):
+def test_scoring_excuses_only_documented_wrong_findings_on_an_overloaded_host(
+    cause, kind, count, is_excused
+):
     hits = [outcome(Truth({"raft-log": 200}, {}), "raft-log")] * 32
     truth = Truth({cause: 200}, {}) if cause else HEALTHY
     idle = replace(outcome(truth, kind), is_qualified=True)
@@ -260,20 +264,20 @@ def test_incident_generation_is_retried_only_after_a_timeout(
     assert run.call_count == attempts
 
 
-def test_freed_memory_must_be_near_the_promised_amount_in_both_directions():
+def test_advice_scores_only_if_it_frees_about_as_much_memory_as_it_promised():
     results = [Followed("", promised=90, freed=n) for n in (-90, 59, 60, 135, 136)]
     assert [each.freed for each in results if each.is_promise_kept] == [60, 135]
     assert not Followed("no finding").is_promise_kept
 
 
-def test_has_survived_requires_a_limit_and_all_trials_to_pass():
+def test_advised_memory_limit_passes_only_if_etcd_survives_every_trial():
     passed, killed = Trial(MIB, True, ""), Trial(MIB, False, "OOM-killed in startup")
     assert Followed("", trials=[passed]).has_survived
     assert not Followed("", trials=[passed, killed]).has_survived
     assert not Followed("no limit").has_survived
 
 
-def test_rate_is_compared_with_its_target_without_rounding():
+def test_success_rate_is_compared_with_its_target_without_rounding():
     assert not Rate(949, 1000, at_least=95).is_met
     assert not Rate(21, 1000, at_most=2).is_met
 
@@ -292,7 +296,7 @@ def test_is_near_allows_a_relative_or_small_absolute_error(size, truth, expected
     assert is_near(size << 20, truth << 20, truth << 20) == expected
 
 
-def test_limit_above_three_times_the_peak_is_excessive():
+def test_advised_memory_limit_above_three_times_the_peak_is_excessive():
     trials = [
         Trial(MIB, False, "", printed=[0, n * MIB], peak=100 * MIB) for n in (300, 301)
     ]
@@ -305,7 +309,7 @@ def diagnosis_of(**values):
 
 
 @pytest.mark.parametrize("moment", ["advised-restart", SECOND_RESTART])
-def test_spike_is_a_new_problem_if_it_outlasts_the_second_restart(moment):
+def test_advice_to_restart_is_a_new_problem_only_after_the_second_restart(moment):
     evidence = written(2500, 1000, before=7400, flags=SHORT_LOG, snapshots=9, freed=400)
     visits = Visits(Mock(), Mock())
     visits.reports[moment] = miniet.diagnose(evidence)
@@ -314,7 +318,7 @@ def test_spike_is_a_new_problem_if_it_outlasts_the_second_restart(moment):
 
 
 @pytest.mark.parametrize("confidence", Confidence)
-def test_operator_does_not_fix_a_client_for_a_merely_possible_finding(
+def test_simulated_operator_fixes_no_client_for_a_low_confidence_finding(
     confidence, monkeypatch
 ):
     monkeypatch.setattr(advice, "fix_client", fix := Mock())
@@ -337,7 +341,7 @@ def test_operator_does_not_fix_a_client_for_a_merely_possible_finding(
         (2031, 0, set()),  # its free pages are the cause, which the fix must remove
     ],
 )
-def test_side_effects_include_only_actions_of_the_harness(
+def test_expected_side_effects_include_only_those_that_the_harness_caused(
     seed, defragmentations, kinds
 ):
     metrics = {"etcd_disk_backend_defrag_duration_seconds_count": defragmentations}

@@ -30,7 +30,7 @@ FLAGS = pytest.mark.parametrize(
 
 @pytest.mark.extended
 @FLAGS
-def test_all_users_of_the_truncation_rule_agree_with_the_engine(
+def test_every_prediction_of_raft_log_truncation_agrees_with_the_engine(
     version, snapshot_count, catchup_entries
 ):
     release = release_of(version)

@@ -42,7 +42,7 @@ def alive(index: TreeIndex, key: bytes, range_end: bytes, at: int) -> list[bytes
         ("end before key", b"b", b"a", 9, []),
     ],
 )
-def test_alive_yields_the_keys_that_exist_at_a_revision(
+def test_alive_method_yields_the_keys_that_exist_at_a_revision(
     index: TreeIndex,
     name: str,
     key: bytes,
@@ -184,7 +184,9 @@ def test_compaction_in_steps_equals_compaction_in_one_call(
     assert len(index) == 4
 
 
-def test_keep_returns_the_revisions_that_compact_retains(index: TreeIndex) -> None:
+def test_keep_method_returns_the_revisions_that_compact_retains(
+    index: TreeIndex,
+) -> None:
     for at in range(1, 9):
         keep: set[bytes] = set()
         foretold = index.keep(at)

@@ -136,7 +136,7 @@ def test_a_message_stream_is_read_without_its_link_heartbeats() -> None:
     assert received == [heartbeat, heartbeat]
 
 
-def test_snapshot_head_separates_the_message_from_the_database() -> None:
+def test_snapshot_stream_is_split_into_the_raft_message_and_the_database() -> None:
     message = Message(MessageType.SNAP, TO, FROM, 2, snapshot=Snapshot(135, 2))
     data = encode_snapshot_head(message) + b"database"
     head = SnapshotHead()

@@ -27,7 +27,7 @@ def _log(stable: list[int], unstable: list[int]) -> RaftLog:
     return log
 
 
-def test_slice_truncated_in_stable_entries_omits_unstable_entries() -> None:
+def test_slice_omits_unstable_entries_if_stable_entries_reach_the_size_limit() -> None:
     log = _log([1, 100], [1])
     assert [entry.index for entry in log.slice(1, 4, 50)] == [1]
 
@@ -40,7 +40,7 @@ def test_slice_truncated_in_stable_entries_omits_unstable_entries() -> None:
     st.integers(0, 200),
     st.data(),
 )
-def test_slice_is_the_longest_run_within_the_limit(
+def test_slice_returns_as_many_entries_as_fit_the_size_limit(
     stable: list[int], unstable: list[int], bytes_max: int, data: st.DataObject
 ) -> None:
     log = _log(stable, unstable)
@@ -113,7 +113,9 @@ def test_committed_entry_is_never_replaced() -> None:
 
 
 @pytest.mark.parametrize("index", [0, 3])
-def test_applied_stays_between_its_last_value_and_committed(index: int) -> None:
+def test_applied_index_can_neither_decrease_nor_exceed_the_commit_index(
+    index: int,
+) -> None:
     log = _log([1, 1, 1], [])
     log.commit_to(2)
     log.applied_to(1, 0)

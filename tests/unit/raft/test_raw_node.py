@@ -149,7 +149,7 @@ def test_own_vote_of_an_earlier_term_is_ignored() -> None:
     assert member.node.status().soft_state.state is StateType.LEADER
 
 
-def test_vote_of_the_newest_term_counts() -> None:
+def test_node_that_campaigns_twice_becomes_leader_in_the_newer_term() -> None:
     member = Member()
     member.settle()
     member.node.campaign()

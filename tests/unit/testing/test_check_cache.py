@@ -86,7 +86,7 @@ def test_correct_cache_passes(etcd, second, kind):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kind", FAULTY)
-def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
+def test_check_cache_fails_for_a_faulty_cache(etcd, second, kind, monkeypatch):
     monkeypatch.setattr(outages, "PATIENCE_S", 10)
     crashes = []
     monkeypatch.setattr(threading, "excepthook", crashes.append)
@@ -121,7 +121,9 @@ SOME_KINDS = st.lists(st.sampled_from([*WRITES]), min_size=1, max_size=3).flatma
 @pytest.mark.extended
 @settings(max_examples=settings().max_examples // 10, phases=[Phase.generate])
 @given(steps=SOME_KINDS)
-def test_cache_sees_only_the_events_of_its_history(etcd_server, second, steps):
+def test_cache_receives_no_events_other_than_those_of_the_given_writes(
+    etcd_server, second, steps
+):
     class Recording(Resuming):
         def position(self, response, event):
             is_put = event.type == event.PUT
@@ -169,7 +171,7 @@ def backlogs(etcd, monkeypatch):
 
 @pytest.mark.parametrize("value", ["v1", "custom"])
 @pytest.mark.parametrize("write", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
-def test_put_without_effect_is_not_counted_or_repeated(
+def test_check_cache_neither_counts_nor_repeats_a_put_that_had_no_effect(
     etcd, second, backlogs, write, value
 ):
     def read():
@@ -189,7 +191,9 @@ def test_put_without_effect_is_not_counted_or_repeated(
         [Put(b"/app/a", b"v1"), Put(b"/app/a", b"v2")],
     ],
 )
-def test_backlog_accounts_for_preexisting_keys(etcd, second, backlogs, history):
+def test_writes_chosen_for_the_watch_backlog_account_for_preexisting_keys(
+    etcd, second, backlogs, history
+):
     etcd.load({"/app/a": "v1"})
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
@@ -279,7 +283,7 @@ def test_correct_caches_pass_each_sample_history(etcd, second, history, kind):
 
 
 @pytest.mark.parametrize(("history", "kind"), [*cells(passing=False)])
-def test_faulty_caches_fail_their_sample_histories(
+def test_check_cache_detects_each_faulty_cache_with_its_sample_history(
     etcd, second, history, kind, monkeypatch
 ):
     assert_fails(etcd, second, history, kind, monkeypatch)
@@ -312,7 +316,9 @@ def test_sample_histories_include_the_example_from_the_manual():
     ],
     ids=["lease", "version"],
 )
-def test_added_writes_do_not_change_the_result(etcd, second, history):
+def test_writes_added_by_check_cache_do_not_change_the_final_data(
+    etcd, second, history
+):
     with running(Resuming, second.endpoint) as cache:
         check_cache(history, etcd, second, lambda: cache.data)
     assert etcd.dump(b"") == result_of(history)
@@ -331,7 +337,7 @@ LEASED = {
 
 
 @pytest.mark.parametrize("writes", LEASED.values(), ids=LEASED)
-def test_final_key_leases_match_the_history(etcd, second, writes):
+def test_keys_end_with_the_leases_that_the_history_gave_them(etcd, second, writes):
     history, model = [Grant(1), Grant(2), *writes], Model()
     for request in history:
         model.apply(request)
@@ -388,7 +394,9 @@ def test_short_lease_does_not_mask_a_cache_bug(etcd, second, kind, monkeypatch):
 
 @pytest.mark.usefixtures("_hurried")
 @pytest.mark.parametrize("kind", slow_except(Resuming, CORRECT))
-def test_expiry_is_deferred_only_for_leases_on_keys_of_the_history(etcd, second, kind):
+def test_lease_expiry_is_deferred_only_for_keys_that_the_history_writes(
+    etcd, second, kind
+):
     def read():
         seen.append(etcd.dump())
         return cache.data
@@ -434,7 +442,7 @@ def test_check_with_a_short_lease_passes_on_a_follower(etcd_cluster):
         assert cache.data == leader.dump() == {}
 
 
-def test_leases_expire_after_a_failed_check(etcd, second):
+def test_leases_can_still_expire_after_check_cache_fails(etcd, second):
     lease = etcd.client().grant(600)
     with pytest.raises(ValueError, match="nothing watched"):
         check_cache(leased("a=1", lease), etcd, second, dict, timeout_s=0)
@@ -443,7 +451,7 @@ def test_leases_expire_after_a_failed_check(etcd, second):
     assert etcd.statistics().lease.lease_count == 0
 
 
-def test_rejected_write_added_by_the_check_is_reported(etcd, second):
+def test_check_cache_raises_if_etcd_rejects_one_of_its_own_writes(etcd, second):
     check = caches._Check([], etcd, second, dict, timeout_s=1)
     with pytest.raises(ValueError, match=r"refused Put.*no such lease"):
         check._add(Put("/app/a", "on", 7))
@@ -510,7 +518,9 @@ def test_outage_during_check_history_causes_a_compaction_notice(
     assert cache.notices == notices
 
 
-def test_wrong_cache_is_reported_with_its_keys_and_steps(etcd, second, monkeypatch):
+def test_failure_message_shows_the_differing_keys_and_the_last_requests(
+    etcd, second, monkeypatch
+):
     monkeypatch.setattr(caches, "eventually", lambda is_true, _: is_true())
     with running(Resuming, second.endpoint), pytest.raises(AssertionError) as error:
         check_cache([], etcd, second, lambda: {"/app/gone": "old"})
@@ -529,7 +539,7 @@ def test_first_outage_compacts_nothing(etcd, second, monkeypatch, seed):
         check_cache(history_of(seed), etcd, second, lambda: {"/app/gone": "old"})
 
 
-def test_endpoint_may_be_the_callers_own_proxy(etcd, second):
+def test_check_cache_accepts_a_custom_proxy_object_as_its_endpoint(etcd, second):
     proxy = SimpleNamespace(
         endpoint=second.endpoint,
         black_hole=second.black_hole,
@@ -547,7 +557,7 @@ def test_invalid_argument_error_names_the_argument(etcd, second):
         check_cache([], etcd, second, dict, timeout_s=-1)
 
 
-def test_cut_after_created_disconnects_before_the_first_event(etcd, second):
+def test_outage_can_disconnect_a_new_watcher_before_its_first_event(etcd, second):
     class Recording(Resuming):
         def on_created(self, revision):
             seen.append(dict(self.data))
@@ -561,7 +571,9 @@ def test_cut_after_created_disconnects_before_the_first_event(etcd, second):
     assert not any(seen)  # the last watcher, too, was created before the event
 
 
-def test_cut_in_backlog_disconnects_after_the_first_revision(etcd, second, monkeypatch):
+def test_outage_can_disconnect_a_watcher_after_one_revision_of_its_backlog(
+    etcd, second, monkeypatch
+):
     class Recording(Resuming):
         def position(self, response, event):
             seen.append((len(response.events), response.header.revision))
@@ -600,7 +612,7 @@ def test_generated_puts_use_the_given_keys_and_values(options):
     check()
 
 
-def test_filler_writes_of_a_default_history_are_outside_the_prefix():
+def test_padding_writes_for_a_default_history_are_outside_the_watched_prefix():
     assert caches._fillers(history_of(0)) == [Put(b"-")]
 
 
@@ -613,12 +625,14 @@ def test_filler_writes_of_a_default_history_are_outside_the_prefix():
         ({"min_steps": 500}, "above max_steps=40"),
     ],
 )
-def test_bad_options_of_histories_are_rejected(options, problem):
+def test_histories_strategy_rejects_invalid_options(options, problem):
     with pytest.raises((TypeError, ValueError), match=problem):
         given(histories(**options))(lambda history: None)()
 
 
-def test_timeout_applies_to_every_wait(etcd, second, monkeypatch):
+def test_timeout_argument_applies_to_every_wait_in_check_cache(
+    etcd, second, monkeypatch
+):
     def spy(is_true, timeout_s=None):
         timeouts.add(timeout_s)
         return eventually(is_true, timeout_s)
@@ -631,12 +645,14 @@ def test_timeout_applies_to_every_wait(etcd, second, monkeypatch):
     assert timeouts == {77}
 
 
-def test_exception_of_a_dead_cache_replaces_the_timeout(etcd, second):
+def test_exception_from_reading_the_cache_is_raised_instead_of_a_timeout(etcd, second):
     with pytest.raises(KeyError, match="port"):
         check_cache([], etcd, second, lambda: {}["port"], timeout_s=0)
 
 
-def test_parsed_values_from_read_are_rejected_with_advice(etcd, second):
+def test_check_cache_asks_for_serialized_values_if_the_cache_returns_parsed_ones(
+    etcd, second
+):
     with (
         running(Resuming, second.endpoint),
         pytest.raises(TypeError, match=r"read\(\) must .* serialize them again"),
@@ -644,7 +660,9 @@ def test_parsed_values_from_read_are_rejected_with_advice(etcd, second):
         check_cache([], etcd, second, lambda: {"/app/a": {"port": 1}})
 
 
-def test_call_on_the_event_loop_of_the_cache_suggests_to_thread(etcd, second):
+def test_calling_check_cache_on_the_caches_event_loop_suggests_asyncio_to_thread(
+    etcd, second
+):
     async def main():
         cache = asyncio.create_task(asyncio.Event().wait())
         with pytest.raises(RuntimeError, match=r"asyncio\.to_thread"):
@@ -657,7 +675,7 @@ def test_call_on_the_event_loop_of_the_cache_suggests_to_thread(etcd, second):
 
 
 @pytest.mark.parametrize("outage", [cannot_resume, compacted_before_watch])
-def test_outage_that_affects_no_client_reports_the_reason(
+def test_outage_raises_a_descriptive_error_if_it_interrupts_no_watcher(
     etcd, second, outage, monkeypatch
 ):
     monkeypatch.setattr(outages, "PATIENCE_S", 0)

@@ -67,7 +67,9 @@ def test_violation_is_an_assertion_error_with_the_counterexample(etcd):
 
 
 @pytest.mark.parametrize("release", CURRENT)
-def test_model_follows_the_release_of_the_server(etcd_factory, release):
+def test_reference_model_matches_the_etcd_release_that_the_server_emulates(
+    etcd_factory, release
+):
     check_history(LOST_EVENT + BY_RELEASE + ERRORS, etcd_factory(emulate=release))
 
 
@@ -148,7 +150,7 @@ def test_histories_write_only_under_their_prefix(history):
 @pytest.mark.extended
 @settings(max_examples=50)
 @given(histories(min_steps=20, double_writes=False))
-def test_histories_can_leave_out_double_writes(history):
+def test_generated_histories_can_avoid_writing_a_key_twice_in_one_revision(history):
     model = Model()
     for request in history:
         model.apply(request)
@@ -166,7 +168,7 @@ def discards_a_revision(history):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("options", [{}, {"restarts": False}])
-def test_most_histories_discard_a_revision(options):
+def test_most_generated_histories_compact_away_at_least_one_revision(options):
     results = []
 
     @settings(max_examples=100)
@@ -179,7 +181,7 @@ def test_most_histories_discard_a_revision(options):
 
 
 @pytest.mark.extended
-def test_shrinking_removes_the_generated_ending():
+def test_shrinking_removes_the_final_requests_added_by_the_generator():
     def puts_c(history):
         return any(isinstance(each, Put) and each.key == b"c" for each in history)
 
@@ -187,7 +189,9 @@ def test_shrinking_removes_the_generated_ending():
 
 
 @pytest.mark.parametrize("max_steps", range(5))
-def test_generated_ending_counts_toward_max_steps(monkeypatch, max_steps):
+def test_final_requests_added_by_the_generator_count_towards_max_steps(
+    monkeypatch, max_steps
+):
     monkeypatch.setattr(Generator, "step", lambda generator, choose: generator.put())
     monkeypatch.setattr(Generator, "_check_boundary", lambda generator: None)
     monkeypatch.setattr(Generator, "is_compacted", False)
@@ -210,7 +214,7 @@ def test_model_accepts_a_version_string_as_its_release():
 
 
 @given(histories(min_steps=0, max_steps=4, watchers=True))
-def test_histories_leave_a_revision_to_compact(history):
+def test_generated_histories_end_above_the_compact_revision(history):
     model = Model()
     for request in history:
         model.apply(request)
@@ -284,7 +288,7 @@ def test_non_empty_server_is_rejected_and_left_unchanged(etcd):
     assert etcd.dump() == {"a": "mine"}
 
 
-def test_restarts_keep_the_data(etcd):
+def test_data_survives_a_kill_and_restart_in_a_history(etcd):
     history = [*random_history(Random(1), 10), Restart(kill=True)]
     check_history([*history, Put(b"z", b"1")], etcd)
     assert etcd.dump("z") == {"z": "1"}

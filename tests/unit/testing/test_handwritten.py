@@ -202,7 +202,7 @@ def test_invalid_history_item_is_reported_before_anything_is_sent(
     assert etcd.client().revision() == 1
 
 
-def test_single_request_is_not_a_history(etcd):
+def test_single_request_instead_of_a_list_raises_type_error(etcd):
     with pytest.raises(TypeError, match="a history is a list of requests"):
         check_history(PUT, etcd)
 
@@ -239,7 +239,7 @@ def once(position, action):
     [Put("a", lease=1), Revoke(1), Grant(1), Txn(success=(Put("a", lease=1),))],
     ids=repr,
 )
-def test_expired_lease_is_reported(member, ending):
+def test_lease_that_expires_during_a_history_raises_value_error(member, ending):
     with pytest.raises(ValueError, match=r"lease 1 has expired before history\[2\]"):
         check_history(
             [Grant(1, 10), PUT, ending], member, after=lambda _: member.advance(6)
@@ -253,7 +253,7 @@ def test_lease_expiry_is_not_mistaken_for_another_writer(member):
 
 
 @pytest.mark.patching
-def test_lease_expiry_between_two_requests_is_reported(etcd):
+def test_lease_expiry_between_two_requests_raises_value_error(etcd):
     """On a real clock, a lease can expire at any time, and not only in `after`."""
     send = Remote.send
 
@@ -269,7 +269,7 @@ def test_lease_expiry_between_two_requests_is_reported(etcd):
 
 
 @pytest.mark.extended
-def test_lease_expiry_in_a_cluster_is_reported(etcd_cluster_factory):
+def test_lease_expiry_in_a_cluster_raises_value_error(etcd_cluster_factory):
     cluster = etcd_cluster_factory(1)
     with pytest.raises(ValueError, match="lease 1 has expired"):
         check_history(
@@ -277,12 +277,12 @@ def test_lease_expiry_in_a_cluster_is_reported(etcd_cluster_factory):
         )
 
 
-def test_server_may_be_wrapped(etcd):
+def test_check_history_accepts_a_duck_typed_server_wrapper(etcd):
     wrapper = SimpleNamespace(client=etcd.client, restart=etcd.restart, is_running=True)
     check_history([Grant(1), Restart(), Put("a", lease=1)], wrapper, after=id)
 
 
-def test_lease_changed_by_the_after_callback_is_reported(member):
+def test_lease_grant_or_revoke_in_the_after_callback_raises_value_error(member):
     client = client_of(member)
     grant = once(0, lambda: client.grant(60, lease=1))
     with pytest.raises(ValueError, match=r"lease 1 was granted before history\[1\]"):
@@ -294,7 +294,7 @@ def test_lease_changed_by_the_after_callback_is_reported(member):
         )
 
 
-def test_lease_changed_by_an_outage_is_reported(etcd):
+def test_lease_revoked_during_an_outage_raises_value_error(etcd):
     @contextmanager
     def outage():
         yield
@@ -312,7 +312,7 @@ def test_unrelated_lease_grants_and_expiries_are_ignored(member):
     check_history([Grant(1, 10), PUT, PUT, Grant(2), Revoke(2)], member, after=after)
 
 
-def test_leftover_lease_matters_only_if_the_history_uses_it(etcd):
+def test_preexisting_lease_is_an_error_only_if_the_history_uses_its_id(etcd):
     check_history([Grant(1)], etcd)
     with pytest.raises(ValueError, match=r"it has lease 1.*call reset\(\)"):
         check_history([PUT, Put("a", lease=1)], etcd)
@@ -320,20 +320,24 @@ def test_leftover_lease_matters_only_if_the_history_uses_it(etcd):
 
 
 @pytest.mark.parametrize("last", [HashKV(), Compact(1)], ids=repr)
-def test_leftover_compaction_at_revision_1_is_reported(member, last):
+def test_compaction_at_revision_1_by_an_earlier_history_raises_value_error(
+    member, last
+):
     check_history([Compact(1)], member)
     with pytest.raises(ValueError, match="has compacted more than the history"):
         check_history([PUT, last], member)
 
 
 @pytest.mark.parametrize("last", [HashKV(2), Compact(1)], ids=repr)
-def test_callback_compaction_at_1_is_reported_after_a_compaction_at_0(member, last):
+def test_external_compaction_at_revision_1_is_detected_after_one_at_revision_0(
+    member, last
+):
     compact = once(0, lambda: client_of(member).compact(1))
     with pytest.raises(ValueError, match="has compacted more than the history"):
         check_history([Compact(0), PUT, last], member, after=compact)
 
 
-def test_reset_by_the_after_callback_is_reported(etcd):
+def test_server_reset_in_the_after_callback_raises_value_error(etcd):
     with pytest.raises(ValueError, match="has been reset"):
         check_history([PUT, Range("a")], etcd, after=lambda _: etcd.reset())
 
@@ -358,7 +362,7 @@ def test_lease_that_the_server_loses_is_a_violation(has_after):
 
 
 @pytest.mark.patching
-def test_over_compaction_is_reported_as_a_possible_server_bug(member):
+def test_compacting_more_than_requested_is_reported_as_a_possible_server_bug(member):
     compact = Store.compact
     with (
         patch.object(Store, "compact", lambda store, at: compact(store, at + 1)),
@@ -371,13 +375,13 @@ def test_over_compaction_is_reported_as_a_possible_server_bug(member):
         assert raised.match(r"history\[3\] got 'error: .*the server's bug")
 
 
-def test_watchers_canceled_by_the_after_callback_are_reported(etcd):
+def test_canceling_watchers_in_the_after_callback_raises_value_error(etcd):
     history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
     with pytest.raises(ValueError, match=r"cancel_watches\(\) has canceled"):
         check_history(history, etcd, after=once(0, etcd.cancel_watches))
 
 
-def test_stream_ended_by_the_after_callback_is_inconclusive(etcd):
+def test_watch_stream_ended_by_the_after_callback_is_an_error_not_a_violation(etcd):
     history = [OpenWatcher(1, "a"), PUT, ReadEvents()]
     with pytest.raises(MinietError, match=r"history\[2\].*`after` and `outage` must"):
         check_history(history, etcd, after=once(0, etcd.restart))
@@ -386,20 +390,20 @@ def test_stream_ended_by_the_after_callback_is_inconclusive(etcd):
 # ---- space
 
 
-def test_space_check_accounts_for_leases_of_the_history():
+def test_db_size_check_allows_for_leases_granted_by_the_history():
     with ToyNode() as node:
         check_history([*map(Grant, range(1, 4001)), MeasureSpace()], node)
         assert node.backend.size_bytes > size_limit(Model())
 
 
-def test_space_check_accounts_for_leases_of_other_clients():
+def test_db_size_check_allows_for_leases_of_other_clients():
     with ToyNode() as node:
         grant = once(0, lambda: [node.lease(60) for _ in range(4000)])
         check_history([PUT, MeasureSpace()], node, after=grant)
         assert node.backend.size_bytes > size_limit(Model())
 
 
-def test_space_check_accounts_for_users_and_roles(etcd):
+def test_db_size_check_allows_for_users_and_roles(etcd):
     def call(method, **fields):
         request = getattr(rpc_pb2, f"Auth{method}Request")(**fields)
         response_type = getattr(rpc_pb2, f"Auth{method}Response")

@@ -148,7 +148,9 @@ def test_model_imports_neither_the_engine_nor_hypothesis():
         ("3.7", Reason.FUTURE_REVISION, Reason.LEASE_NOT_FOUND),
     ],
 )
-def test_model_checks_a_txn_as_its_release_does(release, in_order, kept_value):
+def test_reference_model_validates_a_txn_as_each_etcd_release_does(
+    release, in_order, kept_value
+):
     model, leased = model_of([], release), Put(b"b", lease=9)
     assert model.apply(Txn(success=(Range(b"a", revision=9), leased))) is in_order
     assert model.apply(Txn(success=(replace(leased, ignore_value=True),))) is kept_value
@@ -263,7 +265,7 @@ def before_each(is_kind):
     ],
     ids=["overwritten", "deleted", "tombstone", "of a txn", "leased", "first"],
 )
-def test_space_check_detects_each_kind_of_leaked_record(leaked):
+def test_db_size_check_detects_each_kind_of_leaked_record(leaked):
     class Leaking(Correct):
         def records(self):
             kept = map(leaked, self.model.histories.values())
@@ -276,7 +278,9 @@ def test_space_check_detects_each_kind_of_leaked_record(leaked):
 
 
 @pytest.mark.parametrize(("size", "is_exercised"), [(10, False), (10**7, True)])
-def test_space_property_is_exercised_only_if_enough_was_discarded(size, is_exercised):
+def test_db_size_property_counts_as_exercised_only_if_enough_was_compacted(
+    size, is_exercised
+):
     history, exercised = (
         [Put(b"a", bytes(size)), PUT, Compact(3), MeasureSpace()],
         set(),
@@ -308,7 +312,9 @@ def test_correct_server_has_no_violation_and_every_property_is_checked():
         ),
     ],
 )
-def test_property_is_exercised_only_where_a_compaction_matters(history, expected):
+def test_property_counts_as_exercised_only_if_a_compaction_affects_it(
+    history, expected
+):
     exercised = set()
     assert not [*play(history, Correct(), exercised=exercised)]
     assert {each.label for each in exercised} == expected
@@ -360,13 +366,13 @@ def test_wrong_hash_shrinks_to_a_history_with_a_physical_compaction():
     assert shrinker.violation.history[1:] == [Compact(2, physical=True), HashKV()]
 
 
-def test_dropping_a_write_renumbers_the_later_revisions():
+def test_removing_a_write_from_a_history_renumbers_the_later_revisions():
     history = [PUT, PUT, DELETE, Compact(4), Range(b"a", revision=3), HashKV(5)]
     shorter = [PUT, DELETE, Compact(3), Range(b"a", revision=2), HashKV(4)]
     assert edit(history, {0: None}) == shorter
 
 
-def test_dropping_a_grant_drops_the_uses_of_its_lease():
+def test_removing_a_grant_from_a_history_removes_the_uses_of_its_lease():
     assert edit([Grant(1), replace(PUT, lease=1), Revoke(1)], {0: None}) == [PUT]
 
 
@@ -381,7 +387,7 @@ def test_dropping_a_grant_drops_the_uses_of_its_lease():
         (2, HashAnswer(1, 4), False),
     ],
 )
-def test_hashes_allow_only_the_differences_between_releases(
+def test_hash_check_tolerates_only_the_known_differences_between_releases(
     revision, actual, is_accepted
 ):
     model = model_of([PUT, PUT, Compact(3), PUT, Compact(4), PUT])
@@ -446,7 +452,7 @@ EARLY = ProgressAnswer(2, LATE, is_early=True)
         ("3.5.8", [PUT, ReadEvents()], EARLY, None),
     ],
 )
-def test_known_issue_matches_only_on_release_cause_and_symptom(
+def test_known_issue_matches_only_if_release_cause_and_symptom_all_match(
     release, history, actual, issue
 ):
     model = model_of(history[:-1], release)
@@ -466,7 +472,7 @@ def test_skipped_event_is_a_known_issue_only_for_a_compacted_watcher(start, issu
     assert known_issue(history, model, expected, actual) is issue
 
 
-def test_filtered_watch_may_lack_a_change_that_its_txn_replaced():
+def test_filtered_watch_may_miss_a_compacted_change_that_its_txn_overwrote():
     class KeepsOnlyTheLastChange(Correct):
         def watch(self, request, until):
             return WatchAnswer(self.model.watch(request).events[1:])

@@ -93,13 +93,15 @@ def test_watcher_at_a_compacted_revision_gets_only_a_compaction_notice(
         ([WatchResponse(canceled=True), puts(2)], DELIVERY),
     ],
 )
-def test_canceled_watcher_gets_a_prefix_of_its_events(responses, expected):
+def test_canceled_watcher_may_miss_only_its_last_events(responses, expected):
     history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES, CancelWatcher(1)]
     assert violated(history, responses) is expected
 
 
 @pytest.mark.parametrize(("start", "expected"), [(0, DELIVERY), (1, None)])
-def test_idle_watcher_is_canceled_only_while_it_catches_up(start, expected):
+def test_idle_watcher_may_get_a_compaction_notice_only_while_it_catches_up(
+    start, expected
+):
     history = [OpenWatcher(1, b"idle", b"", start), OpenWatcher(2, b"z"), *WRITES]
     assert violated(history, [notice(4)]) is expected
 

@@ -43,7 +43,7 @@ def test_table_matches_the_expected_text():
         (0, MIB, True),
     ],
 )
-def test_difference_is_marked_only_beyond_both_the_factor_and_1_mib(
+def test_table_stars_a_difference_only_if_it_is_large_in_ratio_and_over_1_mib(
     node_bytes, etcd_bytes, is_marked
 ):
     node = replace(NODE, traced_peak_bytes=136 * MIB, file_bytes=node_bytes)
@@ -63,7 +63,7 @@ def test_peak_is_compared_with_both_rss_growth_and_total_rss(peak_mib, is_marked
 
 
 @pytest.mark.parametrize("name", ["", "x" * 15, "x" * 200, "a b " * 50, "a\n\x1b[2J"])
-def test_any_name_fits_80_columns_as_plain_text(name):
+def test_table_stays_printable_within_80_columns_for_any_stage_name(name):
     large = replace(NODE, heap_bytes=20_000 * MIB)
     lines = table(Stage(name, large, ETCD), Stage("b", NODE, ETCD)).split("\n")
     assert all(len(line) <= 80 and line.isprintable() for line in lines)

@@ -23,7 +23,9 @@ the seeds 0 to 3. The runs of one seed differ by up to a factor of 2.2.
 
 
 @pytest.mark.parametrize(("watchers", "size", "puts", "measured_mib"), FAN_OUTS)
-def test_fan_out_is_within_a_factor_of_two_of_etcd(watchers, size, puts, measured_mib):
+def test_estimate_for_watch_fan_out_is_within_a_factor_of_two_of_real_etcd(
+    watchers, size, puts, measured_mib
+):
     event = Read(range_name(b"/config/", b"/config0"), 0, size, "watcher")
     counts = Counts(
         connection_count=watchers,
@@ -40,14 +42,16 @@ def test_fan_out_is_within_a_factor_of_two_of_etcd(watchers, size, puts, measure
 @pytest.mark.parametrize(
     ("release", "measured_mib"), [("3.4", 60), ("3.5", 39), ("3.6", 39), ("3.7", 52)]
 )
-def test_3000_keep_alive_streams_are_estimated_as_measured(release, measured_mib):
+def test_estimate_for_3000_keep_alive_streams_is_close_to_the_measurement(
+    release, measured_mib
+):
     moments = [Counts(connection_count=1, calls_in_flight=3000)]
     estimate, cause = peak_growth(release, Counts(), moments, {}, 0, stream_count=3000)
     assert 0.6 < (estimate + buffer_bytes(0, 0)) / MIB / measured_mib < 1.8
     assert cause == "open streams"
 
 
-def test_streams_count_only_while_they_are_open():
+def test_closed_streams_add_nothing_to_the_estimated_peak():
     moments = [Counts(raft_entry_count=100, raft_payload_bytes=100 * MIB)]
     without = peak_growth("3.6", Counts(), moments, {}, 0)
     assert peak_growth("3.6", Counts(), moments, {}, 0, stream_count=3000) == without

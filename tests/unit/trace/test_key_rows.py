@@ -34,19 +34,19 @@ def tenants_load(seed, difference):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_many_similar_tenants_share_a_row(seed):
+def test_many_similar_tenants_are_listed_under_one_prefix(seed):
     assert tenants_load(seed, None)[0] == ["/t/*"]
 
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(("kind", "name"), [("hot key", "state"), ("leak", "marks/*")])
-def test_tenant_that_differs_gets_a_row(seed, kind, name):
+def test_tenant_that_differs_from_the_others_is_listed_separately(seed, kind, name):
     rows, tenant = tenants_load(seed, kind)
     assert sorted(rows) == ["/t/* (rest)", tenant + name]
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_newest_batches_of_a_queue_get_no_row(seed):
+def test_newest_batches_of_a_queue_are_not_listed_separately(seed):
     rng, recorder = Random(seed), Recorder()
     length, waiting = rng.choice([1, 8, 30]), rng.randint(1, 4)
     for n in range(rng.randint(12, 60)):
@@ -56,7 +56,7 @@ def test_newest_batches_of_a_queue_get_no_row(seed):
     assert [*recorder.table()] == ["/queue/*"]
 
 
-def test_late_starting_leak_gets_a_row_separate_from_older_siblings():
+def test_late_starting_leak_is_listed_separately_from_older_siblings():
     recorder = Recorder()
     for team in TEAMS[:7]:
         recorder.put_each(series(b"/app/%b/%%d" % team, 20))
@@ -81,7 +81,9 @@ def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
     ("large", "small", "count"),
     [(MIB, KIB, 1), (MIB, 20 * KIB, 2), (999 * MIB, 3 * MIB, 2)],
 )
-def test_key_gets_no_row_from_a_column_with_a_tiny_total(large, small, count):
+def test_key_is_not_listed_for_dominating_a_metric_with_a_tiny_total(
+    large, small, count
+):
     columns = [((b"/read", Kind.KEY), large)], [((b"/written", Kind.KEY), small)]
     assert len(choose_names(columns)) == count
 
@@ -102,13 +104,13 @@ def application_load(seed):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_kinds_of_keys_under_the_shared_prefix_get_rows(seed):
+def test_leaking_prefix_under_an_applications_common_prefix_is_listed(seed):
     rows, leak = application_load(seed)
     assert leak in rows
 
 
 @pytest.mark.parametrize("count", [4, 5, 7])
-def test_equal_tenants_get_a_row_each_if_they_fit(count):
+def test_up_to_five_equal_tenants_are_listed_separately(count):
     recorder = Recorder()
     for team in TEAMS[:count]:
         recorder.put_each(series(b"/t/%b/%%d" % team, 20))
@@ -117,7 +119,7 @@ def test_equal_tenants_get_a_row_each_if_they_fit(count):
 
 
 @pytest.mark.parametrize("count", range(2, 9))
-def test_shared_prefix_read_by_a_range_keeps_its_row(count):
+def test_common_prefix_is_listed_if_a_range_request_reads_it(count):
     listed = b"/app/", Kind.PREFIX
     keys = [key for team in TEAMS[:count] for key in series(b"/app/%b/%%d" % team, 10)]
     written = [((key, Kind.KEY), 10 * KIB) for key in keys]

@@ -112,12 +112,12 @@ def errors_of(seed, key_count, has_older):
         *(pytest.param(n, 30_000, marks=pytest.mark.extended) for n in (6, 7)),
     ],
 )
-def test_shape_points_match_the_true_new_key_counts(seed, key_count, has_older):
+def test_sparkline_points_match_the_true_counts_of_new_keys(seed, key_count, has_older):
     assert [*errors_of(seed, key_count, has_older)] == []
 
 
 @pytest.mark.parametrize(("gained", "labels"), [(4, []), (5, ["/new/*"])])
-def test_row_needs_five_new_keys(gained, labels):
+def test_prefix_needs_five_new_keys_to_get_a_sparkline(gained, labels):
     recorder = Recorder().put_each(series(b"/old/%d"))
     recorder.begin_trace()
     recorder.put_each(series(b"/old/%d") + series(b"/new/%d", gained), size=1)
@@ -141,7 +141,7 @@ def test_net_count_distinguishes_replaced_keys_from_added_keys(older_count):
     }
 
 
-def test_table_and_shape_agree_although_the_puts_are_sampled():
+def test_new_and_live_key_counts_agree_although_puts_are_sampled():
     recorder = Recorder().put_each(keys := series(b"/jobs/%d;", 3000))
     for key in Random(0).sample(keys, 2983):
         recorder.delete(key, prefix=True)
@@ -150,7 +150,7 @@ def test_table_and_shape_agree_although_the_puts_are_sampled():
 
 
 @pytest.mark.parametrize("period_s", [1, 1.01, 1.02, 0.51])
-def test_periodic_load_does_not_look_like_a_slow_rise(period_s):
+def test_sparkline_of_a_periodic_load_shows_its_drops(period_s):
     keys, queue = NewKeys(), series(b"/queue/%d", 50)
     for period in range(int(60 / period_s)):
         for n, key in enumerate(queue):
@@ -175,7 +175,7 @@ def test_key_count_tracking_uses_bounded_memory(size_bytes):
 
 @pytest.mark.parametrize("filler", ["x", "用", "\x1b"])
 @pytest.mark.parametrize("length", [5, 17, 100])
-def test_long_names_stay_distinct_and_shapes_stay_aligned(filler, length):
+def test_long_key_names_stay_distinct_and_sparklines_stay_aligned(filler, length):
     recorder, part = Recorder(), (filler * length).encode()[:99]
     for word in (b"orders", b"users"):
         recorder.put_each(series(b"/%b/%b/%b/%%d" % (part, word, part), 20))
@@ -187,7 +187,7 @@ def test_long_names_stay_distinct_and_shapes_stay_aligned(filler, length):
     assert first == second
 
 
-def test_wide_values_shorten_the_shape_to_fit_80_columns():
+def test_sparkline_is_shortened_so_that_wide_values_fit_80_columns():
     (row,) = Recorder().put_each(series(b"/jobs/%d")).rows()
     row.figures.update(dict.fromkeys(row.figures, "~ 160 KiB"))
     row.figures["New keys"] = "~ +100,000 (net ~ -100,000)"

@@ -83,7 +83,7 @@ def errors_of(seed):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_each_cell_matches_the_true_value(seed):
+def test_key_table_values_match_the_true_values_for_random_workloads(seed):
     errors, table = errors_of(seed)
     assert errors == [], table
 
@@ -140,7 +140,7 @@ def test_prefix_that_is_read_and_written_has_one_row():
 
 
 @pytest.mark.parametrize("new_id", IDS)
-def test_key_that_becomes_hot_late_is_found_among_many(new_id):
+def test_key_that_becomes_hot_late_is_listed_separately_among_thousands(new_id):
     rng = Random(0)
     hot, *keys = (b"/jobs/" + new_id(rng, n) for n in range(6001))
     recorder = Recorder().put_each(keys[:4000])
@@ -151,7 +151,7 @@ def test_key_that_becomes_hot_late_is_found_among_many(new_id):
     assert table == {}
 
 
-def test_rare_leak_is_found_beside_keys_that_are_deleted_last():
+def test_small_leak_is_listed_after_a_much_larger_prefix_is_deleted():
     recorder = Recorder()
     for n in range(10):
         recorder.put_each(random_keys(b"/queue/%d" % n, 500))
@@ -160,7 +160,7 @@ def test_rare_leak_is_found_beside_keys_that_are_deleted_last():
     assert recorder.table()["/done/*"]["Live"] == "~ 100 B"
 
 
-def test_leak_of_one_among_many_busy_tenants_gets_a_row():
+def test_leaking_prefix_of_one_tenant_is_listed_among_many_busy_tenants():
     recorder = Recorder()
     for n in range(3000):
         recorder.put_each([b"/t/%d/job/%d" % (n % 300, n)])
@@ -172,7 +172,7 @@ def test_leak_of_one_among_many_busy_tenants_gets_a_row():
     assert row["Writes"] == "?" or is_close(row["Writes"], 30)
 
 
-def test_sampled_prefix_weight_never_exceeds_its_true_size():
+def test_sampled_size_of_a_prefix_never_exceeds_its_true_size():
     keys = random_keys(b"/a/", 2000)
     live = Recorder().put_each(keys, size=85).stored.split().live
     assert sum(weight for _, weight in live) == 100 * len(keys)
@@ -180,7 +180,7 @@ def test_sampled_prefix_weight_never_exceeds_its_true_size():
         assert weight <= 100 * sum(key.startswith(prefix) for key in keys)
 
 
-def test_large_live_key_gets_a_row_separate_from_its_siblings():
+def test_large_live_key_is_listed_separately_from_its_siblings():
     recorder = Recorder().put_each(series(b"/nodes/%d", 30) * 20)
     assert "/nodes/7" in recorder.put_each([b"/nodes/7"], size=6000).table()
 
@@ -199,7 +199,7 @@ def test_memory_is_bounded_for_100_000_random_keys(alphabet):
 
 
 @pytest.mark.parametrize("place", [0, 25, 31, 100, 165, 200])
-def test_long_names_keep_the_part_that_differs(place):
+def test_shortened_key_names_keep_the_part_that_differs(place):
     words = b"orders", b"users"
     keys = [b"/" * place + word + b"/" * (200 - place) for word in words]
     text = "\n".join(layout.key_lines(Recorder().put_each(keys).rows()))
@@ -217,7 +217,7 @@ def test_small_keys_are_counted_after_large_siblings_are_deleted():
     assert is_close(recorder.table()["/jobs/*"]["Live keys"], 1000)
 
 
-def test_prefix_gets_a_row_for_its_key_count_unless_the_count_is_tiny():
+def test_prefix_with_few_bytes_is_listed_if_it_has_enough_keys():
     recorder = Recorder().put_each([b"/hot"] * 700, size=50_000)
     recorder.put_each([*series(b"/marks/%d", 12), b"/owner", b"/version"], size=0)
     assert [*recorder.table()] == ["/hot", "/marks/*", "other"]
@@ -231,7 +231,7 @@ def test_combining_and_wide_characters_keep_the_columns_aligned():
 
 
 @pytest.mark.parametrize("digit_count", [0, 2, 4])
-def test_sample_of_deleted_older_keys_is_bounded(digit_count):
+def test_sample_of_deleted_keys_from_before_the_trace_is_bounded(digit_count):
     keys = series(b"/old/%04d", 10_000)
     recorder = Recorder().put_each(keys)
     recorder.begin_trace()

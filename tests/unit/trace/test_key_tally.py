@@ -15,7 +15,7 @@ LAYOUTS = (
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_rows_add_up_and_each_is_exact_or_marked_uncertain(seed):
+def test_totals_by_prefix_add_up_and_each_is_exact_or_marked_uncertain(seed):
     rng, tally, added = random.Random(seed), KeyTally(), []
     layouts = rng.sample(LAYOUTS, 3)
     for _ in range(3):

@@ -33,5 +33,5 @@ def largest_error(seed):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_each_key_has_about_its_share_of_the_log(seed):
+def test_estimated_raft_log_share_of_each_key_is_close_to_its_true_share(seed):
     assert largest_error(seed) < 0.15

@@ -82,7 +82,7 @@ def server(monkeypatch):
     return server
 
 
-def test_allocation_by_the_caller_triggers_no_sample(server):
+def test_allocation_by_client_code_triggers_no_sample(server):
     server.step({"caller": 10 * MIB})
     assert (server.sample_count, server.most(SERVER)) == (0, 0)
 
@@ -99,42 +99,42 @@ def test_memory_freed_by_the_caller_does_not_hide_server_growth(server):
     assert server.most(SERVER) == MIB
 
 
-def test_request_freed_by_the_caller_still_counts_for_the_server(server):
+def test_request_freed_by_client_code_is_still_attributed_to_the_server(server):
     server.step({"caller": MIB})
     server.step({"caller": -MIB, SERVER: MIB}, is_idle=False, overlapped_bytes=MIB)
     server.sampler.tick()
     assert server.most(SERVER) == MIB
 
 
-def test_freed_watch_events_do_not_hide_backend_growth_from_a_scan(server):
+def test_freeing_watch_events_does_not_hide_simultaneous_backend_growth(server):
     server.step({WATCH: MIB}, is_idle=False, holding=[WATCH, SERVER, BACKEND])
     server.measure()
     server.step({WATCH: -MIB, BACKEND: 1200 * KIB})
     assert server.most(BACKEND) >= 1200 * KIB
 
 
-def test_component_upper_bound_covers_a_hash_table_resize(server):
+def test_upper_bound_of_a_components_size_allows_for_a_hash_table_resize(server):
     server.step(counts={"lease_count": 50_000}, has_time=True)
     server.step({Component.LEASE: MIB}, {"lease_count": 50_001}, has_time=False)
     assert server.most(Component.LEASE) >= server.sizes()[Component.LEASE]
 
 
 @pytest.mark.parametrize("has_own_process", [False, True])
-def test_unexplained_growth_is_the_servers_only_in_a_dedicated_process(
+def test_unexplained_growth_is_attributed_to_a_server_only_in_its_own_process(
     server, has_own_process
 ):
     server.step({SERVER: MIB}, is_idle=False, has_own_process=has_own_process)
     assert (server.size(SERVER), server.most(SERVER)) == (MIB * has_own_process, MIB)
 
 
-def test_copied_values_count_until_they_are_freed(server):
+def test_copied_values_are_attributed_to_the_server_until_they_are_freed(server):
     server.step({SERVER: 10 * MIB}, is_idle=False, copied=10 * MIB)
     server.step({SERVER: -6 * MIB})
     assert server.sampler.samples.series(SERVER.label) == [0, 10 * MIB, 4 * MIB]
 
 
 @pytest.mark.parametrize("unsent", [0, MIB])
-def test_idle_server_keeps_only_unsent_responses(server, unsent):
+def test_only_unsent_responses_stay_attributed_to_an_idle_server(server, unsent):
     server.step({SERVER: 3 * MIB}, {"stream_count": 1}, is_idle=False)
     server.measure()
     moved = 3 * MIB - unsent
@@ -146,17 +146,19 @@ def test_idle_server_keeps_only_unsent_responses(server, unsent):
     "change",
     [{"streamed": 1}, {"counts": {"connection_count": 1}}, {"has_own_process": True}],
 )
-def test_idle_server_upper_bound_covers_growth_in_connections(server, change):
+def test_upper_bound_of_an_idle_servers_size_allows_for_connection_growth(
+    server, change
+):
     server.step({SERVER: MIB}, **change)
     assert server.most(SERVER) >= MIB
 
 
-def test_tick_measures_growth_first_attributed_to_the_caller(server):
+def test_periodic_sample_reassigns_growth_from_client_code_to_the_engine(server):
     server.step({Component.ENGINE: MIB}, {"put_total": 1}, has_time=True)
     assert server.size(Component.ENGINE) == MIB
 
 
-def test_repeated_event_is_counted_without_a_sample_for_each(server):
+def test_repeated_events_are_counted_without_taking_a_sample_for_each(server):
     for total in range(1, 101):
         server.step(events=Counter({marks.CLOSE: total}))
     server.sampler.tick()

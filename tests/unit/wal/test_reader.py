@@ -90,7 +90,9 @@ def test_corruption_error_reports_file_offset_and_remedy(tmp_path: Path) -> None
     assert "backup" in str(refused.value.remedy)
 
 
-def test_write_with_any_of_its_sectors_lost_is_torn(tmp_path: Path) -> None:
+def test_write_that_lost_some_of_its_sectors_is_reported_as_torn(
+    tmp_path: Path,
+) -> None:
     directory = tmp_path / "wal"
     log = entries(1, 2) + entries(3, 4, size=400)
     write_log(directory, [log[:2], log[2:]])

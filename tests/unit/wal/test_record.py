@@ -113,7 +113,7 @@ def test_malformed_record_is_rejected(body: str, size: int, reason: str) -> None
         parse(bytes.fromhex(body), size)
 
 
-def test_intact_size_does_not_need_the_length_field() -> None:
+def test_size_of_an_intact_record_is_found_without_its_length_field() -> None:
     data = b"some data"
     framed = frame(RecordType.ENTRY, crc32c(data, 7), data)
     size, _ = split_length(int.from_bytes(framed[:LENGTH_BYTES], "little"))

@@ -43,7 +43,7 @@ def revisions(catch_up: CatchUp, watcher: Watcher) -> list[int]:
     return [event.mod_revision for event in batch.events] if batch else []
 
 
-def test_pass_reads_all_history_and_batches_events_per_watcher() -> None:
+def test_catch_up_reads_all_history_and_batches_events_per_watcher() -> None:
     a, b, c = watchers_of(b"a", b"b", b"c")
     history = History(b"a", b"b", b"a")
     catch_up = a_pass([a, b, c])
@@ -60,7 +60,7 @@ def test_identical_watchers_share_one_batch() -> None:
     assert one is other
 
 
-def test_pass_stops_when_every_batch_is_full() -> None:
+def test_catch_up_stops_reading_when_every_batch_is_full() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 50)
     catch_up = a_pass([a], batch_revisions_max=3)
@@ -72,7 +72,7 @@ def test_pass_stops_when_every_batch_is_full() -> None:
     assert history.read_count == 5
 
 
-def test_full_batch_does_not_stop_the_pass_for_other_watchers() -> None:
+def test_full_batch_of_one_watcher_does_not_stop_catch_up_for_others() -> None:
     a, b = watchers_of(b"a", b"b")
     history = History(*[b"a"] * 5, b"b")
     catch_up = a_pass([a, b], batch_revisions_max=3)
@@ -80,7 +80,7 @@ def test_full_batch_does_not_stop_the_pass_for_other_watchers() -> None:
     assert revisions(catch_up, b) == [7]
 
 
-def test_event_limit_ends_the_pass_at_a_revision_boundary() -> None:
+def test_event_limit_stops_catch_up_at_a_revision_boundary() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 10, each=3)
     catch_up = a_pass([a], events_max=4)

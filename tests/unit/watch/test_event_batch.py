@@ -45,7 +45,7 @@ def test_key_is_read_back_from_the_encoded_key_value(key: bytes) -> None:
     assert WatchEvent(delete(key, 3)).key == key
 
 
-def test_batch_keeps_revisions_whole_and_records_the_first_omitted() -> None:
+def test_batch_never_splits_a_revision_and_records_the_first_omitted_revision() -> None:
     batch = EventBatch()
     left_out = []
     for revision in (2, 2, 5, 5, 5, 9, 9, 11):

@@ -47,7 +47,7 @@ def test_each_revision_gets_its_own_response():
     client.check_complete()
 
 
-def test_write_costs_a_full_step_from_half_full_buffer_until_victim():
+def test_writes_use_a_whole_work_budget_while_a_stream_buffer_is_filling_up():
     rig = Rig(buffer_responses_max=6)
     client_of(rig)
     costs = []
@@ -83,7 +83,7 @@ def test_shared_batch_does_not_grow_after_a_watcher_has_taken_it():
         client.check_complete()
 
 
-def test_take_still_accepts_the_deprecated_argument():
+def test_take_method_still_accepts_the_deprecated_shared_argument():
     rig = Rig()
     stream = client_of(rig).stream
     rig.put(b"a")
@@ -111,7 +111,7 @@ def test_oldest_watcher_catches_up_while_new_watchers_keep_arriving():
     assert sum(sizes(first)) == 92
 
 
-def test_one_pass_serves_many_watchers_of_a_long_history():
+def test_one_sync_pass_catches_up_many_watchers_of_a_long_history():
     rig = Rig(pass_events_max=10)
     keys = [b"k%d" % number for number in range(20)]
     for key in keys * 3:
@@ -121,7 +121,7 @@ def test_one_pass_serves_many_watchers_of_a_long_history():
     assert [sizes(each) for each in clients] == [[3]] * 20
 
 
-def test_very_large_batch_stays_whole_for_watchers_that_are_served_later():
+def test_watchers_served_later_still_get_all_events_of_a_very_large_batch():
     rig = Rig()
     rig.write({b"k%02d" % number: b"v" for number in range(40)})
     clients = [client_of(rig, b"k", b"l", start_revision=2) for _ in range(3)]

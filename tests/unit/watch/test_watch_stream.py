@@ -90,7 +90,7 @@ def test_rejected_watcher_consumes_no_id(client: Client) -> None:
     assert [answer.watch_id for answer in client.read()] == [1, 0, -1, 1, 1]
 
 
-def test_refuse_create_response_is_sent_in_request_order(client: Client) -> None:
+def test_response_to_a_rejected_create_is_sent_in_request_order(client: Client) -> None:
     client.create(b"a")
     client.stream.refuse_create("etcdserver: permission denied")
     client.stream.create(client.asked[0][0])
@@ -276,7 +276,7 @@ def test_watchers_share_the_read_of_a_previous_value(rig):
     assert rig.watch._undelivered.previous_pairs.byte_count == 0
 
 
-def test_compaction_hides_a_shared_previous_value(rig):
+def test_prev_kv_cached_for_another_watcher_is_omitted_after_compaction(rig):
     early, late = previous_watchers(rig, 2)
     rig.put_many(b"a", 3)
     early.read()
@@ -286,7 +286,7 @@ def test_compaction_hides_a_shared_previous_value(rig):
     assert [change.previous for change in late.changes(0)] == [None, None, b"1"]
 
 
-def test_shared_previous_values_are_bounded(rig):
+def test_prev_kv_cache_is_bounded_in_bytes(rig):
     reader, _ = previous_watchers(rig, 2)
     sizes = []
     for _ in range(12):
@@ -323,7 +323,7 @@ def test_large_responses_are_fragmented_only_when_requested() -> None:
     assert client.changes(0) == client.changes(1)
 
 
-def test_take_leaves_responses_beyond_the_limit_queued(
+def test_responses_beyond_the_requested_count_stay_queued(
     rig: Rig, client: Client
 ) -> None:
     client.create(b"a")
@@ -460,7 +460,7 @@ def test_progress_tick_is_skipped_when_the_buffer_is_full() -> None:
     assert client.progress == []
 
 
-def test_take_stops_at_the_byte_limit(rig: Rig) -> None:
+def test_taking_responses_stops_at_the_byte_limit(rig: Rig) -> None:
     client = rig.client()
     for _ in range(6):
         client.create(b"a")
@@ -474,7 +474,7 @@ def test_take_stops_at_the_byte_limit(rig: Rig) -> None:
     rig.check()
 
 
-def test_take_counts_prev_kv_against_the_byte_limit(rig: Rig) -> None:
+def test_prev_kv_counts_towards_the_byte_limit_when_taking_responses(rig: Rig) -> None:
     client = rig.client()
     for _ in range(3):
         client.create(b"a", prev_kv=True)

@@ -46,7 +46,7 @@ def test_history_is_replayed_from_any_revision(start: int) -> None:
         assert [change.plain for change in heard.changes] == client.expected(heard)
 
 
-def test_batches_of_history_have_a_thousand_revisions() -> None:
+def test_past_events_are_sent_in_batches_of_1000_revisions() -> None:
     """A watch from 3000 at revision 9018, as seen on etcd 3.4.23."""
     rig = Rig()
     rig.put_many(b"a", 9017)
@@ -58,7 +58,7 @@ def test_batches_of_history_have_a_thousand_revisions() -> None:
     assert [c.revision for c in client.changes(0)] == list(range(3000, 9019))
 
 
-def test_pass_serves_no_more_watchers_than_its_limit() -> None:
+def test_one_sync_pass_serves_at_most_the_configured_number_of_watchers() -> None:
     rig = a_busy_rig(watchers_per_sync_max=2)
     client = rig.client()
     for _ in range(5):
@@ -71,7 +71,7 @@ def test_pass_serves_no_more_watchers_than_its_limit() -> None:
     assert counts(rig) == (5, 0, 0)
 
 
-def test_pass_reads_a_bounded_window_and_still_misses_nothing() -> None:
+def test_catch_up_over_several_bounded_passes_misses_no_event() -> None:
     rig = a_busy_rig(pass_events_max=2)
     client = rig.client()
     client.create(b"c", start_revision=1)
@@ -142,7 +142,7 @@ def test_compaction_during_replay_cancels_the_watcher_without_a_gap() -> None:
     assert client.heard[0].compact_revision == 15
 
 
-def test_compaction_at_the_next_revision_of_a_replay_hides_no_deletion() -> None:
+def test_replay_is_canceled_if_compaction_removed_the_delete_that_comes_next() -> None:
     """At 5 a key is deleted; compacted at 5, that is nowhere to be read."""
     rig = Rig(watch_batch_revisions_max=3)
     rig.put_many(b"a", 3)
@@ -303,7 +303,7 @@ def test_synced_watchers_miss_no_events_after_a_snapshot(reset_first: bool) -> N
     assert [c.revision for c in client.changes(1)] == [9, 10]
 
 
-def test_snapshot_compacted_past_a_watcher_sends_a_compaction_notice() -> None:
+def test_watcher_is_canceled_if_a_snapshot_compacted_events_it_has_not_seen() -> None:
     rig = Rig()
     client = rig.client()
     client.create(b"a")
@@ -315,7 +315,7 @@ def test_snapshot_compacted_past_a_watcher_sends_a_compaction_notice() -> None:
     assert client.heard[0].compact_revision == 6
 
 
-def test_snapshot_compacted_within_seen_revisions_keeps_the_watcher() -> None:
+def test_watcher_survives_a_snapshot_that_compacted_only_events_it_has_seen() -> None:
     """The watcher asked for 2 and has seen up to 5: nothing it needs is gone."""
     rig = Rig()
     client = rig.client()

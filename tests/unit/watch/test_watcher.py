@@ -49,7 +49,7 @@ def test_watcher_can_reach_every_state_and_ends_canceled() -> None:
         assert TRANSITIONS[state, WatcherChange.CANCEL] is CANCELED
 
 
-def test_only_unsynced_and_victims_are_behind() -> None:
+def test_is_behind_is_true_only_for_unsynced_and_victim_watchers() -> None:
     watcher = a_watcher()
     behind = set()
     for state in WatcherState:
@@ -69,7 +69,7 @@ def test_only_unsynced_and_victims_are_behind() -> None:
         (False, False, 6, set()),
     ],
 )
-def test_wants_applies_filters_and_min_revision(
+def test_watcher_selects_events_by_its_filters_and_min_revision(
     no_put: bool, no_delete: bool, min_revision: int, wanted: set[EventType]
 ) -> None:
     watcher = a_watcher(no_put=no_put, no_delete=no_delete)

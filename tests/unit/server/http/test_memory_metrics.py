@@ -43,7 +43,7 @@ def test_payload_and_item_gauges_match_the_counts() -> None:
         assert shown["miniet_memory_items", component, kind] == getattr(COUNTS, field)
 
 
-def test_item_gauges_contain_no_byte_fields() -> None:
+def test_item_count_gauges_export_no_byte_sizes() -> None:
     assert not any("bytes" in field for _, _, field in ITEMS)
 
 

@@ -144,7 +144,7 @@ def test_histogram_buckets_are_cumulative() -> None:
     assert samples[f"{name}_sum", label()] == pytest.approx(100.0045)
 
 
-def test_bounds_are_written_as_go_writes_them() -> None:
+def test_histogram_bucket_bounds_are_formatted_as_in_go() -> None:
     samples = Scene().samples()
     name = "etcd_debugging_lease_ttl_total_bucket"
     bounds = [dict(labels)["le"] for metric, labels in samples if metric == name]

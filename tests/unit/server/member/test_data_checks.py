@@ -68,7 +68,7 @@ def test_compaction_hash_check_flags_the_minority(
 
 
 @pytest.mark.parametrize(("compacting_count", "accused"), [(2, 2), (99, WHOLE_CLUSTER)])
-def test_hash_tie_waits_for_a_member_that_is_still_compacting(
+def test_hash_check_waits_for_a_compacting_member_to_break_a_tie(
     monkeypatch, compacting_count, accused
 ):
     monkeypatch.setattr(data_checks, "_MAJORITY_PAUSES_S", (0, 0, 0))

@@ -245,7 +245,7 @@ def test_entries_are_applied_although_maintenance_is_always_queued():
     run(claim)
 
 
-def test_long_work_continues_while_the_log_syncs():
+def test_maintenance_continues_while_the_wal_syncs():
     async def claim(rig):
         def maintenance():
             while rig.log.begun_count == flushes:
@@ -301,7 +301,7 @@ def test_stop_completes_pending_requests_and_flushes_the_log() -> None:
     asyncio.run(asyncio.wait_for(main(), WAIT_S))
 
 
-def test_log_that_fails_stops_the_member(caplog: pytest.LogCaptureFixture) -> None:
+def test_wal_write_failure_stops_the_member(caplog: pytest.LogCaptureFixture) -> None:
     async def claim(rig: Rig) -> None:
         rig.log.error = error = OSError("No space left on device")
         with pytest.raises(StoppedError):
@@ -372,7 +372,7 @@ def test_full_disk_during_snapshot_install_is_reported() -> None:
     run(claim, FullLog())
 
 
-def test_log_that_failed_is_not_flushed_again() -> None:
+def test_wal_is_not_flushed_again_after_a_write_failure() -> None:
     """What a failed write left in the file is for the next start to judge."""
     log = Log()
 

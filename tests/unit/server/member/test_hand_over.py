@@ -63,7 +63,7 @@ def test_no_transfer_begins_without_a_quorum(leader):
     leader.engine.peers.transfer_leader.assert_not_called()
 
 
-def test_wait_ends_when_the_quorum_is_lost(leader):
+def test_stopping_leader_does_not_wait_for_a_successor_once_quorum_is_lost(leader):
     leader.on_poll = lambda: leader.connected.pop(3, None)
     assert leader.stop() == 0
     leader.engine.peers.transfer_leader.assert_called_once_with(2)

@@ -15,7 +15,9 @@ from tests.support.engine_cluster import EngineCluster
 
 
 @pytest.mark.parametrize("is_granted_again", [False, True])
-def test_only_the_renewal_of_a_revoked_lease_waits(is_granted_again):
+def test_renewal_on_a_busy_leader_waits_only_if_the_lease_is_being_revoked(
+    is_granted_again,
+):
     async def main(driver, resume):
         def grant(lease_id, ttl_s):
             request = rpc_pb2.LeaseGrantRequest(ID=lease_id, TTL=ttl_s)

@@ -171,7 +171,7 @@ def test_peer_responds_to_probe_and_lease_requests(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_database_is_closed_if_the_member_stops_before_sending_it(
+def test_snapshot_database_is_closed_if_the_member_stops_before_sending_it(
     tmp_path: Path,
 ) -> None:
     async def main() -> None:

@@ -55,7 +55,7 @@ async def overwritten(**settings):
 @pytest.mark.parametrize(
     ("limit", "deleted"), [(1, 1), (20, 20), (PUTS, PUTS - 1), (1000, PUTS - 1)]
 )
-def test_defragmentation_waits_for_a_compaction_batch_but_not_a_pause(
+def test_defragmentation_waits_for_one_compaction_batch_not_for_later_batches(
     release, limit, deleted
 ):
     async def main():
@@ -93,7 +93,7 @@ def test_defragmentation_waits_for_a_committed_compaction():
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply", "commit"])
-def test_held_request_does_not_block_a_defragmentation(stage):
+def test_request_paused_by_a_test_does_not_block_a_defragmentation(stage):
     async def main():
         async with overwritten() as rig:
             await rig.compact()

@@ -83,7 +83,7 @@ def test_time_to_live_keys_match_the_header_revision():
     asyncio.run(main())
 
 
-def test_permission_is_checked_for_the_keys_that_the_leader_returns():
+def test_time_to_live_checks_permission_for_the_keys_that_the_leader_returns():
     async def leader_is_ahead(self, lease_id, with_keys):
         return 5, 10, [b"secret"]
 

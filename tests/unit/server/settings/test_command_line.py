@@ -311,7 +311,7 @@ def test_feature_gate_and_experimental_flag_enable_the_same_feature() -> None:
     assert not Config().gates["LeaseCheckpoint"]
 
 
-def test_feature_is_on_by_its_gate_or_in_older_releases_by_its_flag() -> None:
+def test_feature_is_enabled_by_its_gate_or_by_the_flag_of_an_older_release() -> None:
     for words in (
         ["--feature-gates=InitialCorruptCheck=true"],
         ["--emulate=3.4", "--experimental-initial-corrupt-check"],

@@ -149,7 +149,7 @@ def test_unfinished_request_is_closed_and_logged(before, caplog):
 
 
 @pytest.mark.parametrize(("step", "end"), [(PROGRESS_BYTES, None), (1000, "aborted")])
-def test_slow_upload_is_kept_while_it_makes_progress(step, end):
+def test_slow_upload_does_not_time_out_while_it_makes_progress(step, end):
     async def scene():
         line = connect_to(echo=replace(ECHO, body_bytes_max=1 << 20))
         text = post(bytes(10 * PROGRESS_BYTES))
@@ -162,7 +162,7 @@ def test_slow_upload_is_kept_while_it_makes_progress(step, end):
     run(scene)
 
 
-def test_closures_are_logged_at_a_bounded_rate(caplog):
+def test_closed_connections_are_logged_at_a_bounded_rate(caplog):
     async def scene():
         clients = Clients(1)
         for pause_s in (*500 * [0], 1.5):
@@ -202,7 +202,7 @@ def test_each_response_resets_the_request_timeout() -> None:
     run(scene)
 
 
-def test_last_response_may_be_read_slowly() -> None:
+def test_closing_connection_is_not_aborted_while_its_last_response_is_unread() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.protocol.data_received(
@@ -416,7 +416,7 @@ def test_streamed_response_respects_client_backpressure() -> None:
     run(scene)
 
 
-def test_route_may_limit_how_long_its_stream_is_unread(caplog):
+def test_unread_stream_is_aborted_after_the_timeout_of_its_route(caplog):
     async def scene():
         handler = Counting()
         line = connect_to(count=Route(handler=handler, unread_s_max=100))

@@ -565,7 +565,7 @@ def test_finished_call_leaves_no_reference_cycles(refused: bool) -> None:
     on_loop(test)
 
 
-def test_backlog_of_reset_calls_is_counted_and_not_run():
+def test_calls_reset_before_they_start_are_counted_as_canceled_and_not_run():
     handled = []
 
     async def handler(call, request):

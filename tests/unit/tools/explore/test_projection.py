@@ -35,7 +35,7 @@ def drawn(seed):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_graph_is_complete_and_only_unreclaimable_memory_causes_oom(seed):
+def test_projection_predicts_oom_only_if_unreclaimable_memory_exceeds_the_limit(seed):
     settings = drawn(seed)
     free = replace(settings, limit_bytes=0)
     for row in project(free)["history"]:
@@ -51,7 +51,7 @@ def test_graph_is_complete_and_only_unreclaimable_memory_causes_oom(seed):
     assert project(settings)["is_killed"] == (needed > limit)
 
 
-def test_oom_killed_member_ends_at_the_limit_without_mapped_pages():
+def test_graph_of_an_oom_kill_ends_at_the_memory_limit_without_mapped_pages():
     graph = project(Settings(limit_bytes=512 * MIB))
     puts, *later = (row["points"] for row in graph["history"])
     assert later == [[], []]
@@ -60,7 +60,7 @@ def test_oom_killed_member_ends_at_the_limit_without_mapped_pages():
     assert graph["outcome"].startswith("OOM-killed near put 2")
 
 
-def test_kernel_reclaims_mapped_pages_at_the_limit():
+def test_reclaiming_mapped_pages_at_the_memory_limit_avoids_an_oom_kill():
     settings = Settings(catch_up=100, limit_bytes=1024 * MIB)
     assert max(map(rss, points_of(settings))) == settings.limit_bytes
     assert project(settings)["outcome"].startswith("Not killed")
@@ -79,7 +79,9 @@ def test_kernel_reclaims_mapped_pages_at_the_limit():
         (1_000, 100, 0, "Without the reclaimable .* also for a restart"),
     ],
 )
-def test_outcome_accounts_for_memory_needed_at_restart(puts, gogc, limit_mib, verdict):
+def test_predicted_oom_kill_accounts_for_memory_needed_at_restart(
+    puts, gogc, limit_mib, verdict
+):
     load = Settings(value_bytes=16 * KIB, puts=puts, gogc=gogc)
     graph = project(replace(load, limit_bytes=limit_mib * MIB), has_restart=True)
     assert re.match(verdict, graph["outcome"])
@@ -106,11 +108,11 @@ def test_each_setting_shrinks_its_own_memory_component():
     assert highest(Settings(retention_s=1), "raft_log") == highest(default, "raft_log")
 
 
-def test_retention_longer_than_the_load_changes_nothing():
+def test_retention_longer_than_the_workload_does_not_change_the_graph():
     assert points_of(Settings(retention_s=30)) == points_of(Settings())
 
 
-def test_command_has_the_flags_and_the_quota_that_the_load_needs():
+def test_suggested_etcd_command_has_the_chosen_flags_and_a_sufficient_quota():
     def words(**settings):
         return shlex.split(project(Settings(**settings))["command"], comments=True)
 
@@ -125,7 +127,7 @@ def test_command_has_the_flags_and_the_quota_that_the_load_needs():
 
 
 @pytest.mark.extended
-def test_projector_returns_the_same_graph_and_reports_a_dead_child():
+def test_child_process_returns_the_same_graph_and_its_death_raises_an_error():
     projector = Projector()
     try:
         graph = project(drawn(1), has_restart=True)

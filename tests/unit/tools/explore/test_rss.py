@@ -44,13 +44,13 @@ def check_one_answer(explorer, state):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", [2, 9, 17])
-def test_page_inspection_and_prediction_agree(explorer, seed):
+def test_explorer_agrees_with_inspect_and_predict_after_every_action(explorer, seed):
     for action in history_of(seed).actions:
         check_one_answer(explorer, explorer.act(action))
 
 
 @pytest.mark.extended
-def test_page_inspection_and_prediction_agree_with_a_watch_backlog(explorer):
+def test_explorer_agrees_with_inspect_and_predict_during_a_watch_backlog(explorer):
     act(explorer, "lesson", lesson="watchers", step=5)
     act(explorer, "put", key="job/c", size="64KiB", count=200)
     state = act(explorer, "resume", count=1)
@@ -96,7 +96,7 @@ def test_concurrent_ranges_need_more_rss_than_sequential_ranges(explorer):
 
 
 @pytest.mark.extended
-def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
+def test_graph_is_continuous_and_matches_the_rss_shown_after_each_action(explorer):
     shown = [explorer.act(each)["rss"]["parts"] for each in history_of(10).actions]
     rows = explorer.state()["history"]
     assert [row["points"][-1]["parts"] for row in rows[1:]] == shown
@@ -105,7 +105,7 @@ def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
         assert (after[0]["x"], after[-1]["x"]) == (0, 1)
 
 
-def test_first_lesson_ends_with_the_demos_load_and_fix():
+def test_first_lesson_ends_with_the_workload_and_flags_of_the_case_study():
     load = LESSONS["raft-log"].steps[-2].settings
     assert (load.puts, load.value_bytes) == (case_study.PUTS, case_study.VALUE_BYTES)
     flags = project(load)["command"].split()[2:]

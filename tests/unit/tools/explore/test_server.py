@@ -137,7 +137,7 @@ def test_body_with_a_bad_length_is_not_read(server, length):
     assert send(server, None, {"Content-Length": length})[0] == 400
 
 
-def test_error_of_the_server_is_explained_without_its_address(server, explorer):
+def test_etcd_error_is_shown_without_the_server_address(server, explorer):
     for action in (PUT, PUT, {"action": "compact"}):
         explorer.act(action)
     for name in ("range", "slow-range"):
@@ -155,7 +155,9 @@ def test_error_of_the_server_is_explained_without_its_address(server, explorer):
         assert explorer.sandbox.endpoints not in error
 
 
-def test_paused_put_allows_only_step_and_reset(server, explorer):
+def test_only_the_step_and_reset_actions_are_allowed_while_a_put_is_paused(
+    server, explorer
+):
     assert explorer.act(PUT | {"action": "step"})["paused_at"] == "wal"
     assert "press Step" in send(server, PUT)[1]
     assert explorer.act({"action": "reset"})["inspection"]["revision"] == 1
@@ -169,7 +171,7 @@ def test_write_by_another_client_ends_the_lesson(server, explorer):
     assert explorer.state()["history"][-1]["text"] == "write by another client"
 
 
-def test_full_database_is_explained(server, explorer):
+def test_put_to_a_full_database_returns_an_error_that_names_the_quota(server, explorer):
     with explorer.sandbox.server.no_space():
         assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
 
@@ -188,7 +190,7 @@ def test_partly_failed_put_batch_reports_the_failed_puts(server, explorer, monke
     assert explorer.state()["inspection"]["index"]["key_count"] == 2
 
 
-def test_full_database_is_explained_to_a_stepped_put(server, explorer):
+def test_single_stepped_put_to_a_full_database_is_shown_as_rejected(server, explorer):
     step = PUT | {"action": "step"}
     with explorer.sandbox.server.no_space():
         assert [send(server, step)[0] for _ in range(2)] == [200, 200]
@@ -266,7 +268,9 @@ def stored(state):
     return inspection | {"backend": inspection["backend"] | {"size": None}}
 
 
-def test_back_and_next_show_stored_steps_without_running_them(explorer):
+def test_back_and_next_buttons_show_stored_lesson_steps_without_rerunning_them(
+    explorer,
+):
     states = [explorer.act({"action": "next"}) for _ in range(3)]
     back = [explorer.act({"action": "back"}) for _ in range(2)]
     forward = [explorer.act({"action": "next"}) for _ in range(2)]
@@ -278,7 +282,7 @@ def test_back_and_next_show_stored_steps_without_running_them(explorer):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", ["raft-log", "backend"])
-def test_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
+def test_lesson_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
     steps = LESSONS[name].steps
     explorer.act({"action": "lesson", "lesson": name, "step": str(len(steps))})
     rows = explorer.act({"action": "back"})["history"]
@@ -288,7 +292,7 @@ def test_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
 
 
 @pytest.mark.extended
-def test_next_from_an_earlier_step_discards_the_users_writes(explorer):
+def test_next_button_at_an_earlier_lesson_step_discards_the_users_writes(explorer):
     explorer.act({"action": "next"})
     row = explorer.act(PUT)["history"][-2]["row"]
     assert explorer.act({"action": "show", "row": str(row)})["position"] == 1
@@ -297,7 +301,7 @@ def test_next_from_an_earlier_step_discards_the_users_writes(explorer):
 
 
 @pytest.mark.extended
-def test_parts_add_up_to_rss_and_agree_with_the_boxes(explorer):
+def test_rss_breakdown_adds_up_and_matches_the_size_shown_for_each_component(explorer):
     explorer.act({"action": "lesson", "lesson": "range"})
     for _ in LESSONS["range"].steps:
         state = explorer.act({"action": "next"})

@@ -44,13 +44,13 @@ def test_stored_values_are_attributed_to_a_single_source_line(
     assert line["source"] == text[line["line"] - 1].strip()
 
 
-def test_index_lines_exclude_allocations_of_the_empty_server(explorer):
+def test_source_lines_shown_for_the_index_exclude_startup_allocations(explorer):
     lines = show(explorer, "index", 1)["mvcc"]["lines"]
     assert "TreeIndex._insert" in {each["function"] for each in lines}
     assert "Store.clear" not in {each["function"] for each in lines}
 
 
-def test_earlier_steps_have_traced_sizes_without_an_explicit_measure(explorer):
+def test_earlier_lesson_steps_show_tracemalloc_sizes_automatically(explorer):
     sizes = [show(explorer, "raft-log", step)["raft"]["bytes"] for step in (5, 4, 1, 0)]
     assert [round(each / MIB) for each in sizes] == [0, 4, 4, 0]
 
@@ -63,7 +63,7 @@ def test_external_write_is_not_counted_as_the_empty_server_baseline(explorer):
     assert (traced["empty_bytes"], traced["lines"][0]["bytes"] // MIB) == (None, 1)
 
 
-def test_nothing_is_shown_after_a_client_turns_tracing_off(explorer):
+def test_no_tracemalloc_sizes_are_shown_after_a_client_turns_tracing_off(explorer):
     explorer.act({"action": "lesson", "lesson": "index", "step": "1"})
     explorer.sandbox.server.set_tracing(False)
     assert (explorer.measure(), explorer.state()["traced"]) == ({}, {})

@@ -55,7 +55,7 @@ def test_verdict_reports_the_measured_resident_percentages():
     assert "leaves 100% of the file resident" in verdict(run(loaded=118))
 
 
-def test_preloading_is_claimed_only_if_it_was_measured():
+def test_verdict_reports_a_resident_backend_after_restart_only_if_measured():
     assert "A restart makes the backend resident" in verdict(run())
     assert "restart" not in verdict(run(restarted=3))
     assert "restart" not in verdict(without(run(), "restarted", "restarted again"))
@@ -74,7 +74,7 @@ def test_measured_column_precedes_the_predicted_column():
     )
 
 
-def test_unknown_process_is_reported_as_not_measured() -> None:
+def test_resident_size_is_reported_as_not_measured_without_a_pid() -> None:
     found = run()
     blind = replace(
         found,

@@ -121,12 +121,12 @@ def test_summary_is_short_and_compares_the_stages():
     assert backend == [24, 24, 0, 0, 0]
 
 
-def test_required_memory_depends_on_the_scale() -> None:
+def test_required_memory_depends_on_the_scale_of_the_experiment() -> None:
     assert case_study.need(1.0).memory_bytes < 4 << 30
     assert case_study.need(0.1).memory_bytes < case_study.need(1.0).memory_bytes / 3
 
 
-def test_each_follower_has_a_row() -> None:
+def test_table_has_a_row_for_each_follower() -> None:
     members = [
         replace(study(f"default, {name}"), member=name)
         for name in ("infra2", "infra1", "infra3")
@@ -158,7 +158,7 @@ def test_table_compares_stages_and_settings():
     ]
 
 
-def test_real_etcd_has_a_measured_rss_and_a_derived_log():
+def test_real_etcd_rss_is_labelled_measured_and_its_raft_log_size_derived():
     findings = case_study.explain([changed(go=live_heap(1500), process=process(2025))])
     assert column(findings, "etcd RSS, measured")[-1] == 2025
     assert column(findings, "etcd RSS, predicted")[-1] == pytest.approx(2025, rel=0.2)
@@ -180,7 +180,7 @@ def test_predicted_maximum_log_size_depends_on_the_release(release, most):
 
 
 @pytest.mark.parametrize("used", ["2", "100", "300"])
-def test_advice_does_not_depend_on_the_scale(used):
+def test_advised_flags_do_not_depend_on_the_scale_of_the_experiment(used):
     few = study("few", 100, snapshot_count=used, snapshot_catchup_entries=used)
     text = " ".join(write(case_study.summary([study(), few])).split())
     assert "Fix: --snapshot-count=100 --snapshot-catchup-entries=100." in text

@@ -71,7 +71,7 @@ def test_measured_cost_subtracts_the_prediction_for_other_components() -> None:
     assert measured == 10 * MIB - log_bytes
 
 
-def test_per_divides_the_cost_and_keeps_unknown_values_unknown() -> None:
+def test_per_method_divides_the_cost_and_keeps_unknown_values_unknown() -> None:
     assert Cost(1_000, 501).per(10) == Cost(100, 50)
     assert Cost(7).per(0) == Cost(7)
 
@@ -97,7 +97,7 @@ def test_cost_is_labelled_as_measured_or_predicted(cost, text, cell):
     ]
 
 
-def test_negative_prediction_is_unknown():
+def test_negative_predicted_cost_is_reported_as_unknown():
     shrunk = variant("v", {"started": capture(**index()), "end": capture()})
     assert cost_of(shrunk, "end", [Component.MVCC]).predicted is None
 

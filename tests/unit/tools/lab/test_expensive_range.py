@@ -29,7 +29,7 @@ def explain(**fields):
     return expensive_range.explain([replace(variant("v", captures), timeline=[idle])])
 
 
-def test_peaks_are_compared_with_the_responses():
+def test_verdict_compares_peak_rss_growth_with_the_size_of_the_responses():
     findings = explain()
     assert column(findings, "peak RSS growth, measured")[:5] == [
         250,
@@ -48,17 +48,17 @@ def test_peaks_are_compared_with_the_responses():
     assert "2.1 times the size of their responses (measured)" in findings.verdict[0]
 
 
-def test_each_stage_counts_only_its_own_reads():
+def test_values_read_are_reported_per_stage_instead_of_cumulatively():
     assert set(column(explain(), "values read, measured")) == {100}
 
 
-def test_missing_measurements_are_labelled():
+def test_missing_measurements_are_shown_as_not_measured():
     findings = explain(process=None, unseen=("backend_read_bytes",))
     assert "values read, measured" not in findings.tables[0].columns
     assert set(column(findings, "peak RSS growth, measured")) == {"not measured"}
     assert "see --pid" in findings.verdict[0]
 
 
-def test_response_size_is_known_without_a_count_of_written_bytes():
+def test_verdict_gets_the_response_size_without_a_count_of_written_bytes():
     unchanged = explain(put_bytes_total=30 * MIB, range_response_bytes_max=100 * MIB)
     assert unchanged.verdict == explain().verdict

@@ -19,7 +19,7 @@ def test_fit_recovers_exact_costs() -> None:
     assert found.worst == pytest.approx(0, abs=1e-9)
 
 
-def test_fit_weights_small_and_large_sums_equally() -> None:
+def test_fit_minimizes_relative_instead_of_absolute_errors() -> None:
     """Two loads, a hundred times apart, disagree by a factor of two."""
     found = fit([(1,), (100,)], [2, 100])
     assert found is not None

@@ -25,7 +25,7 @@ def life(name: str, captures: Sequence[Capture]) -> Variant:
     return variant(name, {f"{n}": found for n, found in enumerate(captures)})
 
 
-def test_table_has_the_longest_and_the_shortest_log() -> None:
+def test_table_shows_the_maximum_and_minimum_raft_log_length() -> None:
     logs = [held(1, n, snapshot_count="50") for n in (40, 80)]
     logs += [held(61, 90, snapshot_count="50"), held(71, 140, snapshot_count="50")]
     (table,) = raft_log.explain([life("small", logs)]).tables
@@ -50,7 +50,7 @@ def test_log_missing_only_its_first_entry_counts_as_never_truncated():
         assert column(findings, "kept, measured") == ["all"]
 
 
-def test_prediction_adds_the_header_and_the_size_class():
+def test_predicted_entry_size_includes_the_header_and_size_class_rounding():
     logs = [life(f"{n}", [held(1, 10_000, entry_bytes=n)]) for n in (150, 16_400)]
     findings = raft_log.explain(logs)
     assert column(findings, "bytes per entry, measured") == [150, 16_400]
@@ -60,7 +60,7 @@ def test_prediction_adds_the_header_and_the_size_class():
     assert 18_504 <= large <= 18_600
 
 
-def test_real_etcd_has_a_derived_length_and_a_measured_size():
+def test_real_etcd_log_length_is_labelled_derived_and_its_size_measured():
     empty = replace(held(1, 0), go=live_heap(4))
     full = replace(held(1, 2_048, entry_bytes=1_000), go=live_heap(8))
     findings = raft_log.explain([life("v", [empty, full])])

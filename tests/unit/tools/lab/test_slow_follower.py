@@ -72,7 +72,7 @@ def with_hold(leader_capture, follower_capture, kept: int = 5_000) -> list[Varia
     ]
 
 
-def test_log_kept_for_a_snapshot_is_compared_with_the_follower() -> None:
+def test_verdict_compares_the_leaders_untruncated_log_with_the_followers_log() -> None:
     logs = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
     assert (
         "stops truncating: its raft log grew to 130.0 MiB, against 50.0 MiB on the "
@@ -80,18 +80,18 @@ def test_log_kept_for_a_snapshot_is_compared_with_the_follower() -> None:
     )
 
 
-def test_paused_truncation_in_etcd_is_measured_by_its_live_heap() -> None:
+def test_verdict_for_real_etcd_reports_heap_growth_while_truncation_pauses() -> None:
     heaps = (capture(go=live_heap(mib), raft_payload_bytes=MIB) for mib in (140, 60))
     assert "its live heap grew to 140.0 MiB" in verdict(*with_hold(*heaps))
 
 
-def test_paused_truncation_is_reported_only_with_growth_and_a_snapshot() -> None:
+def test_verdict_reports_paused_truncation_only_if_a_snapshot_grew_the_log() -> None:
     large, small = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
     assert "stops truncating" not in verdict(*with_hold(small, small))
     assert "stops truncating" not in verdict(*with_hold(large, small, kept=20_000))
 
 
-def test_log_of_a_real_etcd_is_unknown_for_30_s_after_a_transfer():
+def test_catch_up_method_is_unknown_if_real_etcd_sent_a_snapshot_within_30_s():
     def sent(outage_s, **fields):
         (table,) = slow_follower.explain(pair("few", 500, outage_s, **fields)).tables
         return [row[3] for row in table.rows]

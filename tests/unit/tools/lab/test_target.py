@@ -93,7 +93,7 @@ def test_binary_target_uses_the_flag_name_of_its_release(
     assert binary.own_flags(setup) == [flag]
 
 
-def test_setup_is_rejected_when_the_release_lacks_its_flag(
+def test_target_rejects_a_flag_that_its_etcd_release_lacks(
     program: Callable[[str], Binary],
 ) -> None:
     setup = Setup("few", ("--snapshot-catchup-entries=9",))

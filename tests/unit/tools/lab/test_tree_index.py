@@ -75,7 +75,7 @@ def test_deleted_keys_cost_more_than_live_keys_until_compaction():
     assert tombstone > live > compacted == 0
 
 
-def test_live_key_shrinks_at_compaction_in_miniet_and_later_in_etcd():
+def test_index_entry_shrinks_at_compaction_in_miniet_but_only_later_in_etcd():
     findings = tree_index.explain([history(traced_bytes=(1900, 340))])
     assert column(findings, "miniet, measured")[:2] == [1900, 340]
     loaded, compacted, full, reallocated = column(findings, "etcd, predicted")

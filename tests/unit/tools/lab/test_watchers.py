@@ -89,14 +89,14 @@ def explain(*idle_variants, **lag):
     return watchers.explain([*(idle_variants or [idle()]), backlog(**lag)])
 
 
-def test_costs_are_fitted_to_traced_bytes():
+def test_per_watcher_costs_of_miniet_are_fitted_to_tracemalloc_sizes():
     findings = explain(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
     assert column(findings, "miniet, measured") == [2_000, 8_000, 490]
     assert column(findings, "etcd's documentation") == [17_000, 18_000, 350]
     assert "watcher 490 B (measured on miniet)" in findings.verdict[0]
 
 
-def test_costs_are_fitted_to_the_live_heap_of_a_real_etcd():
+def test_per_watcher_costs_of_real_etcd_are_fitted_to_its_live_heap():
     findings = explain(idle(live=(34_000, 18_000, 700)))
     assert column(findings, "etcd, measured") == [34_000, 18_000, 700]
     assert column(findings, "etcd, predicted")[0] > 100_000
@@ -113,7 +113,7 @@ def test_poor_fit_is_reported_as_too_small_to_measure():
     assert "Use a larger --scale" in findings.tables[0].note
 
 
-def test_few_watchers_are_too_small_to_measure():
+def test_cost_per_watcher_is_too_small_to_measure_with_few_watchers():
     few = [(connections, streams, n // 50) for connections, streams, n in STEPS]
     findings = explain(idle(steps=few, traced_bytes=(2_000, 8_000, 490)))
     assert column(findings, "miniet, measured") == [

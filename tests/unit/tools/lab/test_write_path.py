@@ -78,7 +78,7 @@ def test_verdict_reports_the_final_backend_and_raft_log_sizes():
     assert "the raft log holds 403.1 KiB" in verdict(path(end_entries=100))
 
 
-def test_only_the_whole_heap_of_a_real_etcd_is_measured():
+def test_real_etcd_has_a_measurement_for_the_whole_heap_but_not_per_component():
     found = path(go=live_heap(4))
     stages = [
         replace(stage, capture=replace(stage.capture, go=live_heap(10)))
