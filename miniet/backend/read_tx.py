@@ -124,7 +124,7 @@ class Reader:
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first results of `range` as a list, and their value bytes.
+        """Return a list of `range`'s first views, and the size of their values.
 
         It stops after `limit` key-value pairs, or after the value that brings the total
         to `bytes_max`. It is faster than `range`, because it compares only the last

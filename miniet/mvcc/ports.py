@@ -45,7 +45,7 @@ class ReadTx(Protocol):
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first items of `range`, and the total size of their values.
+        """Return the first views of `range`, and the total size of their values.
 
         The batch ends after `limit` key-value pairs, or after the value that brings the
         total size to `bytes_max`.

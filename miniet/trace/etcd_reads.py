@@ -61,7 +61,7 @@ class EtcdReads:
         """Estimate the bytes of all records from revision `first` to `last`.
 
         Returns 0 if `first` is within the range of the previous estimate, which already
-        covers it.
+        covers it, or if the store is smaller than `_NOTICED_BYTES`.
         """
         if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
             return 0

@@ -23,7 +23,7 @@ PROPERTIES = {
     "counts": (test_mvcc.test_counts_match_the_model,),
     "hashes": (test_mvcc.test_hashes_match_the_model,),
     "commits": (test_backend.test_background_commits_do_not_change_the_store,),
-    "copies": (test_backend.test_copies_of_the_file_have_the_same_records,),
+    "copies": (test_backend.test_snapshot_and_defragmentation_preserve_all_records,),
     "live": (test_watch.test_live_watchers_match_the_model, {}),
     "catch_up": (test_watch.test_watchers_that_catch_up_together_match_the_model, {}),
 }
@@ -45,5 +45,5 @@ def test_very_large_watch_batch_matches_the_model_with_production_limits():
 
 
 def test_lessor_role_changes_match_the_model_with_production_limits():
-    test = test_lease.test_role_changes_match_the_model
+    test = test_lease.test_lessor_promotion_and_demotion_match_the_model
     test.hypothesis.inner_test(History(), count=2 * FULL_STEP + 10)
