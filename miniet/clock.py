@@ -16,8 +16,9 @@ from typing import Protocol
 
 _NS = 10**9
 _TICKS_PER_S = 1 << 20
-"""`MovableClock` rounds its monotonic offset down to ticks. With a power of two, adding
-whole seconds to that float causes no rounding error."""
+"""`MovableClock` rounds the time that it was advanced by down to ticks of this many per
+second. The number is a power of two, so that advancing by whole seconds causes no
+floating-point rounding error."""
 
 monotonic: Callable[[], float]
 """`time.monotonic`, unaffected by patches."""

@@ -41,7 +41,10 @@ class Access:
         self._rights_revision = 0
 
     def reset(self) -> None:
-        """Clear the cached rights, because the auth revision restarts at 1."""
+        """Clear the cached rights after the backend was replaced or emptied.
+
+        The auth revision may then repeat, so it cannot show that the cache is stale.
+        """
         self._rights.clear()
 
     def identify(self, token: str) -> Identity:

@@ -56,7 +56,7 @@ class KeyRanges:
         self._ends: list[bytes | None] = []
         for permission in sorted(permissions, key=lambda each: each.key):
             end = end_of(permission.key, permission.range_end)
-            # Older releases of etcd stored ranges whose end is not above their key.
+            # Skip empty and inverted ranges, which older releases of etcd stored.
             if end is None or end > permission.key:
                 self._add(permission.key, end)
 

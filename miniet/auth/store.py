@@ -63,8 +63,8 @@ class AuthStore:
         backend."""
         self.revision = 1
         """The auth revision. Invariant: equal to the value in the backend."""
-        # Each user's password hash at the latest login, so `restore` can detect a
-        # change.
+        # Each user's password hash at that user's latest login. `restore` uses it to
+        # invalidate the tokens of users whose password has changed.
         self._logins: dict[str, bytes] = {}
 
     def restore(self) -> None:
@@ -316,7 +316,8 @@ class AuthStore:
         role = self._role(name)
         permissions, key = role.permissions, permission.key
         place = bisect_left(permissions, key, key=lambda each: each.key)
-        # As in etcd, only the first permission with this key is compared.
+        # A role may have several permissions that start at this key. As in etcd, only
+        # the first of them can be replaced.
         old = permissions[place] if place < len(permissions) else None
         if old is not None and old == replace(permission, type=old.type):
             permissions[place] = permission

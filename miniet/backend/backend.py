@@ -215,9 +215,9 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         self._require_no_read_tx("cannot close the database")
         try:
             if commit and self._failure is None:
-                # `commit` skips `before_commit` if nothing was written. Call it here so
-                # that the consistent index is saved: a restart must not replay an
-                # applied login.
+                # Save the consistent index even if nothing was written, so that a
+                # restart does not replay a login that was already applied. `commit`
+                # would skip `before_commit`, which writes that index.
                 if self.before_commit and not self._batch_tx.operation_count:
                     self.before_commit()
                 self.commit()

@@ -113,9 +113,9 @@ class BatchTx(Reader):
     def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
         """Append (key, value) pairs in ascending key order; see `append`.
 
-        Unlike `append`, this waits for a running commit if the list is long. If long
-        lists were buffered, all tombstones of a large delete would later be written
-        without a pause for other work.
+        During a commit, a short list is buffered, but a long list waits for the commit
+        to end. Otherwise all tombstones of a large delete would pile up in the buffer,
+        and writing them later would block other work.
         """
         if len(pairs) < _BULK_COUNT:
             for key, value in pairs:

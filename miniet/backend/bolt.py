@@ -51,10 +51,10 @@ BRANCH_ELEMENT: Final = struct.Struct("<IIQ")
 BUCKET: Final = struct.Struct("<QQ")
 
 _LEAF_FILL_BYTES: Final = PAGE_SIZE_BYTES * 9 // 10
-# A branch page counts as full at this size. That leaves room for three more elements
-# with keys of `KEY_BYTES_MAX`: the element that reaches this size, and two more that
-# the last page of a tree level may get. Longer user and role names continue on overflow
-# pages.
+# A branch page counts as full at this size, which leaves room for three more elements
+# with keys of `KEY_BYTES_MAX`. One is the element that crosses this size. The other two
+# are for the last page of a tree level, which may take two extra elements. User and
+# role names that are longer than `KEY_BYTES_MAX` continue on overflow pages.
 _BRANCH_FILL_BYTES: Final = (
     PAGE_SIZE_BYTES - PAGE.size - 3 * (BRANCH_ELEMENT.size + KEY_BYTES_MAX)
 )
@@ -137,11 +137,15 @@ class _Pages:
         return first, count - 1
 
     def append(self, parts: list[bytes | memoryview]) -> None:
-        """Add the bytes of the last allocated pages, padded with zeros."""
+        """Queue the contents of the pages that `allocate` has just reserved.
+
+        The last page is padded with zeros.
+        """
         size_bytes = sum(map(len, parts))
         padding = bytes(-size_bytes % PAGE_SIZE_BYTES)
         parts = [*parts, padding]
-        # Join only small pages: joining would copy a large value one more time.
+        # Join the byte strings only if they fit in one page, to avoid an extra copy of
+        # a large value.
         if size_bytes <= PAGE_SIZE_BYTES:
             parts = [b"".join(parts)]
         self._waiting.extend(map(memoryview, parts))
@@ -248,7 +252,8 @@ class _Branch:
     def __init__(self) -> None:
         # (first key below the child, page number of the child)
         self.children: list[tuple[bytes, int]] = []
-        # Bytes of the elements and keys of all children except the last two.
+        # Bytes that the children take in the page, except for the last two children,
+        # which `_Tree` holds back for the next page.
         self.size = 0
 
     def add(self, first_key: bytes, page: int) -> None:

@@ -82,8 +82,8 @@ def import_bolt_file(
         remove_leftovers(path)
         with copy_beside(path) as copy:
             try:
-                # Twice the size, because a value of half a page takes a whole page in
-                # LMDB, unlike in bbolt.
+                # Allow the LMDB file to be twice as large as the bbolt file: a value of
+                # half a page takes a whole page in LMDB, but not in bbolt.
                 map_bytes = 2 * os.fstat(fd).st_size + _MAP_SPARE_BYTES
                 write_file(copy, map_bytes, _buckets(fd, path, changed))
                 if sync:

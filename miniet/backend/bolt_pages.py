@@ -116,7 +116,8 @@ def _read_meta(fd: int, offset: int) -> FileState | None:
     )
     fields = page[PAGE.size : PAGE.size + META_FIELDS.size]
     (checksum,) = CHECKSUM.unpack_from(page, PAGE.size + META_FIELDS.size)
-    # Releases before 3.5 accept a checksum of 0, but no release has written it.
+    # Require a matching checksum. etcd before 3.5 also accepts a checksum of 0, but no
+    # release writes that.
     if (magic, version, checksum) != (MAGIC, VERSION, fnv1a(fields)):
         return None
     return FileState(
@@ -124,7 +125,8 @@ def _read_meta(fd: int, offset: int) -> FileState | None:
         page_size_bytes=page_size,
         page_count=page_count,
         root=root,
-        # A stored free list takes one page, rarely more.
+        # Two meta pages, plus the free list if the file stores one. The free list is
+        # rarely longer than one page.
         own_page_count=2 + (free_list != NO_FREE_LIST),
         free_list_page=-1 if free_list == NO_FREE_LIST else free_list,
     )

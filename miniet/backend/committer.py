@@ -11,14 +11,15 @@ from miniet.clock import monotonic
 
 _EARLY_BYTES: Final = 8 << 20
 _LARGE_BYTES: Final = 512 << 10
-"""Commit immediately if the average uncommitted write has at least this size."""
+"""A background commit starts without waiting for the timer if the uncommitted writes
+average at least this many bytes."""
 
 
 class Committer:
     """Begins, commits and aborts the write transactions of one backend.
 
-    LMDB's write lock belongs to a thread. So the same thread begins and ends every
-    write transaction; the calls in between may come from another.
+    LMDB's write lock belongs to a thread. So one thread begins and ends every write
+    transaction, although another thread may read and write in the transaction.
 
     Args:
         in_background: whether `start` returns before the commit has ended.
@@ -40,9 +41,9 @@ class Committer:
     def is_due(self, count: int, put_bytes: int) -> bool:
         """Whether the uncommitted writes are large enough to commit before the timer.
 
-        Only background commits start early, so that the disk can work while the next
-        large values arrive. Small values are committed less often, because a commit
-        blocks reads.
+        Committing early lets the disk work while the next large values arrive, so it
+        helps only if commits run in the background. Small values are committed less
+        often, because a commit blocks reads.
         """
         enough_bytes = min(count * _LARGE_BYTES, _EARLY_BYTES)
         return self.in_background and put_bytes >= enough_bytes

@@ -173,11 +173,11 @@ def move_into_place(complete: Path, path: Path, *, sync: bool) -> int:
 
 def map_size_bytes(quota_bytes: int, file_bytes: int, spare_bytes: int) -> int:
     """Return how much address space to reserve for the memory map of a file."""
-    # The map must be much larger than the quota: a full map would also make deletes and
-    # compactions fail. The quota is compared with the size of the last commit, so one
-    # batch may exceed it, and deletes need new pages as well, because LMDB copies the
-    # pages that they change. Address space costs nothing. The file size is also
-    # considered, because the file may have been written under a larger quota.
+    # Reserve much more than the quota: address space costs nothing, and a full map
+    # would make even deletes and compactions fail. The file can outgrow the quota in
+    # three ways. One transaction may exceed it, because the quota is checked against
+    # the last commit. Deletes need new pages, because LMDB copies each page that it
+    # changes. And the file may have been written under a larger quota.
     if quota_bytes <= 0:
         return _MAP_UNLIMITED_BYTES
     quota_bytes = min(quota_bytes, _MAP_UNLIMITED_BYTES)

@@ -111,7 +111,10 @@ class Buckets:
         self._writers = {bucket: self.cursor(bucket) for bucket in databases}
 
     def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Copy the key's page to the heap, if it is not there yet, and change it."""
+        """Write a key-value pair into a copy of its page on LMDB's heap.
+
+        Only the transaction's first change to a page makes the copy.
+        """
         self._writers[bucket].put(key, value)
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> bool:

@@ -378,7 +378,10 @@ class _Walk:
     def _check_filled(
         self, number: int, places: tuple[int, ...], upper: int, filled: int
     ) -> None:
-        """Check that nodes of `filled` bytes fill the page from `upper` to its end."""
+        """Check that a page's nodes exactly fill it from offset `upper` on.
+
+        `places` are the nodes' offsets, and `filled` is their total size in bytes.
+        """
         if filled != self._page_size - upper or (places and min(places) != upper):
             raise self._damage(
                 f"database page {number} has inconsistent node sizes", number

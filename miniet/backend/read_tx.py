@@ -124,11 +124,11 @@ class Reader:
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return a list of `range`'s first views, and the size of their values.
+        """Return the first key-value pairs in [start, end), and their value bytes.
 
-        It stops after `limit` key-value pairs, or after the value that brings the total
-        to `bytes_max`. It is faster than `range`, because it compares only the last
-        keys with `end`.
+        The list ends after `limit` key-value pairs, or after the value that brings the
+        total to `bytes_max`. This returns the same views as `range`, but faster,
+        because it compares only the last keys with `end`.
         """
         pairs: list[tuple[memoryview, memoryview]] = []
         size_bytes = 0

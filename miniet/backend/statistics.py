@@ -33,8 +33,9 @@ class BackendStatistics:
     their pages, 4 KiB or more each, are on LMDB's heap."""
 
     last_commit_operation_count: int
-    """Puts and deletes in the last commit; 0 before the first commit. etcd's buffers
-    keep their values in memory until later operations overwrite the buffers."""
+    """Puts and deletes in the last commit; 0 before the first commit. A real etcd keeps
+    the values of these operations in its buffers until later operations overwrite them.
+    """
 
     last_commit_bytes: int
     """Key and value bytes of the puts in the last commit."""

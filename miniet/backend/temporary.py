@@ -115,10 +115,12 @@ def _close(backend: Backend, thread_id: int, directory: TemporaryDirectory) -> N
         return
     for each, (owner_id, its_directory) in _unclosed.copy().items():
         its_directory.cleanup()
-        # Close a backend only on the thread that owns LMDB's write lock: the garbage
-        # collector can run on any thread, and unmapping the lock from another would
-        # later crash the owner. `each` may be gone already, because a garbage
-        # collection inside this loop can re-enter this function.
+        # Close a backend only on the thread that owns its LMDB write lock. The garbage
+        # collector may call this function on any thread, and closing the backend there
+        # would unmap the lock and later crash the owner.
+        #
+        # `each` may already have left `_unclosed`, because a garbage collection during
+        # this loop can call this function again.
         if owner_id == get_native_id() and _unclosed.pop(each, False):
             try:
                 each.close(commit=False)

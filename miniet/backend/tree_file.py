@@ -107,7 +107,8 @@ class TreeFile:
         self.damage_count = 0
         self._is_cut_off = False
         self.restart_count = 0
-        # Switches to a newer state since the last key-value pair was read.
+        # How often a server's commit has restarted the read since the last key-value
+        # pair was read.
         self._retries = 0
         # Buckets whose pages are already included in `page_count`.
         self._counted: set[bytes] = set()
@@ -282,7 +283,8 @@ class TreeFile:
             yield pairs
         children = node.children
         if before is not None:
-            # Keys that sort before all keys of a branch are below its first child.
+            # Skip the children that hold only keys from `before` on. Always keep the
+            # first child, which may hold keys below its own key in this branch.
             children = [each for each in children if each[0] < before] or children[:1]
         self._read_ahead([page for _, page in children])
         for position in reversed(range(len(children))):
@@ -290,16 +292,17 @@ class TreeFile:
             low = key if position else first
             yield from self._leaves(page, low, end, before)
             end = key
-        # Count a page only after its children, so that it counts once: after a server's
-        # commit, the branch pages above the current position are read again.
+        # Count a page only after its children, so that it is counted once. An
+        # unfinished branch page is read again whenever a server's commit restarts the
+        # read.
         if pairs or before is None or children:
             self.page_count += node.page_count
 
     def _node(self, number: int, first: bytes, end: bytes | None) -> TreePage | None:
-        """Read a page and check its keys against [first, end); None if damaged.
+        """Read a tree page; None if it is damaged or has keys outside [first, end).
 
         Raises:
-            _PassedError: `self.state` is no longer the newest state.
+            _PassedError: a server has committed since `self.state` was read.
         """
         node, trouble = None, None
         try:
@@ -326,7 +329,7 @@ class TreeFile:
         return node
 
     def _is_passed(self) -> bool:
-        """Return whether the file has a newer state than `self.state`."""
+        """Return whether a server has committed since `self.state` was read."""
         own = self.state.transaction_id
         if self._format.next_transaction_id(self._fd, self.state) <= own:
             return False
@@ -340,7 +343,7 @@ class TreeFile:
             self._note(number * self.state.page_size_bytes, message)
 
     def _damage_end(self) -> None:
-        """Record a page beyond the end of the file; report the truncation once."""
+        """Count an unreadable page past the file's end; report truncation once."""
         self.damage_count += 1
         if not self._is_cut_off:
             self._is_cut_off = True

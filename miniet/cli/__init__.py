@@ -32,8 +32,9 @@ def run() -> None:
     """Run the program `miniet`."""
     if _TRACING_COMMANDS.intersection(sys.argv[1:2]):
         restart_interpreted()
-    # No command uses gRPC in a forked child. With this setting, an embedded server can
-    # fork to read its memory traces without blocking its clients.
+    # Turn off gRPC's fork support, so that an embedded server can fork to read its
+    # memory traces without blocking its clients. This is safe because no command uses
+    # gRPC in a forked child.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     silence_grpc()
     group.main(prog_name="miniet")

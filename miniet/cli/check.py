@@ -217,8 +217,9 @@ def _notes(search: Search, finding: Finding) -> list[str]:
     if finding.is_confirmed is False:
         notes.append("It did not occur again on a new server; it may depend on timing.")
     elif failed := finding.failed_replays:
-        # `replay_count` can be below `failed`: the time limit or Ctrl-C may end a round
-        # of replays after this history was replayed, but before the round was counted.
+        # Avoid printing more failures than replays. `replay_count` counts only complete
+        # rounds of replays, and the time limit or Ctrl-C may have ended a round after
+        # this history was replayed.
         notes.append(
             f"It failed in {failed} of {max(failed, search.replay_count)} replays."
         )

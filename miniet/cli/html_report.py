@@ -17,7 +17,10 @@ _DOCTYPE = b"<!DOCTYPE html>"
 def _protect_other_files(
     context: click.Context, option: click.Parameter, path: Path | None
 ) -> Path | None:
-    """Keep `doctor --html backup.db etcd.log` from overwriting the backup."""
+    """Reject an `--html` path that would overwrite a file that is not HTML.
+
+    A user may forget the output name, as in `doctor --html backup.db etcd.log`.
+    """
     if path and path.is_dir():  # click accepts an empty name, which becomes "."
         raise click.BadParameter("the file name is empty.")
     if path and path.is_file() and path.suffix.lower() not in (".html", ".htm"):

@@ -1,4 +1,4 @@
-"""`miniet inspect`: show the contents of a member's five structures."""
+"""`miniet inspect`: show the raft log, keyIndex, backend, leases and watchers."""
 
 import json
 

@@ -191,7 +191,8 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
     release = release_of(capture.profile)
     total = counts.backend_in_use_bytes or counts.backend_size_bytes
     at_once = LOADED_VALUES_MAX * pair_bytes_max(server.settings.values)
-    # The server holds the data twice: decoded and encoded.
+    # A scan of a small database loads at most twice the database's size, because the
+    # server holds each response both decoded and encoded.
     if is_small := 0 < 2 * total <= at_once:
         at_once = 2 * total
     _say(_cost(capture, page_keys_max(release, is_small), at_once, total))

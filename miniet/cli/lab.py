@@ -237,7 +237,10 @@ def _write_report(run: Run, directory: Path) -> None:
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:
-    """Describe the effects on a running server; ask to confirm any that are global."""
+    """Print how the experiment affects the running server at `endpoint`.
+
+    Ask for confirmation if it affects the whole server, not only its own keys.
+    """
     click.echo(
         f"The experiment writes to {endpoint} under the prefix miniet-lab/ and "
         "deletes its keys at the end.",

@@ -1,4 +1,4 @@
-"""`miniet predict`: the memory of etcd under a workload, or with given counts."""
+"""`miniet predict`: predict etcd's memory from a workload or a member's counts."""
 
 import json
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -357,8 +357,8 @@ def _write_rate(per_s: int | None, counts: Counts) -> WriteRate | None:
 
 
 _Limits = tuple[MemoryLimit, MemoryLimit | None]
-"""The worst-case memory limit and, for a running server, the memory limit for its
-observed load."""
+"""Two recommended memory limits: for the worst case, and for the load observed so far.
+The second is None unless a running server was read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -470,12 +470,12 @@ class _Captured:
         case = Case(capture=self.evidence.capture, collected=self.evidence)
         if case.facts.has_unmeasured_tmpfs:
             return withheld_note(MEMORY_VOLUME)
-        # If the raft log's length is unknown, the report already calls the memory limit
-        # a lower bound, so no reason is needed.
+        # Look for missing measurements only if the raft log's length is known.
+        # Otherwise the report already says that the memory limit is only a lower bound.
         is_measured = self.capture.product and case.knows("raft_entry_count")
         unknown = unmeasured_load(case) if is_measured else None
-        # The text asks for another source. Name `miniet doctor` in it, because
-        # `predict` takes only one source.
+        # The message ends by asking the user to pass one more source. Say to pass it to
+        # `miniet doctor`, because `miniet predict` takes only one source.
         if unknown and unknown.asks_for_source:
             unknown = replace(unknown, text=f"{unknown.text} to `miniet doctor`")
         return withheld_note(unknown) if unknown else ""

@@ -27,8 +27,9 @@ def exit_on_signals() -> Iterator[None]:
 
     def leave(number: int, frame: FrameType | None) -> None:
         if any(each.f_code is resend.__code__ for each, _ in walk_stack(frame)):
-            # The signal interrupted `resend`, the `sys.unraisablehook`. Python would
-            # discard a SystemExit raised there, so send the signal again later.
+            # The signal arrived while `resend` was running as `sys.unraisablehook`.
+            # Python discards exceptions raised in that hook, including SystemExit, so
+            # send the signal again later.
             send_later(number)
             return
         received.append(number)
@@ -38,8 +39,9 @@ def exit_on_signals() -> Iterator[None]:
         raise SystemExit(128 + number)
 
     def resend(lost: "sys.UnraisableHookArgs") -> None:
-        # Python discards an exception raised in a finalizer, and every import runs a
-        # finalizer. If our SystemExit was lost that way, send the signal again.
+        # Send the signal again if Python discarded the SystemExit that `leave` raised.
+        # That happens if the signal arrives during a finalizer, and every import runs a
+        # finalizer.
         if not (received and isinstance(lost.exc_value, SystemExit)):
             hook(lost)
             return

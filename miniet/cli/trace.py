@@ -37,7 +37,8 @@ _KEPT_VARIABLES = {
     f"ETCDCTL_{name}"
     for name in ("API", "COMMAND_TIMEOUT", "DEBUG", "DIAL_TIMEOUT", "HEX", "WRITE_OUT")
 }
-"""etcdctl's variables that select neither a server nor a login."""
+"""The ETCDCTL_* variables that the user's program inherits. The others are removed,
+because they could select another server or a login."""
 _TLS_VARIABLES = {
     f"ETCDCTL_{name}"
     for name in (
@@ -235,8 +236,8 @@ def _check_before_run(config: Config, program: list[str], report: Path | None) -
         if not find_spec("plotly"):
             raise StartError("--html needs miniet's `plots` extra: pip install plotly")
         try:
-            # Test that the report can be created. If it exists, click has already
-            # checked it.
+            # Fail now if the report file cannot be created. click checks only that an
+            # existing file is writable.
             if not report.exists():
                 report.touch()
                 report.resolve().unlink()

@@ -118,7 +118,10 @@ def _check_release(config: Config, database: Path) -> None:
 
 
 def _miniet_members(database: Path) -> set[int] | None:
-    """Return the member IDs in a backend, or None unless miniet wrote the file."""
+    """Return the member IDs in a database file that miniet wrote.
+
+    Return None if the file is a real etcd's, is missing or is damaged.
+    """
     if is_bolt_file(database):
         return None
     try:

@@ -24,9 +24,10 @@ class Count(click.IntRange):
 
 
 class Duration(click.FloatRange):
-    """A duration such as `90s` or `5m`, converted to a multiple of `unit_s` seconds.
+    """A duration such as `90s` or `5m`, converted to units of `unit_s` seconds.
 
-    A number without a unit is taken to be such a multiple already.
+    A bare number is already in those units: if `unit_s` is 60, `5` and `5m` both give
+    5.
     """
 
     def __init__(self, unit_s: float = 1, *, least: float | None = 0) -> None:

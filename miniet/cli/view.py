@@ -116,7 +116,7 @@ def command(
 
 
 def _urls(sources: Sequence[str], credentials: Credentials) -> list[str]:
-    """Return the valid endpoints without duplicates, as URLs like `Evidence`'s."""
+    """Return the distinct valid endpoints, spelled as URLs as in `Evidence`."""
     urls = []
     for text in (each for source in sources for each in split_endpoints(source)):
         with suppress(ClientError):

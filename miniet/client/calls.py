@@ -87,9 +87,10 @@ class Calls:
         except ClientError as error:
             if error.code != "PERMISSION_DENIED":
                 raise
-        # The user may not read that key, but any user may send an empty txn. It reads
-        # the member's local revision, which is current: the denied range made the
-        # member catch up with the leader first.
+        # Permission for the range request was denied, so send an empty txn, which any
+        # user may do. The txn returns the member's local revision. That revision is
+        # current, because the member caught up with the leader before it denied the
+        # range request.
         return int(self.txn().header.revision)
 
     def delete(

@@ -65,8 +65,9 @@ def open_channel(
 def wait_out_backoff(address: str) -> None:
     """Wait until this process's grpcio clients can reach a server after an outage.
 
-    Channels with default options share their connections and their reconnect backoff.
-    One unclosed client therefore makes even a new client fail.
+    Channels with default options share their connections, and the delay before the next
+    attempt to reconnect. So if one client stayed open during the outage, even a new
+    client fails until that delay has passed.
     """
     with grpc.insecure_channel(address) as channel, suppress(grpc.RpcError):
         check = channel.unary_unary("/grpc.health.v1.Health/Check", None, None)
@@ -169,9 +170,10 @@ def _speaks_plain_http(endpoint: Endpoint) -> bool:
 def _shown_certificate(
     endpoint: Endpoint, credentials: Credentials
 ) -> tuple[bytes, str]:
-    """Return the server's own certificate and a name in it.
+    """Return the server's certificate as PEM, and a host name that it is valid for.
 
-    gRPC always verifies certificates, so it is told to trust exactly this certificate.
+    This implements --insecure-skip-tls-verify. gRPC cannot skip verification, so the
+    caller makes it trust this certificate and expect this name.
     """
     context = credentials.tls()
     try:

@@ -94,8 +94,9 @@ class EtcdClient(Calls):
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
 
-        The new client gets no user and password if its connection is less secure:
-        plaintext instead of TLS, or plaintext to another host instead of a local one.
+        The user and password are not passed on if `url` is less secure than this
+        client's endpoint. That is the case if `url` is plaintext and the endpoint uses
+        TLS, or if `url` is plaintext to another host and the endpoint is local.
         """
         credentials = self.credentials.for_advertised(url, self.endpoint)
         return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
@@ -398,8 +399,9 @@ class EtcdClient(Calls):
         elif code == "UNAVAILABLE" and not details.startswith("etcdserver:"):
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
-            # `why_unreachable` tries a TLS handshake, which a plaintext server logs. So
-            # skip it if a plaintext connection had succeeded.
+            # Check whether TLS is the problem, unless a plaintext connection had
+            # succeeded. The check attempts a TLS handshake, which would appear in a
+            # plaintext server's log.
             if self.endpoint.is_tls or "failed to connect" in details:
                 message = why_unreachable(self.endpoint, self.credentials) or message
         elif code == "DEADLINE_EXCEEDED":
@@ -414,7 +416,8 @@ class EtcdClient(Calls):
 class SharedClient(EtcdClient):
     """The client that `Server` and `Cluster` return. It reconnects after `close`.
 
-    The server or cluster closes it around outages, to skip gRPC's reconnect backoff.
+    The server or cluster closes this client around an outage. The next call then opens
+    a new connection, instead of waiting for gRPC's reconnect backoff.
     """
 
     server_thread: threading.Thread | None = None

@@ -1,4 +1,4 @@
-"""Keeps grpcio usable in a process whose clock or threads a test has replaced."""
+"""Helpers for using grpcio while a test has patched the clock or threading."""
 
 import sys
 import time

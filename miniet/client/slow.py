@@ -20,7 +20,8 @@ class SlowClient(EtcdClient):
 
     def send_range(self, request: rpc_pb2.RangeRequest) -> Callable[[], Any]:
         """Send a range request; return a function that reads the RangeResponse."""
-        # gRPC reads a unary response immediately, but a stream only on demand.
+        # Call Range as a streaming method, so that the response stays unread. gRPC
+        # would read a unary response immediately.
         responses: Any = self._channel.unary_stream(
             "/etcdserverpb.KV/Range",
             request_serializer=rpc_pb2.RangeRequest.SerializeToString,

@@ -125,9 +125,10 @@ class Etcdctl:
         target: Argument = f"--endpoints={self.endpoint}"
         if not self.endpoint:
             target = Placeholder(ENDPOINT_VARIABLE, "--endpoints=")
-        # etcdctl prefers ETCDCTL_DISCOVERY_SRV to --endpoints, and the command may be
-        # pasted into another shell. An empty --discovery-srv makes etcdctl reject or
-        # ignore that variable.
+        # Make sure that the command reaches this endpoint in any shell. If
+        # ETCDCTL_DISCOVERY_SRV is set there, etcdctl prefers it to --endpoints. With an
+        # empty --discovery-srv, etcdctl either ignores that variable or exits with an
+        # error.
         words = ["--discovery-srv=", *self._access(), *arguments]
         return command(*self._overrides(words), "etcdctl", target, *words)
 

@@ -39,12 +39,13 @@ def is_compiled() -> bool:
 def restart_interpreted() -> None:
     """In a compiled installation, run this program again from the Python sources.
 
-    A program that traces calls this first, because tracemalloc needs Python's frames.
-    Interpreting only its servers is not enough: compiled code cannot unpickle their
-    objects. Never call it in a library function, which would restart its caller.
+    Call this first in a program that uses tracemalloc, which needs Python's stack
+    frames. Running only the program's server processes from source is not enough,
+    because a compiled parent cannot unpickle the objects that they send. Never call
+    this in a library function: it would restart the calling program.
     """
-    # Restart only once. A module that is still compiled although the variable is set
-    # has no source, so another restart would not help.
+    # Restart only once. If a module is compiled even with `INTERPRETED_VARIABLE` set,
+    # its source is missing, so another restart would not help.
     if is_compiled() and not _WANTS_SOURCES:
         os.environ[INTERPRETED_VARIABLE] = SET_BY_RESTART
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])

@@ -96,10 +96,14 @@ def _lock(directory: Path) -> int:
 
 
 def _claim(directory: Path) -> int | None:
-    """Lock a directory, then add the marker that allows its removal once unlocked."""
+    """Lock a temporary directory, and mark it for removal if this process dies.
+
+    Other processes remove a directory that has the marker file but is not locked.
+    """
     lock = None
     if IS_UNIX:
-        # If locking fails, write no marker, so that no other process removes it.
+        # If locking fails, write no marker file: other processes would take the
+        # unlocked directory for abandoned, and remove it.
         with suppress(OSError):
             lock = _lock(directory)
             # The marker holds the directory's name, so a copy that a user keeps under

@@ -70,9 +70,10 @@ def step_bytes() -> int:
 
 
 def cost(count: int, size_bytes: int) -> int:
-    """Return the number that a `Steps` generator yields for `count` processed items.
+    """Return how much work a `Steps` generator should yield for `count` items.
 
-    Large items count as several, based on their total size, `size_bytes`.
+    The unit of work is one small item. Large items count as several, based on their
+    total size, `size_bytes`.
     """
     return max(count, size_bytes // _ITEM_BYTES)
 

@@ -339,9 +339,9 @@ def reserve_port(port: int) -> socket.socket:
     Raises:
         OSError: the port is in use or reserved.
     """
-    # Linux lets a server share the port with a bound socket that does not listen.
-    # macOS does not, so there, reserve the port by binding the UDP port of the same
-    # number.
+    # On Linux, reserve the port with a TCP socket that is bound but does not listen; a
+    # server can still use the port. On macOS such a socket would block the server, so
+    # bind the UDP port of the same number instead.
     held = socket.socket(type=socket.SOCK_STREAM if _is_linux() else socket.SOCK_DGRAM)
     try:
         held.bind(("127.0.0.1", port))

@@ -38,9 +38,10 @@ class StringLoader(yaml.BaseLoader):
 if yaml.__with_libyaml__:
 
     class _Loader(Composer, yaml.CSafeLoader):
-        """Parses with libyaml, which accepts tabs where etcd does; PyYAML does not.
+        """A YAML loader that parses with libyaml, but builds the tree in Python.
 
-        Python builds the tree, because deep nesting overflows the stack in C.
+        libyaml accepts tabs where etcd does, unlike PyYAML's Python parser. Building
+        the tree in C would overflow the stack on deeply nested input.
         """
 
         def __init__(self, source: str | IO[bytes]) -> None:

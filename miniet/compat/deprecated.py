@@ -349,7 +349,9 @@ def moved_attribute(old: str, path: str) -> Any:
 def required(name: str) -> Callable[[], NoReturn]:
     """Return a `default_factory` that keeps a dataclass field mandatory.
 
-    It lets an earlier field have a default without changing the released field order.
+    A dataclass requires a default on every field after the first that has one. With
+    this factory, an earlier field can gain a default without reordering the fields of a
+    released class.
     """
 
     def fail() -> NoReturn:

@@ -53,8 +53,8 @@ class _Finder:
         self._usual = getattr(usual, "_usual", usual)
 
     def find_spec(self, name: str, target: object = None) -> ModuleSpec | None:
-        # Check for an old import path first: under that name, the standard finder would
-        # load a second copy of the module.
+        # Handle old import paths before asking the standard finder, which would load a
+        # second copy of the module under its old name.
         old = released_path(name)
         if old in MOVED_MODULES:
             return _moved_module_spec(name, old)

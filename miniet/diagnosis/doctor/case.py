@@ -41,11 +41,11 @@ class Case:
     access: str = ""
     """Flags that every etcdctl command for the server needs: `--endpoints=db:2379`."""
     asked: set[str] = field(default_factory=set)
-    """Names of the `Counts` fields that the current rule has read and that are only
-    estimates. Its finding lists how they were estimated."""
+    """Names of the estimated `Counts` fields that the current rule has read. The rule's
+    finding then explains how these counts were estimated."""
     collected: Evidence | None = None
-    """The full evidence, which includes `capture`; None if there is only the
-    capture."""
+    """Everything that was collected about the member, including `capture`; None if the
+    caller supplied only `capture`."""
 
     @cached_property
     def evidence(self) -> Evidence:

@@ -34,8 +34,8 @@ class Cause:
     part: Part
     evidence: str
     full_log_bytes: int = 0
-    """If the cause is the raft log: the size in bytes that it reaches at full length,
-    with writes as large as those during the rise. Otherwise 0."""
+    """If the cause is the raft log: the bytes that the log would hold at its maximum
+    entry count, if writes stayed as large as during the rise. 0 for other causes."""
 
 
 def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
@@ -46,8 +46,8 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
         _counted(before, after, least)
         or _backlog(old, new, least)
         or _snapshot_send(old, new, least)
-        # Writes rank above the causes below if they explain twice the required share of
-        # the rise.
+        # Writes are tried twice. Here they must explain double the usual minimum of
+        # bytes, to take priority over the causes below.
         or _writes(old, new, 2 * least)
         or _deletes(old, new, least)
         or _fan_out(old, new, least)
@@ -113,8 +113,9 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     )
     writes = new.write_count_max - old.write_count_max
     put_bytes = new.put_bytes - old.put_bytes
-    # Small entries that are not writes lower the mean entry size, but may stop. So size
-    # the full raft log from the mean write, if that is larger.
+    # Size the full raft log from the mean write if that exceeds the mean entry. Small
+    # entries that are not writes lower the mean entry size, but such entries may stop
+    # arriving.
     if writes > 0 and is_learnt(writes, put_bytes):
         each = max(each, put_bytes // writes)
     return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
@@ -124,8 +125,8 @@ def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:
     name = "etcd_network_snapshot_send_success"
     is_sending = new.total("etcd_network_snapshot_send_inflights_total") > 0
     written = new.written_bytes - old.written_bytes
-    # Sending a snapshot delays the truncation of the raft log. Blame it only if enough
-    # entries were appended to trigger a truncation otherwise.
+    # Sending a snapshot raises memory by delaying the truncation of the raft log. So
+    # blame the snapshot only if enough entries were appended that a truncation was due.
     appended = new.counts.raft_last_index - old.counts.raft_last_index
     is_withheld = appended > new.log_length.interval and written >= least
     if is_withheld and (is_sending or new.total(name) > old.total(name)):

@@ -3,11 +3,16 @@
 Each part starts with a *claim*: its likely size, computed from counts and traffic. A
 heap profile or tracemalloc can replace the claims.
 
-Heap beyond the sum of the claims is attributed to a part in only three cases. First, no
-other part could hold it, and the part was active or its upper bound is close to that
-amount. Second, it is the only part known to have been active, and was so at the last
-garbage collection. Third, it is the raft log, replayed after a restart with lowered
-raft log flags. Otherwise the heap stays unexplained, with a list of suspects.
+The live heap may exceed the sum of the claims. The excess is attributed to a part only
+in these cases:
+
+- Only one part could hold the excess. That part was seen to be active, or its upper
+  bound is close to the excess.
+- Only one part was seen to be active, and it was active at the last garbage collection.
+- The raft log is the first suspect, and the member was restarted with lowered raft log
+  flags, so it replayed a longer WAL.
+
+Otherwise the excess stays unexplained, with a list of suspects.
 
 No estimate exceeds a physical bound or replaces a current measurement.
 """
@@ -40,8 +45,8 @@ _TOKEN_BYTES = 170
 _CALL_BYTES = 5_000
 """Heap for the HTTP/2 stream, the metadata and the contexts of an open call."""
 _CALL_BYTES_MAX = 32_000
-"""Upper bound for an open call, including its last request and, before etcd 3.5, its
-copy of the backend's read buffer."""
+"""Upper bound on the heap of one open gRPC call. It includes the call's last request
+and, before etcd 3.5, the call's copy of the backend's read buffer."""
 TOKEN_TTL_S = 300
 """The default of --auth-token-ttl."""
 _V2_NODE_BYTES = 300
@@ -69,10 +74,11 @@ class Heap:
 
 @dataclass(frozen=True, slots=True)
 class _Room:
-    """An upper bound on the heap that one part could hold.
+    """An upper bound on the heap that one part, such as the raft log, could hold.
 
-    is_shown: the evidence shows the part's activity, rather than not ruling it out.
-    is_current: that activity was in progress at the last garbage collection.
+    is_shown: True if the evidence shows that the part was active; False if the evidence
+        only fails to rule that out.
+    is_current: the part was active at the last garbage collection.
     """
 
     part: Part
@@ -97,9 +103,11 @@ def split_heap(facts: Facts) -> Heap:
         return Heap(list(claims.values()))
     rest = live - total(claims.values())
     if rest <= 0:
-        # The likely sizes add up to more than the live heap, which Go measured at the
-        # last GC. Measured or exactly counted parts, and a never-truncated raft log,
-        # may have grown since then, so let the sum reach the allocated heap.
+        # Scale the likely sizes down, because their sum is at least the live heap. Go
+        # measured the live heap at the last GC, and some parts may have grown since
+        # then: those that were measured or counted exactly, and a raft log that was
+        # never truncated. For these parts, the sum may exceed the live heap, up to the
+        # allocated heap.
         known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
         room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
         if _has_all_writes(facts) or not live:
@@ -134,7 +142,10 @@ def total(entries: Iterable[Entry]) -> int:
 
 
 def fit(entries: list[Entry], room: int) -> list[Entry]:
-    """Shrink ledger entries to a total of `room` bytes, the least reliable first."""
+    """Shrink `entries` so that their sizes add up to at most `room` bytes.
+
+    The entries whose sizes come from the least reliable `Method` shrink first.
+    """
     for method in reversed(Method):
         excess = total(entries) - room
         own = total(entry for entry in entries if entry.method is method)
@@ -151,7 +162,10 @@ def fit(entries: list[Entry], room: int) -> list[Entry]:
 
 
 def _claims(facts: Facts) -> Iterator[Entry]:
-    """Yield the likely heap size of each part, computed from counts and traffic."""
+    """Yield the likely heap size of the raft log, the keyIndex and other parts.
+
+    The sizes are computed from the member's counts and traffic.
+    """
     counts = facts.counts
     model = _python_model(facts) if facts.is_miniet else _go_model(facts)
     method = Method.ESTIMATED if facts.is_miniet else Method.COUNTED
@@ -245,7 +259,8 @@ def _backlog(facts: Facts) -> Entry:
     counts, part = facts.counts, Part.WATCH_BACKLOG
     if facts.knows("held_event_bytes"):
         return Entry(part, counts.held_event_bytes, Method.MEASURED, "event sizes")
-    # Watchers of the same keys share their events, so count only one copy of each.
+    # Count each pending event once, not once per watcher, because watchers of the same
+    # keys share the event in memory.
     events = max(0, counts.pending_event_count) // max(1, counts.watcher_count)
     size = min(events * facts.mean_put_bytes, facts.written_bytes)
     return Entry(part, size, Method.ESTIMATED, "pending events")
@@ -268,7 +283,10 @@ def _snapshot_file_bytes(facts: Facts) -> int | None:
 
 
 def _owner(rooms: list[_Room], rest: int) -> _Room | None:
-    """Return the part to blame for `rest` unexplained bytes; None if it is unclear."""
+    """Choose which of the suspects in `rooms` holds `rest` unexplained heap bytes.
+
+    Return None if the evidence does not single out one suspect.
+    """
     shown = [room for room in rooms if room.is_shown]
     if len(shown) == 1 and (shown[0].is_current or len(rooms) == 1):
         return shown[0]
@@ -287,7 +305,8 @@ def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[_Room]:
 def _upper_bounds(facts: Facts) -> Iterator[_Room]:
     """Yield an upper bound on the heap of each part whose size no metric reports.
 
-    The parts with the rarest symptoms come first.
+    The order ranks the suspects for unexplained heap: the rarer a part's symptoms are,
+    the earlier the part comes.
     """
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
@@ -324,9 +343,11 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
 
 
 def _beyond_log(facts: Facts, excess: int) -> Part | None:
-    """Return the operation that retains `excess` bytes of raft entries, or None.
+    """Return what retains raft entries outside the raft log; None if nothing does.
 
-    `excess` is what the heap profile shows beyond the raft log's expected size.
+    The candidates are a slow peer and the sending of a snapshot. `excess` is the number
+    of bytes of raft entries that the heap profile shows beyond the raft log's expected
+    size.
     """
     for part in (Part.SLOW_PEER, Part.SNAPSHOT_SEND):
         seen = OPERATIONS[part].activity(facts)
@@ -337,11 +358,12 @@ def _beyond_log(facts: Facts, excess: int) -> Part | None:
 
 
 def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
-    """Return each part's size according to the heap profile.
+    """Return the size of the raft log and each other part from the heap profile.
 
-    A profile is only a sample, and may be two garbage collections old. So a part keeps
-    its size from `claims` if that is exact and larger. The raft log also keeps it in
-    the cases at the end of this function.
+    A profile is only a sample, and may be two garbage collections old. So if a part's
+    size in `claims` was measured or counted, and is larger, that size is used instead.
+    The end of this function has further cases in which the raft log's size comes from
+    `claims`.
     """
     sizes = facts.profiled
     fixed = min(sizes[Part.UNEXPLAINED], fitted.FIXED_BYTES)
@@ -383,8 +405,9 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     go = facts.capture.go
     allocated_since = go.heap_alloc_bytes - sizes.total() if go else 0
     is_newer = 0 < -excess <= allocated_since + NOISE_BYTES and _has_all_writes(facts)
-    # If the raft log's first index was guessed, the size from the WAL can miss whole
-    # batches of writes. A much larger size in the profile then takes priority.
+    # Prefer the raft log's size as read from the WAL, with one exception. If the log's
+    # first index was guessed, that size can miss many writes, so a much larger size in
+    # the profile takes priority.
     is_read = facts.is_log_read and (excess <= NOISE_BYTES or facts.is_exact(_LOG))
     if part_beyond or is_newer or is_read or _is_replay_garbage(facts, excess):
         entries[Part.RAFT_LOG] = log

@@ -96,7 +96,8 @@ def _split(
 ) -> Container:
     """Divide `usage` among the `known` kinds of memory; the rest is active cache.
 
-    Each charge is capped, because the kernel's counters are not read at one instant.
+    The kernel's counters are not read at one instant, so they may add up to more than
+    `usage`. Each kind is therefore capped at the bytes that remain.
     """
     charges: dict[Charge, int] = {}
     for charge, size in known.items():

@@ -120,8 +120,8 @@ class Diagnosis:
     startup_limit_bytes: int | None = None
     """The memory limit that etcd needs to start on the examined data directory."""
     listing_clients: int = 1
-    """The number of clients listing all keys concurrently that the memory limits allow
-    for."""
+    """The recommended memory limits leave room for this many clients to list all keys
+    concurrently."""
     knows_recent_writes: bool = False
     """Whether the memory limits use the size of recent writes, not only the mean write
     size."""
@@ -136,13 +136,13 @@ class Diagnosis:
     time_s: float = 0.0
     timeline: Timeline = field(default_factory=Timeline)
     limit_during_fixes: MemoryLimit | None = None
-    """The memory limit that covers the workload so far and carrying out all advised
-    fixes; None if the worst-case `limits` are advised instead."""
+    """A memory limit high enough both for the workload so far and for carrying out all
+    advised fixes. None if the diagnosis recommends the worst-case `limits` instead."""
     has_log_forecast: bool = False
     """Whether a finding or a note is about the growth of the raft log."""
     may_cover_old_wal: bool = False
-    """Whether `limits` may be inflated by a long WAL from before the raft log flags
-    were lowered."""
+    """Whether `limits` may be too high because of a one-time cost: the first startup
+    with lowered raft log flags still replays the old, longer WAL."""
     same_traffic_limit: MemoryLimit | None = None
     """The worst-case memory limit if the present mix of writes and health probes
     continues; None if the WAL was not read."""
@@ -269,9 +269,10 @@ def _rank(finding: Finding) -> tuple[Severity, float]:
 
 
 def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Drop the findings that an earlier finding's steps also fix.
+    """Drop each finding whose fix is already part of an earlier finding's fix.
 
-    Also drop a transient finding, unless it has the largest effect on RSS.
+    Also drop a finding about memory that the server frees by itself within minutes,
+    unless that finding has the largest effect on RSS.
     """
     advised: list[set[str]] = []
     largest = max((finding.resident_bytes for finding in findings), default=0)
@@ -288,7 +289,7 @@ def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def _actions(finding: Finding) -> Iterator[str]:
-    """Yield a finding's steps as text, with one item per changed setting."""
+    """Yield the instructions of a finding's fix; each changed flag is one item."""
     for step in finding.steps:
         if step.how is How.START_WITH:
             yield from step.arguments or step.text.splitlines()

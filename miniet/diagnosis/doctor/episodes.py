@@ -29,13 +29,14 @@ from miniet.diagnosis.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.memory.predict.calibration import READ_COPIES
 
 _PEAKS_MAX = 8
-"""The maximum number of peaks to examine per process. Each costs two diagnoses, and
-lower peaks mostly have the same causes as higher ones."""
+"""The maximum number of memory peaks to examine per process, highest first. Each peak
+requires two diagnoses, and lower peaks mostly have the same causes as higher ones."""
 _NEAR_SHARE = 0.95
 """Two sizes count as equal if the smaller is at least this share of the larger."""
 _SURVIVED_RATIO = 1.1
-"""Suspect an OOM kill only if the last sample exceeds this multiple of the highest
-memory usage before the final rise."""
+"""A process that survived as much memory usage earlier was probably not OOM-killed. So
+its final rise suggests a kill only if the last sample exceeds this multiple of the
+highest usage before that rise."""
 _REACHABLE_SHARE = 0.25
 """A process that uses less than this share of its memory limit is seldom OOM-killed
 before the next sample."""
@@ -44,14 +45,15 @@ _LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
 no less than 10 % and no more than 25 % of the rise's duration. Go's heap is flat
 between collections, so one interval shows little."""
 _REST_STEPS = 6
-"""If memory has not grown during this many final samples, the process survived the rise
-before them, so that rise does not suggest an OOM kill."""
+"""A rise in memory does not suggest an OOM kill if the process then ran for this many
+more samples without growing."""
 _REACH_STEPS = 3
 """To judge whether a process was about to exceed its memory limit, extrapolate its
 latest growth over this many more samples."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
-"""A peak without a known cause must stand out from the 95th percentile of the earlier
-samples and, if it recurs, from the 80th percentile of all samples."""
+"""Percentiles that a memory peak without a known cause must clearly exceed to be
+reported: the 95th of the samples before its rise and, if there are similar peaks, also
+the 80th of all samples."""
 _LOGGED_SHARE = 0.25
 """Blame a rise on the range requests in etcd's log if they explain this share of it.
 The share is low because etcd logs only slow requests."""
@@ -107,7 +109,10 @@ class Episode:
 
     @property
     def is_rising(self) -> bool:
-        """Whether memory still grew near the peak, at half its mean rate or more."""
+        """Whether memory was still growing just before the peak.
+
+        It must have grown at least half as fast as over the whole rise.
+        """
         times, used = self.run.times, self.run.used
         least, most = _LATE_SHARES
         share = min(max(least, _LATE_STEPS / max(1, self.peak - self.start)), most)
@@ -163,9 +168,9 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         earlier = trends.quantile(used[: start + 1], _EARLIER_QUANTILE)
         if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
-        # Report a peak without a known cause only if it is too high for uncollected
-        # garbage, and stands out from the earlier samples and from any recurring
-        # pattern.
+        # Report a peak without a known cause only if it is too high to be uncollected
+        # garbage, and clearly exceeds the earlier samples. If there are similar peaks,
+        # it must also clearly exceed most samples of the process.
         elif part or (
             trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
             and trends.is_rise(earlier, used[peak])
@@ -186,7 +191,8 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     is_rising = episode.is_rising
     has_rested = run.used[max(0, last - _REST_STEPS)] > _NEAR_SHARE * run.used[last]
     is_suspect = has_risen and (is_rising or not has_rested) and not episode.is_healthy
-    # A raft log of normal size causes no OOM kill, so ignore this rise.
+    # Do not blame a kill on this rise: it is only the raft log filling up to a normal
+    # size, which causes no OOM kill.
     if episode.is_healthy:
         episode = _episode(run, last, last, end_s)
     logged = logged_end(run, end_s)
@@ -206,8 +212,8 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     reach = run.used[last] + _REACH_STEPS * (
         run.used[last] - run.used[max(0, last - 1)]
     )
-    # Without a restart, rate the kill as only possible: the member may still be alive,
-    # and thrashing at its memory limit.
+    # A kill is likely only if a restart followed. Otherwise the member may still be
+    # alive, and thrashing at its memory limit.
     is_likely = following and is_rising and (is_full or (limit and reach >= limit))
     return Kill(
         episode,
@@ -219,7 +225,11 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
 
 
 def logged_end(run: Run, end_s: float) -> dict[str, float | None]:
-    """Return, by kind, when events were logged between the last sample and `end_s`."""
+    """Return the time of each kind of event that was logged as the process ended.
+
+    The period searched is from the last sample to `end_s`. Kinds include `oom` and
+    `stop`.
+    """
     log = run.log_between(run.times[-1] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
     return {event.kind: event.time_s for event in (log.events if log else ())}
 
@@ -251,9 +261,10 @@ def _growth(run: Run, end_s: float) -> Episode | None:
 
 
 def _highest_rss(run: Run, peak: int) -> int:
-    """Return the index of the sample at or next to `peak` with the highest RSS.
+    """Return the index of the sample that reports should show for a heap peak.
 
-    Reports show RSS, so a neighbor with about as much heap and more RSS is preferred.
+    Reports show RSS. So among the sample at index `peak` and its two neighbors, choose
+    the highest RSS. A neighbor qualifies only if it has about as much heap.
     """
     around = range(max(0, peak - 1), min(len(run.used), peak + 2))
     alike = (n for n in around if run.used[n] >= _NEAR_SHARE * run.used[peak])
