@@ -38,12 +38,12 @@ _PAGE_FACTOR = 1.3
 _PEAK_GOAL_SHARE = 0.75
 """Under a steady load, Go's heap goal stays above this share of the heap's peak."""
 _GOAL_CYCLES = 5
-"""A high GOGC can explain a large heap only if Go's heap goal is below this multiple of
-the bytes allocated in a mean GC cycle. The multiple is 2 with GOGC=800, but 15 during
-large ranges."""
+"""Distinguishes a high GOGC from large ranges. Go's heap goal, divided by the bytes
+allocated in a mean GC cycle, is 2 with GOGC=800 but 15 during large ranges. A high GOGC
+is a possible cause only if that ratio is below this value."""
 _REWRITES_MIN = 10
-"""Above this many puts per key, the mean put size is typical of the old revisions,
-rather than of the live keys."""
+"""With more puts per key than this, most puts are rewrites. The mean put size is then a
+good estimate of the size of an old revision."""
 _SAMPLE_ERROR = 2
 """The factor by which a key scan can underestimate the history, which it infers from
 the keys' versions."""
@@ -136,7 +136,10 @@ class Facts(RaftFacts):
 
     @property
     def batch_bytes_max(self) -> int:
-        """`batch_bytes` if the largest values are adjacent, as after a bulk load."""
+        """The bytes of the largest batch of 10,000 database records to allow for.
+
+        It assumes that the largest values are adjacent, as after a bulk load.
+        """
         likely, most = self.batch_range
         return max(likely if self.needs_value_sizes else most, self.live_batch_bytes())
 
@@ -148,13 +151,13 @@ class Facts(RaftFacts):
         largest = _largest_bytes(records, BATCH_OPERATIONS)
         likely = max(self.batch_bytes, min(largest, in_use))
         if keys and keys.has_all_batches:
-            # A compaction can make the largest batch of live keys adjacent to the
-            # largest batch of old revisions, so add the two.
+            # The live keys and the old revisions each have a largest batch. A
+            # compaction can make these two batches adjacent, so add their sizes.
             likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
         others = _largest_bytes(records, inf) - largest
-        # Records cannot take more than the bytes in use, so the history was
-        # overestimated.
+        # If the other records exceed the database's bytes in use, the scan
+        # overestimated the history. Ignore that estimate.
         if others > _PAGE_FACTOR * in_use:
             others = 0
         others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
@@ -213,7 +216,8 @@ class Facts(RaftFacts):
             live = self.read_live_bytes
             if not keys.is_exact or keys.history_bytes is None:
                 # A sampled scan can miss large live values, which would then look like
-                # history. So cap the history at what the rewrites can explain.
+                # history. So cap the history at an estimate from the number of old
+                # revisions.
                 most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
                 return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
             history = keys.history_bytes + _RECORD_BYTES * old
@@ -249,7 +253,11 @@ class Facts(RaftFacts):
 
     @cached_property
     def compacts_regularly(self) -> bool:
-        """Whether the history spans only a few of the past compaction intervals."""
+        """Whether the history is about as short as regular compaction keeps it.
+
+        The history may span `_INTERVALS_KEPT` times the mean number of revisions
+        between two compactions.
+        """
         counts = self.counts
         done = self.total(
             "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"
@@ -354,23 +362,26 @@ class Facts(RaftFacts):
         if self.profiled_discarded_bytes:
             return True
         usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes_max)
-        # A profile records every allocation of several MiB, so use the mean response
-        # size only if the profile has no range allocations.
+        # A profile records every allocation of several MiB. If it has only small range
+        # allocations, there were no large ranges. If it has none, judge by the mean
+        # response size.
         return not largest and self.range_bytes > usual
 
     @property
     def may_mistake_garbage(self) -> bool:
-        """Whether an unknown, high GOGC explains the heap as well as ranges do.
+        """Whether garbage from a high GOGC could be mistaken for large ranges.
 
-        A high GOGC makes every GC cycle long, and keeps Go's heap goal at the heap's
-        peak. A moderate mean response size is no proof of large ranges, because
-        paginated lists have one too.
+        This applies only if GOGC is unknown. The signs of a high GOGC are long GC
+        cycles, and a heap goal that stays near the heap's peak. A moderate mean
+        response size does not prove large ranges, because paginated lists produce the
+        same mean.
         """
         go = self.capture.go
         if go is None or self.setting("GOGC") or self.logged_ranges:
             return False
-        # A profile also records small responses, so only a large response proves that
-        # ranges, and not a high GOGC, made the heap grow.
+        # Only a large response proves that ranges, rather than a high GOGC, made the
+        # heap grow. Range allocations in a profile are not enough, because they include
+        # small responses.
         is_seen = self.concurrent_range_bytes >= LARGE_RESPONSE_BYTES
         if is_seen or self.open_calls("Range") or self.profiled_discarded_bytes:
             return False
@@ -383,7 +394,7 @@ class Facts(RaftFacts):
 
     @property
     def unary_bytes(self) -> int:
-        """Bytes sent to clients that watch events and backups do not explain."""
+        """Response bytes sent to clients, excluding watch events and backups."""
         # Each event may also carry the previous value.
         return self._unary_bytes(values_per_event=2)
 
@@ -423,7 +434,8 @@ class Facts(RaftFacts):
 
         This is a sign of reads that load values without returning them, such as sorts.
         """
-        # A txn's comparison also reads the old value. Count those reads as needed.
+        # Txn comparisons read the stored values without returning them. Count these
+        # reads as needed, so that they do not look like discarded values.
         compared = round(READ_COPIES * self.written_bytes)
         used = _READ_ALLOCATIONS * self.range_bytes_max + compared
         unused = self.allocated[Part.RANGES] - used

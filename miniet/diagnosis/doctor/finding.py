@@ -64,8 +64,8 @@ class Step:
     demands_limit: bool = False
     """Whether the text or the precondition states a minimum memory limit."""
     limit_request: str = ""
-    """The sentence of `text` or `precondition` that requests a higher memory limit
-    before the fixes."""
+    """The sentence in `text` or `precondition` that tells the user to raise the memory
+    limit before applying the fixes; empty if there is none."""
     lacks_limit: bool = False
     """Whether the step advises a higher memory limit but states no size. It is replaced
     once the size is known."""

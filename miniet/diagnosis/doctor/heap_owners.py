@@ -32,8 +32,9 @@ _PARTS = {
 owners whose part depends on other evidence; any remaining owner counts as `BUFFERS`."""
 
 _ENCODED_RATIO = 4
-"""Encoded responses count as unread if they exceed this multiple of the decoded values.
-A call in progress still holds its decoded values, and a finished one does not."""
+"""Encoded responses count as unread by their clients if their size exceeds this
+multiple of the decoded values in the heap. A call in progress holds both, but a
+finished call leaves only its encoded response."""
 
 PART_OF = {
     GoComponent.RAFT: Part.RAFT_LOG,

@@ -72,7 +72,7 @@ class Ledger:
         return next(found, Entry(part, 0, Method.ESTIMATED, ""))
 
     def suspected(self, part: Part) -> int:
-        """Return how many of the unexplained bytes a part may hold."""
+        """Return the most bytes of unexplained memory that may belong to `part`."""
         return sum(each.size_bytes for each in self.suspects if each.part is part)
 
     def size(self, part: Part) -> int:
@@ -116,7 +116,9 @@ def reconciled(facts: Facts, ledger: Ledger) -> Capture:
     if facts.is_log_read or not facts.evidence.metrics or not facts.log_count:
         return capture
     if ledger.suspected(Part.RAFT_LOG):
-        return capture  # the ledger's own estimate is uncertain
+        # The raft log may also hold some of the unexplained memory, so its size in the
+        # ledger is uncertain.
+        return capture
     counts = replace(
         capture.counts,
         raft_entry_count=facts.log_count,
@@ -171,7 +173,8 @@ def _split_resident(
         return process.resident_bytes - total(entries)
 
     def take(part: Part, size: int, method: Method, basis: str) -> None:
-        # The remainder depends on earlier estimates, so it is an estimate.
+        # A capped size counts as estimated, because the remaining RSS depends on the
+        # estimates of earlier entries.
         if size > left():
             size, method = left(), Method.ESTIMATED
         entries.append(Entry(part, max(0, size), method, basis))
@@ -203,8 +206,9 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     """Return the resident pages of the executable, and the runtime's own tables."""
     baseline, go = facts.capture.baseline, facts.capture.go
     if facts.is_miniet and baseline is not None:
-        # If the baseline was taken when tracing began, it includes the data that the
-        # server already held. That data is not runtime memory, so subtract it.
+        # The baseline RSS stands for the runtime's memory. If it was measured when
+        # tracing began, it also includes the data that the server held then, so
+        # subtract that data.
         traced = facts.capture.traced
         held = sum((traced.untraced_bytes or {}).values()) if traced else 0
         return baseline.resident_bytes - (baseline.mapped_bytes or 0) - held

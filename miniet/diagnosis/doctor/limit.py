@@ -2,9 +2,9 @@
 
 Both limits cover a restart, a defragmentation and, in a cluster, a snapshot send.
 Neither is below the observed peak or the usage at an OOM kill. The worst case adds a
-raft log full of the newest writes, and clients that list all keys. The advised limit
-also covers the advised steps, but does not extrapolate the write rate. Only the
-predicted limit after the fixes does.
+raft log full of the newest writes, and clients that list all keys. The limit that the
+doctor advises also covers the memory that its remedies need while they run. It does not
+extrapolate the write rate; only the limit predicted for after the fixes does.
 """
 
 from collections.abc import Mapping, Sequence
@@ -147,15 +147,15 @@ class Sizing:
     """Size in bytes that the raft log reaches when full, according to a time series; 0
     if unknown."""
     replication: Replication | None = None
-    """The replication facts to use instead of those of `case`, such as facts with the
-    highest write rate of a time series."""
+    """Overrides the peers, database size and write rate of `case`, for example with the
+    highest write rate of a whole time series."""
     least_bytes: int = 0
     """A lower bound on the memory limit, so that it covers the usage that the findings
     report and the memory that their steps need."""
     is_past: bool = False
-    """Whether `case` is an earlier sample. Its backend can no longer be defragmented or
-    scanned, so the limit assumes a defragmentation batch of mean size, not the largest
-    one."""
+    """Whether `case` is a past sample of a time series. The backend of that time can no
+    longer be defragmented or scanned. So the memory limit allows only for an average
+    batch of defragmented records, not for the largest batch."""
 
     def worst_case(self) -> list[MemoryLimit]:
         """Return the worst-case limit without any fix.
@@ -197,7 +197,10 @@ class Sizing:
         return self._for_entries(mean_entry_bytes(self.case, held))
 
     def same_traffic(self) -> MemoryLimit:
-        """Return the worst-case limit for the present mix of writes and probes."""
+        """Return the worst-case limit if the mix of raft entries stays the same.
+
+        Small entries, such as health probes, then keep lowering the mean entry size.
+        """
         facts, observed = self.case.facts, self._measurements()
         means = facts.mean_entry_bytes, facts.recent_entry_bytes, facts.diluted_bytes
         each = max(
@@ -211,16 +214,17 @@ class Sizing:
     def without_forecast(self) -> MemoryLimit:
         """Return the memory limit for the load so far, without predicted growth.
 
-        The raft log is assumed to refill only if this process has filled it before. Its
-        present entries may come from a burst, so they are a poor guide to the next
-        ones.
+        The raft log is assumed to fill up only if this process has filled it before.
+        The log's present entries may come from a burst, so they do not predict the size
+        of later entries.
         """
         facts, held = self.case.facts, self.case.ledger.size(Part.RAFT_LOG)
         count, mean = facts.full_log_count, mean_entry_bytes(self.case, held)
         if facts.applied_count > count:
             missing = max(0, count - facts.log_count)
             held += facts.log_heap_bytes(facts.log_payload_bytes(missing), missing)
-        # The limit assumes a full log, so spread the held bytes over that many entries.
+        # The calculation multiplies the mean entry size by the length of a full log.
+        # Lower the mean so that the product does not exceed `held`.
         if facts.counts.raft_last_index > count:
             mean = min(mean, held // count)
         return self._for_entries(mean)
@@ -239,18 +243,19 @@ class Sizing:
         limit = self.predicted(advised_retention_s(case, self.findings))
         hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
         if case.facts.has_large_reads and hides_ranges:
-            # Large ranges may have reused heap that the fixes would free, so their own
-            # peak is unknown.
+            # The peak memory of the large ranges is unknown. They caused no visible
+            # spike, but may have reused heap that the fixes would remove.
             return None
         if not fixed or limit.lacks_write_rate:
             return None
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
     def later_bytes(self) -> int:
-        """Return the memory limit after the fixes; 0 if there are none.
+        """Return the memory limit after the fixes; 0 if there are no fixes.
 
-        Unlike `after_remedies`, this extrapolates the history only if the member has
-        already run for long enough to fill its retention period.
+        Unlike `after_remedies`, this predicts the history's size from the retention
+        period only if the member has run for that whole period. Otherwise the history
+        keeps its present size.
         """
         case, retention = self.case, advised_retention_s(self.case, self.findings)
         has_filled = retention and case.facts.uptime_s >= kept_s(case, retention)
@@ -279,8 +284,9 @@ class Sizing:
         freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
         spike, spike_bytes = ledger.spike, observed.spike_bytes
         if spike and spike.suspects and spike.suspects[0].part in fixed:
-            # A burst of writes may have caused some of the spike. That much remains
-            # after the main cause is fixed, unless the raft log is shortened too.
+            # The fixes remove the spike's main cause, but a burst of writes may have
+            # added to the spike. Keep the writes' share, unless the fixes also shorten
+            # the raft log.
             spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
         each = burst_bytes(case, length.longest) // length.longest
         observed = replace(
@@ -419,14 +425,14 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     if facts.needs_value_sizes or lacks_writes or _unknown_growth(case):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
-    # If a finding lowers the raft log flags, the log never reaches its present
-    # worst-case length. So advise the limit for the observed workload, not for the
-    # worst case.
+    # The worst case assumes a full raft log under the present flags. If a finding
+    # lowers those flags, the log never gets that long, so advise the limit for the
+    # observed workload instead.
     advised = needed if is_too_low or any(each.flags for each in findings) else None
     findings = [_naming_limit(each, advised or limits[0]) for each in findings]
     advice = Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
-    # The `same_traffic` limit needs the mix of writes and health probes, which only the
-    # WAL shows.
+    # `same_traffic` averages the sizes of writes and of small entries such as health
+    # probes. Only the WAL shows that mix.
     if case.evidence.wal is None:
         return advice
     same = max((each.same_traffic() for each in raised), key=_size)
@@ -465,7 +471,7 @@ def _naming_limit(finding: Finding, limit: MemoryLimit) -> Finding:
 
 
 def _unknown_fact(period: Period) -> Unknown | None:
-    """Return the missing fact, if any, that rules out even a minimum memory limit."""
+    """Return which missing fact prevents advising even a minimum limit, if any."""
     case, facts = period.present, period.present.facts
     if facts.has_unmeasured_tmpfs:
         return MEMORY_VOLUME
@@ -488,8 +494,8 @@ def _unread_log(case: Case) -> Unknown | None:
     facts, known = case.facts, case.ledger.size(Part.RAFT_LOG)
     most = known + case.ledger.suspected(Part.RAFT_LOG)
     if facts.has_new_log_flags and not (facts.is_log_read or facts.profiled):
-        # The ledger only guesses that otherwise unexplained heap is raft log. Count as
-        # known only what was written since startup.
+        # Without the WAL or a profile, the raft log's size in the ledger is a guess
+        # based on unexplained heap. Only the bytes written since startup are certain.
         known = min(known, facts.written_bytes)
     if most - known > max(known, NOISE_BYTES):
         return _UNREAD_WAL
@@ -499,7 +505,7 @@ def _unread_log(case: Case) -> Unknown | None:
 
 
 def _unknown_growth(case: Case) -> Unknown | None:
-    """Return the missing fact if the size of a full raft log is unknown."""
+    """Return which missing fact leaves a full raft log's size unknown, if any."""
     return _unknown_flags(case) or uncounted_entries(case)
 
 
@@ -512,9 +518,9 @@ def uncounted_entries(case: Case) -> Unknown | None:
     facts = case.facts
     if facts.is_log_read:
         return None
-    # Health probes and other entries obscure the number of writes, and multi-key txns
-    # obscure the number of entries. Assume the lowest counts, which give the largest
-    # sizes.
+    # Find how much larger than estimated an entry could be. The number of writes is
+    # uncertain because of health probes and other small entries. The number of entries
+    # is uncertain because of multi-key txns. The lowest counts give the largest sizes.
     largest = facts.put_bytes // max(1, facts.write_count_min)
     excess = largest - MARGIN * facts.put_bytes / max(1, facts.write_count_max)
     if facts.may_overcount_entries:
@@ -534,14 +540,15 @@ def uncounted_entries(case: Case) -> Unknown | None:
 def _unknown_flags(case: Case) -> Unknown | None:
     """Return the missing fact if unknown raft log flags could double the limit."""
     facts, each = case.facts, entry_bytes(case)
-    # Once writes have filled the raft log, the heap's size shows how long the log is,
-    # even if the catch-up flag is unknown. A log full of health probes is too small to
-    # show that.
+    # An unknown --snapshot-catchup-entries matters little once writes have filled the
+    # raft log, because the heap's size then shows the log's length. Health probes alone
+    # are too small to show it.
     has_cycled = facts.write_count_max > facts.full_log_count
     is_minor = has_cycled or facts.catch_up_count < facts.log_length.interval
     if facts.knows_snapshot_count and (facts.knows_catch_up or is_minor):
         return None
-    if not facts.knows_catch_up:  # a lower flag would mean fewer, larger entries
+    # The flag may be lower than assumed, which would mean fewer but larger entries.
+    if not facts.knows_catch_up:
         each = max(each, facts.mean_entry_bytes)
     full = each * max(facts.full_log_count, facts.snapshot_count, facts.write_count_max)
     is_large = full > facts.least_limit_bytes + SEGMENT_BYTES
@@ -599,14 +606,14 @@ def withheld_note(unknown: Unknown, findings: Sequence[Finding] = ()) -> str:
 
 
 def unmeasured_load(case: Case) -> Unknown | None:
-    """Return the missing fact, if any, that is needed to predict future memory use."""
+    """Return which missing fact prevents predicting memory use, if any."""
     return (
         unmeasured_contents(case) or _unmeasured_writes(case) or _unknown_growth(case)
     )
 
 
 def unmeasured_contents(case: Case) -> Unknown | None:
-    """Return the missing fact if a limit needs the WAL's or the values' sizes."""
+    """Return which fact a memory limit lacks: WAL size, value sizes, or None."""
     files = case.capture.files
     values = _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
     return _unread_log(case) or (values if case.facts.needs_value_sizes else None)
@@ -676,7 +683,10 @@ def _in_agreement(
     needed: MemoryLimit,
     sizings: Sequence[Sizing],
 ) -> list[Finding]:
-    """Advise a higher limit if and only if `needed` exceeds the current limit."""
+    """Make the findings advise a higher limit only if `needed` exceeds the limit.
+
+    A finding is added if the current limit is too low and no finding reports that yet.
+    """
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         too_low = limit_too_low(case, needed)
         if too_low and not _rests_on_forecast(case, findings, sizings):
@@ -713,8 +723,8 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
         step = by_hand("Raise the memory limit; see the note on it.")
     elif needed.largest.situation is Situation.DEFRAGMENTATION:
         likely, most = case.facts.batch_range
-        # Report the limit as too low only if the likely defragmentation batch exceeds
-        # it, not merely the worst-case batch.
+        # Do not report the memory limit as too low for the worst-case defragmentation
+        # alone. Compare it with the memory for a batch of the likely size.
         least -= DEFRAGMENTED_COPIES * (most - likely)
     if present is None or present >= least:
         return None
@@ -732,7 +742,7 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
 
 
 def pinned_bytes(facts: Facts) -> int:
-    """Return the most bytes that files on tmpfs, or locked pages, will take."""
+    """Return the peak bytes of files on tmpfs, or of locked database pages."""
     counts = facts.counts
     if not facts.tmpfs_bytes:
         return max(facts.locked_bytes, facts.lockable_bytes)

@@ -105,10 +105,10 @@ class MemberFacts(Traffic):
 
     @cached_property
     def has_peers(self) -> bool:
-        """Whether the member may have peers; False only if shown to be alone.
+        """Whether the member may have peers; False only if it is known to be alone.
 
-        Missing peer metrics prove that only in a complete scrape, because a time series
-        may have dropped them.
+        A complete scrape without peer metrics proves that the member is alone. A time
+        series does not, because it may have dropped those metrics.
         """
         health, evidence = self.capture.health, self.evidence
         if self.peer_count or (health and health.members):
@@ -150,8 +150,8 @@ class MemberFacts(Traffic):
         heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, _EMPTY_GOAL_BYTES)
         ratio = go.next_gc_bytes / heap
         if collections:
-            # The live heap was at most the peak minus what an average GC freed, which
-            # gives a second lower bound on the ratio.
+            # Find a second lower bound on the ratio of Go's heap goal to the live heap.
+            # The live heap was at most the heap's peak minus what an average GC freed.
             freed = self.total("go_memstats_alloc_bytes_total") - go.heap_alloc_bytes
             live = max(peak - freed / collections, _EMPTY_GOAL_BYTES)
             ratio = max(ratio, peak / live)
@@ -186,8 +186,9 @@ class MemberFacts(Traffic):
     def live_heap_bytes(self) -> int:
         """The live heap at the last GC, inferred from Go's heap goal; 0 if unknown.
 
-        Near GOMEMLIMIT, the goal follows that limit instead. The whole allocated heap
-        then counts as live, unless a high GOGC may have filled it with garbage.
+        Near GOMEMLIMIT, the goal depends on that limit and no longer shows the live
+        heap. The result is then the whole allocated heap. With a high GOGC it is 0
+        instead, because much of that heap may be garbage.
         """
         go, limit = self.capture.go, self.go_limit_bytes
         if go is None or self.gogc is None:
@@ -212,7 +213,8 @@ class MemberFacts(Traffic):
     def least_limit_bytes(self) -> int:
         """A lower bound on any memory limit that the doctor could advise.
 
-        So a missing fact that may add this many bytes could double the advised limit.
+        It serves as a threshold: an uncertainty of this many bytes could double the
+        advised limit.
         """
         return self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
 

@@ -35,7 +35,10 @@ _HEAP = [f"go_memstats_heap_{name}_bytes" for name in ("inuse", "idle", "release
 
 @dataclass(frozen=True, kw_only=True)
 class _Explained(Case):
-    """A `Case` during a rise, which attributes all unmeasured growth to `part`."""
+    """A `Case` that attributes a memory rise to one cause, `part`.
+
+    Growth since `before` that no metric measures is moved to `part` in the ledger.
+    """
 
     part: Part
     before: Ledger

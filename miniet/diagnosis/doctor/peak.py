@@ -51,8 +51,8 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
     replayed = facts.heap_factor * _dropped_at_startup_bytes(facts)
-    # At startup, decoded records stay live until they are indexed, which raises Go's
-    # heap goal.
+    # The spike that startup alone can cause. Startup keeps a batch of decoded database
+    # records live until it has indexed them, which raises Go's heap goal.
     startup = facts.heap_factor * (lasting + facts.batch_bytes) - needed
     suspects = [
         Suspect(part, min(size, round(most)))
@@ -86,9 +86,10 @@ def _upper_bounds(
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
     usual = max(min(writes, burst), *routine.values())
-    # Harmless paginated lists also add up to many bytes, so a high total is weak
-    # evidence. Rank an operation first only if its memory was measured, or if neither
-    # routine operations nor a raft log full of ordinary values can explain the spike.
+    # Rank an operation first only with strong evidence. A high byte total is not
+    # enough, because harmless paginated lists have one too. Either the operation's
+    # memory was measured, or the spike is too large for routine operations and for a
+    # raft log full of ordinary values.
     for part, activity in list(seen.items()):
         is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
         # Clients list all keys after every restart, so do not blame ranges for a spike

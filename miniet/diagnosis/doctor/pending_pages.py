@@ -8,8 +8,8 @@ from miniet.diagnosis.doctor.facts import Facts
 from miniet.memory.predict.planned_member import pair_bytes
 
 _FREE_SHARE_MAX = 0.02
-"""A larger share of free pages rules out pending pages: while a backup keeps freed
-pages from reuse, writes use up all other free pages."""
+"""If more than this share of the database is free pages, assume that no backup is
+blocking page reuse. While a backup does, writes soon use up all free pages."""
 
 
 def pending_bytes(facts: Facts) -> int:

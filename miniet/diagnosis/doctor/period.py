@@ -37,7 +37,8 @@ _FULL_SHARE = 0.99
 """A database at this share of its quota counts as full. etcd rejects the write that
 would exceed the quota, so the file may never reach it."""
 _WRITTEN = (Part.RAFT_LOG, Part.INDEX, Part.LEASES)
-"""Parts that cannot grow while the database is full."""
+"""The uses of memory that grow through writes, and so stop growing once the database is
+full."""
 _SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
 _COUNTED_EVENTS = {
     "etcd_debugging_mvcc_compact_revision": EventKind.COMPACTION,
@@ -236,7 +237,10 @@ class Period:
         return self._explained(run.case(index, profile=True), run, index)
 
     def _explained(self, case: Case, run: Run, index: int) -> Case:
-        """Attribute a sample's growth to the cause of the latest lasting rise."""
+        """Attribute a sample's extra memory to the cause of an earlier rise.
+
+        The latest rise that has not receded by sample `index` is used.
+        """
         begun = (e for e in self.episodes if e.run is run and e.start < index)
         for episode in sorted(begun, key=lambda episode: -episode.start):
             half = run.used[episode.start] + episode.rise_bytes / 2
@@ -246,13 +250,14 @@ class Period:
                     continue
                 return explained(case, episode.cause.part, episode.before.ledger)
             if not episode.cause and episode.shape is Shape.GROWTH:
-                # The traffic during this growth ruled out the parts that a single
-                # scrape would suspect, so leave it unexplained.
+                # The traffic during this growth matched no known cause. Report the
+                # growth as unexplained, even if this sample alone suggests a cause.
                 return explained(case, Part.UNEXPLAINED, episode.before.ledger)
         if not self.has_healthy_log:
             return case
-        # No metric shows how full the raft log is between truncations, so attribute
-        # unexplained memory to it, up to about its full size.
+        # No metric shows how full the raft log is between truncations. So attribute the
+        # unexplained memory to the log, unless that would make it much larger than a
+        # full log.
         ledger = case.ledger
         most = ledger.size(Part.RAFT_LOG) + ledger.size(Part.UNEXPLAINED)
         if most > _full_log_bytes(case) + RISE_BYTES_MIN:

@@ -91,9 +91,14 @@ class RaftFacts(MemberFacts):
 
     @property
     def knows_snapshot_count(self) -> bool:
-        """Whether `snapshot_count` was read, or agrees with the snapshots written."""
-        # Allow three intervals per snapshot: a single snapshot can mean almost two
-        # intervals of entries, and batching lengthens each interval.
+        """Whether `snapshot_count` is known rather than assumed.
+
+        It is known if a source shows the flag, or if the value is consistent with the
+        number of raft snapshots written.
+        """
+        # Accept up to three times `snapshot_count` entries per snapshot written. A
+        # member with one snapshot may be about to take its second. Also, etcd applies
+        # entries in batches, which delays each snapshot.
         most = 3 * self.raft_snapshots * self.snapshot_count
         return bool(self.setting("snapshot-count")) or self.applied_count < most
 
@@ -167,11 +172,12 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def request_bytes_max(self) -> int:
-        """The largest request that the member accepts, which bounds a raft entry.
+        """The size of the largest accepted request, which bounds a raft entry.
 
-        If the flag is unknown, this is the default or a larger measured write. A flag
-        of 0 counts as unknown: etcd then rejects every write, so its data was written
-        under another limit.
+        This is --max-request-bytes. If that flag is unknown, it is the flag's default,
+        or the size of a measured write if that is larger. A value of 0 counts as
+        unknown: etcd then rejects every write, so the data was written under another
+        value.
         """
         if stated := go_integer(self.setting("max-request-bytes")):
             return stated
@@ -307,7 +313,11 @@ class RaftFacts(MemberFacts):
         return go_integer(self.setting("max-txn-ops")) or MAX_TXN_OPS
 
     def _requests(self, method: str) -> int:
-        """Count a method's applied entries or, before 3.5, its calls to this member."""
+        """Return the number of requests of a gRPC method since startup.
+
+        From 3.5 on, this counts the applied raft entries. Before 3.5, it counts only
+        the calls that this member received.
+        """
         return self.applies(method) if self.request_count else self.calls(method)
 
     @property
@@ -343,9 +353,9 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def write_count_max(self) -> int:
-        """An upper bound on the writes since startup.
+        """An upper bound on the number of writes since startup.
 
-        It is exact if each write put one key, or if no txn failed.
+        The bound is exact if each write put one key, or if no txn failed.
         """
         most = min(self.counts.put_total, self._attempt_count_max)
         if self.new_revision_count is not None:
@@ -354,12 +364,13 @@ class RaftFacts(MemberFacts):
 
     @cached_property
     def write_count_min(self) -> int:
-        """A lower bound on the writes since startup.
+        """A lower bound on the number of writes since startup.
 
         The exact count is unknown, because a mix of failed txns and multi-key txns
         looks like single-key txns in the metrics. The bound can be too high in two
-        cases: after a restart, if failed txns have several reads; and without the WAL,
-        if as many leases were revoked as txns put several keys.
+        cases. One is a restarted member whose failed txns each ran several reads. The
+        other is an unread WAL, if the number of revoked leases matches the number of
+        multi-key txns.
         """
         count = max(self._writes_by_keys, self._writes_by_revisions)
         v2_count = self.v2_write_count
@@ -380,10 +391,11 @@ class RaftFacts(MemberFacts):
 
     @property
     def has_unread_load(self) -> bool:
-        """Whether the unread WAL holds large requests that stored little data.
+        """Whether the metrics suggest large requests that stored little data.
 
-        Failed txns are an example. Only the WAL can count them; the metrics just show
-        far more bytes written to the WAL than to keys.
+        Failed txns are an example. The metrics show only that far more bytes went to
+        the WAL than to keys. Counting these requests needs the WAL, so the result is
+        False once the WAL was read.
         """
         if self.is_log_read or self.knows_mean_write:
             return False
@@ -410,8 +422,8 @@ class RaftFacts(MemberFacts):
         certain = max(
             ceil(keys / keys_max),
             keys - (keys_max - 1) * self.total(*_TXNS_OF_SEVERAL_OPERATIONS),
-            # `_batch_count` may include failed txns, but only those that ran at least
-            # two reads. So subtract half the number of reads.
+            # Exclude the failed txns that `_batch_count` may include. Each of them ran
+            # at least two reads, so there are at most half as many of them as reads.
             min(self._batch_count - self._txn_read_count // 2, keys // 2),
         )
         return puts + max(likely, certain)
@@ -422,7 +434,8 @@ class RaftFacts(MemberFacts):
         count = (self.new_revision_count or 0) - self.total(*DELETE_TOTAL)
         wal, changes = self.evidence.wal, self._changing_request_count
         if wal and wal.writes and wal.writes.count and changes:
-            # The WAL shows how many of the txns only delete.
+            # Txns that only delete keys are not writes. Count them in the WAL, and
+            # subtract them.
             requests = sum(s.count for s in wal.by_type if s.name in ("put", "txn"))
             deletes = self._since_startup(max(0, requests - wal.writes.count))
             count = max(count, changes - deletes)
@@ -453,7 +466,7 @@ class RaftFacts(MemberFacts):
         return min(every, max(logged, self._batch_count))
 
     def _since_startup(self, count: int) -> int:
-        """Extrapolate a count from the WAL entries that were read to all since startup.
+        """Scale `count` from the WAL entries read to all entries since startup.
 
         The result is never below `count`.
         """
@@ -470,7 +483,8 @@ class RaftFacts(MemberFacts):
         """The number of txns with several operations, excluding lease revokes.
 
         Revoking a lease deletes its keys in one txn, which etcd's metric also counts.
-        So subtract as many revokes as may have deleted several keys.
+        No metric shows how many revokes deleted several keys, so the highest possible
+        number is subtracted.
         """
         deletes = self.total(*DELETE_TOTAL) - self._requests("DeleteRange")
         revokes = min(self.total(LEASES_REVOKED), deletes // 2)
@@ -493,9 +507,10 @@ class RaftFacts(MemberFacts):
         return self._bytes_of(self.write_count_max)
 
     def _bytes_of(self, count: int) -> int:
-        """Return how many of the written bytes `count` entries can account for.
+        """Return the most bytes that `count` entries can have added to the WAL.
 
-        All other entries since startup are assumed to be as small as health probes.
+        The result is the bytes written since startup, minus those of all other entries.
+        Each other entry is assumed to be as small as a health probe.
         """
         others = PROBE_BYTES_MAX * max(0, self.applied_count - count)
         return min(max(0, self.written_bytes - others), count * self.request_bytes_max)
@@ -534,9 +549,9 @@ class RaftFacts(MemberFacts):
     def _log_write_count(self) -> int:
         """The number of raft log entries, minus those known not to be writes.
 
-        The WAL does not show which requests failed, so their number comes from the
-        metrics. They are subtracted because they would lower the mean write size. If
-        too few writes remain, all large entries count, failed or not.
+        Failed requests are subtracted, because they would lower the mean write size.
+        Their number comes from the metrics, since the WAL does not show failures. If
+        too few writes remain, every large entry counts as a write, even a failed one.
         """
         count, others = self.log_count, self.applied_count - self.write_count_min
         if writes := self._wal_writes:
@@ -551,10 +566,11 @@ class RaftFacts(MemberFacts):
 
     @property
     def _log_write_count_min(self) -> int:
-        """A lower bound on the writes in the raft log.
+        """A lower bound on the number of writes in the raft log.
 
-        Entries that created no revision are not writes. The bound assumes that all such
-        entries in the member's lifetime are still in the log.
+        An entry that created no revision is not a write. The metrics count such entries
+        only over the member's whole lifetime, so the bound assumes that all of them are
+        still in the log.
         """
         counts = self.counts
         others = max(0, counts.raft_last_index - counts.current_revision)
@@ -591,10 +607,10 @@ class RaftFacts(MemberFacts):
 
     @property
     def diluted_bytes(self) -> int:
-        """Mean entry size if the small entries between large writes continue.
+        """The mean entry size over large writes and the small entries between them.
 
-        The bytes of the newest large writes are divided by the number of all entries
-        that those writes span. The result is 0 without the WAL.
+        It is the size of the newest large writes, divided by the number of entries from
+        the first of these writes to the last. The result is 0 without the WAL.
         """
         writes = self._wal_writes
         if writes is None or len(writes.large_ages) < 2:
@@ -603,15 +619,16 @@ class RaftFacts(MemberFacts):
         spans = zip(WINDOWS, (age - newest + 1 for age in ages), strict=False)
         each = max(writes.size_bytes // writes.large_count, self.recent_write_bytes)
         means = [each * count // span for count, span in spans]
-        # If the writes are currently paused, use a longer window that includes earlier
-        # pauses.
+        # If the large writes have paused, average over more of them, so that the mean
+        # includes earlier pauses.
         return self._of_present_load(means) if newest > CHUNK_ENTRIES else means[0]
 
     @property
     def v2_snapshot_bytes(self) -> int:
         """The heap that a raft snapshot needs for a full history of v2 events."""
         count, entries = self.v2_write_count, self.applied_count
-        # A v3 txn may hold a value twice: in its comparison and in its put.
+        # Estimate the v2 bytes by subtracting the v3 writes. Subtract their size twice,
+        # because a txn may hold a value both in its comparison and in its put.
         size = self.written_bytes - 2 * self.counts.put_bytes_total
         if wal := self.evidence.wal:
             v2 = ((s.size_bytes, s.count) for s in wal.by_type if s.name == "v2")
@@ -635,8 +652,8 @@ class RaftFacts(MemberFacts):
         else:  # count only the writes, because failed txns may be much smaller
             each = writes.size_bytes // max(1, self._log_write_count)
         if self.put_bytes <= self.write_count_max * wal.entry_bytes_max:
-            # The largest entry in the WAL can explain all bytes put since startup, so
-            # assume that no write was larger.
+            # Writes no larger than the WAL's largest entry can account for all bytes
+            # put since startup. So cap the mean at the size of that entry.
             each = min(each, wal.entry_bytes_max)
         return max(each, writes.size_bytes // writes.count)
 

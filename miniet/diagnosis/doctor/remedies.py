@@ -38,7 +38,8 @@ _AUTO_COMPACTION = {
     "auto-compaction-mode": "periodic",
     "auto-compaction-retention": "1h",
 }
-"""The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
+"""The settings that turn on auto-compaction. The mode must be set too: in revision
+mode, etcd reads 1h as 3.6e12 revisions."""
 
 
 @dataclass(frozen=True)
@@ -135,7 +136,10 @@ def apply(case: Case, *changes: Change | None) -> list[Step]:
 
 
 def is_stopped(case: Case) -> bool:
-    """Return whether the member may have to start before commands can reach it."""
+    """Return whether the source is a data directory not known to be in use.
+
+    The member may then have to be started before commands can reach it.
+    """
     files = case.capture.files
     return case.capture.source is Source.DIRECTORY and not (files and files.is_in_use)
 
@@ -280,7 +284,10 @@ def knows_alarms(case: Case) -> bool:
 
 
 def clear_no_space(case: Case, when: str) -> list[Step]:
-    """Clear a NOSPACE alarm. `when` begins the sentence above the first command."""
+    """Return the steps that clear a NOSPACE alarm.
+
+    `when` is the start of the first instruction, as in "<when> clear the alarm:".
+    """
     if knows_alarms(case):
         return disarm(case, f"{when} clear the alarm:")
     return check_and_disarm(case, f"{when} list the alarms:")
@@ -297,7 +304,9 @@ def check_and_disarm(case: Case, precondition: str) -> list[Step]:
 def endpoint_of(case: Case, member: Member) -> str:
     """Return an endpoint that is known to reach `member`; empty if there is none."""
     if not case.ctl.endpoint:
-        return ""  # saved evidence, whose URLs may reach another cluster from this host
+        # The evidence comes from saved files. From this host, its URLs may reach
+        # another cluster.
+        return ""
     is_examined = member.member_id == case.health.member_id
     return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
 

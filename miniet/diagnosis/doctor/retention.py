@@ -44,7 +44,7 @@ def kept_s(case: Case, retention: float) -> float:
 
 
 def retained_batch_bytes(case: Case, retention: float) -> int:
-    """Return the size of a defragmentation batch once the retained history is full.
+    """Return the bytes of a defragmentation batch after `retention` s of writes.
 
     This uses the mean write rate since startup, because the load may have paused.
     """

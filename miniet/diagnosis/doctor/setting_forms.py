@@ -39,7 +39,10 @@ _NO_CONTEXT = Context()
 
 
 def can_configure(context: Context, name: str = "") -> bool:
-    """Return whether the deployment lets users change a setting, or by default all."""
+    """Return whether users can change the setting `name` in this deployment.
+
+    Without a name, return whether they can change all settings.
+    """
     if context.distribution is Distribution.GARDENER:
         return name in _DRUID_KEYS
     return context.distribution not in _WITHOUT_SETTINGS
@@ -167,8 +170,8 @@ def _form(configuration: Configuration, name: str) -> Form | None:
     setting = configuration.settings.get(name)
     if setting is not None and setting.form is not Form.REPORTED:
         return setting.form
-    # A command line that was read remotely does not show whether an environment
-    # variable also sets this flag.
+    # Adding a flag is unsafe if the environment could not be read: etcd exits if an
+    # environment variable sets the same flag.
     is_doubtful = configuration.form is Form.FLAG and not configuration.is_complete
     return None if is_doubtful else configuration.form
 

@@ -30,7 +30,7 @@ _MINOR_SHARE = 0.1
 
 
 class Filler(Enum):
-    """What keeps a backend at its quota."""
+    """The kind of data, or free space, that fills a backend up to its quota."""
 
     NOTHING = auto()
     FREE_PAGES = auto()
@@ -146,8 +146,8 @@ class Space:
     def steps(self, clear: Sequence[Step]) -> list[Step]:
         """Return the steps that free space, clear the alarm and prevent a recurrence.
 
-        `clear` holds the steps that clear the alarm. They come before any restart,
-        except if the quota may have to grow first.
+        `clear` holds the steps that clear the alarm. They normally precede any restart.
+        If the quota may have to be raised, they follow the restart that raises it.
         """
         case, retention = self.case, self._retention()
         shrink = remedies.compact(case) if self._needs_compaction else []
@@ -175,8 +175,9 @@ class Space:
     def _retention(self) -> Change | None:
         """Return the change that keeps history from filling the backend again."""
         is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
-        # The quota will be raised, but history without regular compaction would fill
-        # the larger quota too.
+        # If live keys fill the backend, the remedy is a larger quota. Also advise
+        # regular compaction if there is much history, which would fill the larger quota
+        # too.
         if self.filler is Filler.LIVE_KEYS:
             is_about_history = self._has_much_history
         return remedies.regular_compaction(self.case) if is_about_history else None
@@ -184,7 +185,8 @@ class Space:
     def _quota_at_start(self) -> Change | None:
         """Return the quota change to make before a stopped member starts, if any.
 
-        It is decided from the files, because a later check could need another restart.
+        The decision is based on the member's files. Checking the size after startup
+        instead could require a second restart to raise the quota.
         """
         if self.filler not in (Filler.LIVE_KEYS, Filler.UNKNOWN):
             return None
@@ -257,7 +259,10 @@ class Space:
 
 
 def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
-    """Make room in a backend whose size no source shows, and `clear` the alarm."""
+    """Return the steps that make room in a backend of unknown size.
+
+    They end with `clear`, the steps that clear the alarm.
+    """
     retention = remedies.regular_compaction(case)
     setting, kind = "--quota-backend-bytes", "flags"
     if case.evidence.configuration.config_file:
@@ -301,7 +306,10 @@ def _live_bytes(row: PrefixRow) -> int:
 
 
 def _check_size(case: Case, most: str) -> list[Step]:
-    """Return the steps that check DB SIZE, and look for a key leak if above `most`."""
+    """Return the steps that check DB SIZE, then look for leaked keys.
+
+    The user is told to look for a leak only if DB SIZE is above `most`.
+    """
     status = run(case.ctl("endpoint", "status", "--write-out=table"))
     first, *others = _check_for_leak(case)
     when = f"If DB SIZE is still above {most}, live keys fill the backend."

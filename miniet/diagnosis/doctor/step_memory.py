@@ -39,17 +39,18 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
         if _restarts(finding):
             held = max(held, replayed)
             peak = max(peak, held + batch)
-        # A compaction shrinks the batch of records that startup or a defragmentation
-        # holds only if the large values are old revisions. Without key sizes, they may
-        # all be live.
+        # Startup and defragmentation each hold a batch of database records in memory.
+        # After a compaction, that batch has only live keys. Assume the smaller batch
+        # only if key sizes are known, because otherwise all large values may be live.
         if knows_live_batch and any("compact" in s.arguments for s in finding.steps):
             batch = live_batch
         if finding.kind == "keys":
             held += _TOMBSTONE_BYTES * facts.counts.key_count
             batch = max(batch, live_batch)
-        # Allow for defragmenting a full backend even if this finding does not advise
-        # it. A diagnosis with fewer sources does advise it, and tells the user to get
-        # the memory limit from a diagnosis like this one.
+        # If the backend is full, allow for a defragmentation even if this finding
+        # advises none. The user may be following an earlier diagnosis with fewer
+        # sources. That diagnosis advises a defragmentation, and refers to this one for
+        # the memory limit.
         is_full = finding.kind in ("quota", "no-space") and _restarts(finding)
         if _defragments(finding) or is_full:
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
@@ -66,7 +67,11 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
 def with_precondition(
     findings: Sequence[Finding], sentence: str, *, demands_limit: bool = False
 ) -> list[Finding]:
-    """Put a sentence before the steps of the first finding that needs more memory."""
+    """Add `sentence` as a precondition to the first finding with costly steps.
+
+    Steps are costly if they need extra memory: they restart a member, defragment it, or
+    delete v2 data.
+    """
     changed = list(findings)
     for number, finding in enumerate(findings):
         if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":

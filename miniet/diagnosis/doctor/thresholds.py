@@ -23,9 +23,10 @@ HEALTHY_LOG_BYTES = 256 * MIB
 """A raft log that is repeatedly truncated before it reaches this size is normal:
 100,000 entries of 2.5 KiB take about this much."""
 FILLING_SHARE = 0.1
-"""While the raft log is below this share of the memory limit, its forecast is only a
-note: there is still time to see whether the writes continue. A burst of writes during
-an installation stays below this share."""
+"""A raft log that is predicted to outgrow the memory limit becomes a finding once it
+takes this share of the limit. Before that it gets only a note, because there is still
+time to see whether the writes continue. A burst of writes during an installation stays
+below this share."""
 CONTINUING_SHARE = 0.5
 """A burst has ended once the mean size of the newest 100 entries falls below this share
 of the recent mean. A large write that recurs within 100 entries counts as a continuing
@@ -41,7 +42,8 @@ is an upper bound, so the ranking multiplies it by this factor."""
 # The database
 
 WASTE_BYTES_MIN = 32 * MIB
-"""Less history or fragmentation is not worth a blocking defragmentation."""
+"""Old revisions or free pages below this size are not worth a defragmentation, which
+blocks the member."""
 WASTE_SHARE = 0.5
 """Report history or free pages only if they take this share of the database. etcd's own
 fragmentation alert fires at the same share."""
@@ -62,15 +64,16 @@ SUSPECT_SHARE = 0.5
 """A part of the ledger is suspected of causing unexplained heap or a spike only if it
 could account for this share of it."""
 CLOSE_FACTOR = 4
-"""If unexplained heap has one suspect but no direct evidence, it is attributed to that
-suspect only if the suspect's upper bound is at most this multiple of the unexplained
-heap. A looser match may be chance."""
+"""Decides whether to attribute unexplained heap to its only possible cause, without
+direct evidence. The most that the cause could hold must be within this multiple of the
+unexplained heap. A looser match may be chance."""
 UNEXPLAINED_BYTES_MIN = 40 * MIB
-"""The least unexplained memory to report without a suspect. It exceeds `NOISE_BYTES`,
-so that the error of the model alone is never a finding."""
+"""Unexplained memory with no suspected cause is reported only from this size. The value
+exceeds `NOISE_BYTES`, so that an estimation error alone is never a finding."""
 UNEXPLAINED_SHARE = 0.2
-"""The smallest unexplained share to report without a suspect. It exceeds `NOISE_SHARE`,
-so that the error of the model alone is never a finding."""
+"""Unexplained memory with no suspected cause is reported only from this share of the
+total. The value exceeds `NOISE_SHARE`, so that an estimation error alone is never a
+finding."""
 
 # Spikes and growth
 
@@ -86,8 +89,8 @@ RISE_BYTES_MIN = 64 * MIB
 """The smallest rise to report. On a healthy member, garbage changes RSS by less than
 this between two samples."""
 PEAK_RATIO = 1.5
-"""A peak must reach this multiple of the usual level. Under steady load, garbage
-collection changes RSS by a smaller factor."""
+"""RSS must reach this multiple of its usual value to count as a peak. Under steady
+load, garbage collection changes RSS by a smaller factor."""
 GROWTH_RATIO = 1.2
 """Memory must rise by this factor to count as growth. It is below `PEAK_RATIO`, because
 growth must also persist, which separates it from noise."""
@@ -101,8 +104,8 @@ window."""
 EXTRAPOLATION_MAX = 20
 """Extrapolate a trend to at most this multiple of the observed period."""
 CAUSE_SHARE = 0.35
-"""The share of a memory rise that a cause must explain, including the garbage that Go
-allows for the cause's live bytes."""
+"""A cause must explain at least this share of a memory rise. Both the cause's live
+bytes and the garbage that Go allows for them count."""
 UNUSUAL_FACTOR = 3
 """Ordinary traffic stays below this multiple of its mean since startup."""
 RECENT_S = 600
@@ -141,7 +144,8 @@ CACHE_BYTES_MIN = 128 * MIB
 """Report page cache outside RSS only from this size, which is that of two WAL files.
 Less is expected, because etcd is always writing one WAL file."""
 JUST_RESTARTED_S = 3600
-"""For this long after a restart, a cached WAL and reset metrics are not reported."""
+"""A restart counts as recent for this many seconds. It leaves the WAL in the page cache
+and resets the metrics, and neither effect should cause a finding."""
 PINNED_BYTES_MIN = 256 * MIB
 """Report data files on tmpfs or in locked pages only from this size. Less is expected:
 even an empty member has two preallocated WAL files."""

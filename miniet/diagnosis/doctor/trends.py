@@ -26,7 +26,8 @@ found even if they fill most of a series."""
 _ONSET_SHARE = 0.05
 """A rise has begun once it has covered this share of its height."""
 _WARM_UP_SHARE = 1 / 3
-"""A slow initial climb is part of a rise if it exceeds this share of the height."""
+"""A slow climb before a steep rise counts as part of that rise if it exceeds this share
+of the rise's total height."""
 _LEAD_UP = 30
 """The start of a rise is first searched for within this many samples of its peak."""
 _KNEE_RATIO = 6
@@ -94,8 +95,8 @@ def _earlier_low(
 ) -> int:
     """Return the index where growth began, searching back from sample `low`.
 
-    The search continues while each earlier window's minimum is over `least` bytes
-    lower.
+    The search moves back by up to `window_s` seconds at a time, to the smallest sample
+    in that window. It stops when a move would lower the size by `least` bytes or less.
     """
     while window := range(bisect_left(times, times[low] - window_s), low):
         earlier = min(window, key=sizes.__getitem__)

@@ -1,4 +1,4 @@
-"""Decide whether a ledger part is large enough for a finding, and how certainly."""
+"""Decide whether a use of memory is large enough to report, and how certain it is."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -32,8 +32,8 @@ class Usage:
     is_exact: bool = True
     """False if the size is an estimate, even if the cause is certain."""
     whole_bytes: int = 0
-    """The size of all parts of the ledger together. `amount` must not be rounded up
-    beyond it."""
+    """The member's total memory, according to the ledger. `amount` must not be rounded
+    up beyond this total."""
 
     @property
     def amount(self) -> str:
@@ -54,7 +54,7 @@ class Usage:
         remaining_bytes: int = 0,
         condition: str = "",
     ) -> Finding:
-        """Return a finding whose steps free all but `remaining_bytes`.
+        """Return a finding whose steps free this memory, except `remaining_bytes`.
 
         Empty sentences of `evidence` are dropped. If the cause is only suspected
         (`candidate` is set), `steps` is replaced by the steps that would confirm it.
@@ -110,7 +110,9 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     if not is_large(case, resident):
         return None
     if confidence is Confidence.POSSIBLE and not ledger.suspected(part):
-        confidence = Confidence.LIKELY  # the part is large only together with its spike
+        # The size does not rely on unexplained memory: the heap spike is what makes
+        # this part large.
+        confidence = Confidence.LIKELY
     candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
     is_exact = entry.method.is_exact
     return Usage(
@@ -129,9 +131,9 @@ def spike_bytes(case: Case, part: Part) -> int:
     spike = case.ledger.spike
     if spike is None or not spike.suspects or spike.suspects[0].part is not part:
         return 0
-    # Attribute the spike only to a watch backlog, or to an operation with direct
-    # evidence. The rule `freed_heap` reports spikes whose cause has ended or is
-    # uncertain.
+    # Attribute the spike only to a watch backlog, or to an operation that the evidence
+    # shows. Other spikes, whose cause has ended or is uncertain, are reported by the
+    # `freed_heap` rule.
     is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
     is_shown &= not (part is Part.RANGES and case.facts.may_mistake_garbage)
     is_shown |= part is Part.WATCH_BACKLOG

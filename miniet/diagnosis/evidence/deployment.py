@@ -16,8 +16,8 @@ _LABELS = {
     ("job", "kube-etcd"): None,
     ("k8s-app", "etcd-manager-"): None,
 }
-"""Maps (label, annotation or `namespace`; prefix of its value) to a distribution. None
-means Kubernetes of an unknown distribution. The first match wins."""
+"""Maps (name, value prefix) to a distribution. The name is a label, an annotation, or
+`namespace`. None means Kubernetes of an unknown distribution. The first match wins."""
 _PATHS = {
     "/rancher/rke2/": Distribution.RKE2,
     "/rancher/k3s/": Distribution.K3S,

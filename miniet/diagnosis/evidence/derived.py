@@ -88,8 +88,8 @@ def _best_counts(
 ) -> SeenCounts:
     """Take each count from the first capture that has it, preferring exact counts."""
     seen = SeenCounts()
-    # For a remote server, prefer the derived raft log counts: they can also use saved
-    # settings or a heap profile.
+    # For a server on another machine, prefer the raft log counts of `derived` to those
+    # of `live`. Only `derived` can use saved settings or a saved heap profile.
     is_remote = live is not None and "raft_entry_count" in live.estimated
     is_remote &= not (live and live.process and live.process.anonymous_bytes)
     for name in derived.counts.to_json():

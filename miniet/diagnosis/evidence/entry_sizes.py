@@ -37,10 +37,11 @@ def sustained_entry_bytes(sizes: Sequence[int]) -> tuple[int, ...]:
 
 
 def while_writing(sizes: Sequence[int], writes: Sequence[int]) -> Sequence[int]:
-    """Return the sizes from the newest write to the oldest, without the latest pause.
+    """Return the entry sizes from the newest write back to the oldest write.
 
-    A pause is a gap of more than `CHUNK_ENTRIES` between two writes. If it were
-    included, the first write after it would add all its health probes to the mean.
+    The entries of the latest pause are left out. A pause is a gap of more than
+    `CHUNK_ENTRIES` entries between two writes. Otherwise, a single write after a pause
+    would pull all the health probes of that pause into the mean entry size.
 
     Args:
         sizes: the sizes of all entries in the raft log, newest first.

@@ -283,7 +283,8 @@ def _plain(text: str, default: str) -> str | None:
         if number == 0:
             return default
         text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
-    # Only auto-compaction-retention has this default. 0h and 0m0s mean the same as 0.
+    # This is auto-compaction-retention, the only flag whose default is 0. For it, 0h
+    # and 0m0s also mean 0.
     if default == "0":
         return default if re.fullmatch("0[0.hms]*", text) else text or None
     if default.isdecimal():

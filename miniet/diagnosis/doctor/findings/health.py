@@ -149,9 +149,9 @@ def members_away(case: Case) -> Finding | None:
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
     spare = sum(member not in silent for member in health.voters) - quorum
-    # The cluster has a leader, so a quorum is running. If fewer members than that
-    # responded, some are merely unreachable from this host, so report only those known
-    # to be down.
+    # The cluster has a leader, so a quorum is running. If fewer than a quorum
+    # responded, some running members are unreachable from this host. A missing response
+    # then proves nothing, so report only the members that are known to be down.
     suspects = down if spare < 0 else down + unknown
     if unknown and not suspects:
         raise NotKnownError(f"the status of {_list(unknown)}")

@@ -40,8 +40,9 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
         price=operation.price,
         condition="at the peak",
     )
-    # Treat a past peak as transient only if it was smaller than the process is now. A
-    # peak that doubled the process determines the memory limit that it needs.
+    # A routine operation's past peak is minor only if it was smaller than the process
+    # is now. A larger peak doubled the process's memory, so the memory limit must allow
+    # for it.
     if operation.is_routine and is_past and peak < case.ledger.total_bytes:
         return replace(finding, severity=Severity.PASSES)
     return finding

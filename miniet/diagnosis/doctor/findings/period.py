@@ -47,9 +47,9 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
 }
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
 _TOTALS = {"large-ranges": "Range call"}
-"""Maps a kind of finding to a phrase that identifies its sentence about totals since
-startup. That sentence is dropped if the evidence for the rise has the same phrase, and
-so reports the totals for the rise alone."""
+"""Avoids reporting totals twice, once since startup and once for a memory rise. Maps a
+kind of finding to a phrase in its sentence about totals. If the evidence for the rise
+contains the phrase, the sentence with the totals since startup is dropped."""
 _RATE_BYTES_MIN = 16 * MIB
 """A growth rate is printed per minute, hour or day: the shortest unit in which it
 reaches this many bytes."""
@@ -251,8 +251,8 @@ def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Fin
                 return finding
         with suppress(NotKnownError):
             if found := rule(episode.at_peak):
-                # An operation's `price` text describes a peak of the running process,
-                # so omit it for a past rise.
+                # An operation's `price` (the text on the cost of its steps) describes a
+                # peak of the running process, so omit it for a past rise.
                 return replace(found, price="") if is_operation else found
     return Finding(
         kind=kind,

@@ -39,7 +39,8 @@ _SAVED_SHARE_MIN = 0.25
 """Flags count as a fix only if they free at least this share of the raft log."""
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
 """If the raft log flags were already lowered, report the log again only if a fix frees
-this many bytes. The advised flags target a mean size, around which the log varies."""
+this many bytes. The advised flags aim at an average of `TARGET_BYTES`, so a somewhat
+larger log is normal."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 RAISE_FOR_LOG = Step(
     How.BY_HAND, "Raise the memory limit, or make the writes smaller.", lacks_limit=True
@@ -118,9 +119,9 @@ def _is_capped(case: Case) -> bool:
 
 
 def _filling_entry_bytes(case: Case, limit: int) -> int:
-    """Return the heap bytes per raft entry, if a full log would exceed the limit.
+    """Return the heap bytes per entry of a raft log that will outgrow `limit`.
 
-    Return 0 if the member would stay within the memory limit `limit`.
+    Return 0 if the member would stay within that memory limit even with a full log.
     """
     facts = case.facts
     if not (limit and case.is_running) or _is_capped(case):
@@ -134,8 +135,9 @@ def _filling_entry_bytes(case: Case, limit: int) -> int:
     if outgrows:
         _require_growth_facts(case, each * facts.full_log_count, limit)
         return each
-    # A log of only writes would exceed the limit. Only the WAL shows whether small
-    # entries, such as probes, keep arriving between the writes.
+    # Small entries, such as health probes, keep the mean entry size low. If they have
+    # stopped, a log of only writes may exceed the limit. Only the WAL shows whether
+    # they still arrive.
     only_writes = facts.log_heap_bytes(write_bytes(case), 1) * facts.full_log_count
     if not facts.sustained_entry_bytes and _outgrows(case, only_writes, limit):
         raise NotKnownError("the WAL")
@@ -174,7 +176,8 @@ def _filling_log(case: Case) -> Finding | None:
     full = each * facts.full_log_count
     flags = advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
-    # Do not advise flags that shorten only the WAL replay, and not the log in memory.
+    # Advise the flags only if they shorten the log in memory. Some shorten only the WAL
+    # replay at startup.
     if shorter.longest >= facts.full_log_count:
         flags = {}
     steps = change_settings(case, flags) if flags else []
@@ -267,11 +270,11 @@ def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
 
 
 def _written_entry_bytes(case: Case) -> int:
-    """Return `entry_bytes`, corrected for entries that await truncation.
+    """Return the heap bytes per raft entry on which to base the advised flags.
 
-    Those entries are in the heap but not in the log's assumed length, which inflates
-    the mean. A memory limit must cover them, but flags based on that mean would be too
-    low.
+    After the flags were lowered, the heap still holds old entries that await
+    truncation. The log's assumed length excludes them, so `entry_bytes` is too high.
+    That is safe for a memory limit, but would make the advised flags too low.
     """
     facts, wal = case.facts, case.evidence.wal
     if not facts.has_new_log_flags:
@@ -303,7 +306,8 @@ def _usual_entry_bytes(case: Case) -> int:
 def knows_entry_bytes(case: Case) -> bool:
     """Return whether enough writes were measured to predict the size of later ones.
 
-    Only the WAL shows the entries that a startup has read.
+    The metrics measure only the writes since startup. Earlier writes count only if the
+    WAL was read.
     """
     return case.facts.knows_mean_write or case.facts.knows_log_writes
 
@@ -337,8 +341,8 @@ def write_bytes(case: Case) -> int:
 def mean_entry_bytes(case: Case, held_bytes: int) -> int:
     """Return the mean size of the entries in a raft log that takes `held_bytes`.
 
-    Only the WAL shows how many entries were replayed at startup. Dividing a small log
-    by a guessed count is unreliable, so the result is then capped at the size of a
+    Without the WAL, the number of entries replayed at startup is a guess. For a small
+    log, that guess makes the mean unreliable. The mean is then capped at the size of a
     typical written or stored value.
     """
     facts = case.facts
@@ -357,9 +361,9 @@ def mean_entry_bytes(case: Case, held_bytes: int) -> int:
 def burst_bytes(case: Case, count: int) -> int:
     """Return the size of `count` entries if the largest writes arrive in a row.
 
-    In a long raft log, other entries offset a burst of large values, but a short log
-    may hold only the burst. The history of hot keys shows bursts that have already left
-    the log.
+    A short raft log may hold nothing but a burst of large values, whereas a long log
+    also holds smaller entries. Bursts are found in the WAL, and in the old revisions of
+    the most rewritten keys, which outlast the log.
     """
     writes = {
         key.key: (key.value_bytes, key.old_revision_count or key.version or 1)

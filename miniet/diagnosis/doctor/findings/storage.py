@@ -61,8 +61,8 @@ def history(case: Case) -> Finding | None:
     growing = _mapped(case, held) if is_growing else 0
     is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
     if is_small or (_has_small_writes(case) and not is_large(case, index)):
-        # If the estimated history reaches the reporting threshold, only key sizes can
-        # rule it out.
+        # The estimated history may reach the reporting threshold even though the recent
+        # writes are small. Only key sizes can then show which of the two is right.
         is_close = in_use >= WASTE_BYTES_MIN and held >= WASTE_SHARE * in_use
         held = _hidden_history_bytes(case)
         is_open = _has_uncounted_history(case) or (is_close and not facts.has_key_sizes)
@@ -281,8 +281,8 @@ def _is_waste(waste: int, whole: int) -> bool:
 def _has_small_writes(case: Case) -> bool:
     """Return whether the writes since startup suggest that the history is small.
 
-    This is a check on the usual estimate. Without key sizes, that estimate uses the
-    mean size of all revisions, so large live values inflate it.
+    This cross-checks `history_bytes`. Without key sizes, `history_bytes` uses the mean
+    size of all revisions, so large live values inflate it.
     """
     facts = case.facts
     if facts.has_key_sizes or not 0 < facts.counts.put_total < facts.old_revision_count:
@@ -291,9 +291,10 @@ def _has_small_writes(case: Case) -> bool:
 
 
 def _has_uncounted_history(case: Case) -> bool:
-    """Return whether txns from before startup may hide much history.
+    """Return whether there may be far more old revisions than were counted.
 
-    Each txn counts as one revision, however many keys it wrote or deleted.
+    Changes from before startup are counted only by the store's revision number. A txn
+    raises that number by one, however many keys it wrote or deleted.
     """
     facts, counts = case.facts, case.counts
     if facts.has_key_sizes or facts.is_exact("index_revision_count"):
@@ -325,8 +326,8 @@ def _hidden_history_bytes(case: Case) -> int:
 def _is_only_restarted(case: Case) -> bool:
     """Return whether a large history is suspected only because of a recent restart.
 
-    A restart to apply lower raft log flags also resets the counters that could rule out
-    a large history.
+    The put and delete counters can rule out a large history. A restart that applies
+    lower raft log flags resets these counters.
     """
     facts, counts = case.facts, case.counts
     is_short = (
@@ -355,8 +356,8 @@ def _resident_part(case: Case, file_bytes: int) -> str:
 
 
 def _live_index_bytes(case: Case) -> int:
-    # Reading `case.counts`, unlike `case.facts.counts`, makes the finding mention that
-    # the key length is an estimate.
+    # `case.counts` records the estimated counts that a rule reads, so the finding will
+    # state that the key length is an estimate. `case.facts.counts` records nothing.
     counts = case.counts if case.knows("index_key_bytes") else case.facts.counts
     return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 

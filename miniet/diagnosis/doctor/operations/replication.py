@@ -24,11 +24,11 @@ def _send_count(facts: Facts) -> int:
 
 
 def _unsent_bytes(facts: Facts) -> int:
-    """Return how many bytes a slow follower lags while it is being sent a snapshot.
+    """Return the lag, in bytes, of a slow follower that is receiving a snapshot.
 
-    New and restarted members also need snapshots, but are not slow, so they are
-    excluded. A new member has been sent no entries, and a restarted one has
-    disconnected.
+    New and restarted members also receive snapshots, but they are not slow, so their
+    lag is ignored. A new member is recognized by having been sent no entries, and a
+    restarted member by a peer disconnection.
     """
     if facts.total("etcd_network_disconnected_peers_total"):
         return 0

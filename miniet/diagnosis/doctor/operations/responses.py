@@ -30,8 +30,9 @@ def _ranges(facts: Facts) -> Activity:
         facts.profiled_discarded_bytes,
         (running >= STUCK_RANGES) * running * facts.counts.backend_in_use_bytes,
     )
-    # The heap profile adds up all that ranges ever allocated, which can far exceed
-    # their peak. Ignore that total if a WAL replay at startup can explain the spike.
+    # The heap profile's total of all range allocations is only an upper bound, and can
+    # far exceed their peak. Ignore it if the WAL replay at startup can explain the
+    # heap's spike.
     allocated = 0 if facts.has_replayed_long_wal else facts.allocated[Part.RANGES]
     peak = max(READ_COPIES * max(facts.range_bytes_max, largest), allocated, loaded)
     if not facts.has_large_reads:

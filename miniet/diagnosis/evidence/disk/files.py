@@ -84,8 +84,8 @@ _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], io.BufferedIOBase]] = {
 _OTHER_ARCHIVES = {b"\x28\xb5\x2f\xfd": "zstd", b"7z\xbc\xaf": "7z", b"Rar!\x1a": "RAR"}
 _BUFFER_BYTES = 128 << 10
 _HEADER_COST_BYTES = 1024
-"""Bytes of text that one tar header counts as in the expansion limit, because both take
-equally long to read."""
+"""Each tar header counts as this many bytes of text against the decompression limit,
+because it takes as long to read as that much text."""
 
 
 def name_of(source: str) -> str:
@@ -258,7 +258,8 @@ class _Reader:
         """Record a bad file as skipped, and continue with the next.
 
         `ExhaustedError` is re-raised, because the enclosing archive cannot be read
-        further, unless the file `is_independent` of any archive.
+        further. Pass `is_independent` for a file outside any archive, to skip it on
+        that error too.
         """
         try:
             with _errors(name):
@@ -349,8 +350,8 @@ class _Reader:
                 inside = at.entry(entry.name, stated_bytes=entry.size)
                 with self._one_of_many(inside.name):
                     if inner := archive.extractfile(entry):
-                        # Only a sparse file is larger than its bytes in the archive, so
-                        # only its size counts as expansion.
+                        # Count a sparse file against the decompression limit. Other tar
+                        # entries are no larger than their bytes in the archive.
                         at.meter.add_unpacked(entry.size * entry.issparse())
                         self._entry(Stream(inner, lambda _: None), inside, data)
 
@@ -386,7 +387,10 @@ class _Reader:
 
 
 def _is_member_data(path: Path) -> bool:
-    """Return whether `path` is a data directory, or a part that identifies one."""
+    """Return whether `path` is a data directory or one of its standard parts.
+
+    These parts are `member`, `snap`, `wal` and `snap/db`.
+    """
     member = path.absolute()
     if member.name == "db" and member.parent.name == "snap":
         return True
@@ -407,8 +411,8 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
     place, head, name = Place.of(at.name), stream.head, at.name
     encoding = encoding_of(head)
     is_other = place.is_other_container and not at.is_named
-    # Checking the head is enough: if a container runs etcd, its log has etcd's lines
-    # from the start.
+    # Reject the log of a container that does not run etcd. Checking the first bytes is
+    # enough, because etcd's log has lines in etcd's format from the start.
     if is_other and not signs.has_own_lines(
         head.decode(encoding or "latin-1", "replace")
     ):
@@ -416,8 +420,9 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
             f"{name}: this is the log of the container {place.container}"
         )
     if encoding:
-        # For a tar entry, the size of the whole archive is the upper bound on its
-        # compressed size. For a pipe that size is unknown.
+        # Check the compression ratio before reading. A tar entry has no compressed size
+        # of its own, so use the whole archive's size as an upper bound. For a pipe,
+        # that size is unknown too.
         if packed_bytes := at.packed_bytes or at.meter.size_bytes:
             check_text(name, at.stated_bytes, packed_bytes)
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
@@ -451,8 +456,9 @@ def _text(
     try:
         return documents.read_text(text, at.name, is_named=at.is_named)
     except (ValueError, documents.TooLargeError):
-        # A file that starts with zero bytes is tried as text, because a log that was
-        # rotated in place has them. If parsing fails, it is just unsupported.
+        # A log that was rotated in place starts with zero bytes, so such files are
+        # tried as text. If parsing fails, treat the file as unsupported rather than
+        # invalid.
         if head.startswith(bytes(512)):
             return []
         raise

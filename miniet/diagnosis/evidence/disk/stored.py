@@ -46,8 +46,9 @@ _HEAD_BYTES = 768
 """Bytes read from the start of each WAL entry: enough for a comparison and a put with
 long keys."""
 _ENVELOPE_BYTES = 512
-"""Bytes allowed for the request header, a comparison and a failure-branch read around a
-single write. More overhead indicates a batch of writes."""
+"""The most bytes that an entry with a single write has besides that write: the request
+header, a comparison and a read in the failure branch. More bytes indicate a txn with
+several writes."""
 _CHUNKS_MAX = 2000
 _REQUEST_HEADER = 100
 _TYPES = {
@@ -78,9 +79,9 @@ _V2_PATH, _V2_VALUE = (3,), (4,)
 def read_data(path: Path, options: Options) -> Evidence:
     """Read a data directory or a snapshot file; errors as for `datadir.read`.
 
-    If a member's database is unreadable, the capture lists it as damaged. If
-    `options.keys` is off, the error is raised instead, because such callers need the
-    database's counts.
+    With `options.keys`, a member's unreadable database is listed as damaged in the
+    capture. Without it, the error is raised, because callers that turn off the key scan
+    rely on the database's counts.
     """
     tally = KeyTally() if options.keys else None
     place = find_place(path, options.wal_dir)

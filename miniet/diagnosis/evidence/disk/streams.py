@@ -55,8 +55,9 @@ class Meter:
         """
         text_before, read_before = self.text_bytes, 0
         if name != self.name:
-            # Buffering has already read the start of this entry along with earlier
-            # entries, so count those bytes as part of its compressed size.
+            # This is an archive entry, whose start may already have been buffered with
+            # earlier entries. Move the starting offset back, so that those bytes count
+            # towards its compressed size.
             ahead = packed_bytes or FREE_TEXT_BYTES // EXPANSION_MAX
             read_before = self.read_bytes - ahead
 

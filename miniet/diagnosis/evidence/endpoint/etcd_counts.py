@@ -156,8 +156,8 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
         return
     get = server.metrics.get
     operations = seen.values.get("put_total", 0) + (get(*DELETE_TOTAL) or 0)
-    # The put and delete counters reset on restart. They cover the whole history only if
-    # they account for every revision.
+    # Count the revisions from the put and delete counters if possible. These counters
+    # reset on restart, so use them only if they add up to the current revision.
     current = seen.values.get("current_revision", 0)
     compacted = seen.values.get("compact_revision", 0)
     if operations >= current - 1:

@@ -135,9 +135,9 @@ def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Se
     settings = Settings.read(words, None, lambda _: None)
     given = go_integer(settings.values.get("quota-backend-bytes", ""))
     if given and metrics.get("etcd_server_quota_backend_bytes") not in (None, given):
-        # The quota in effect differs from the flag, and only a config file overrides a
-        # flag. Assume that ETCD_CONFIG_FILE is set: /debug/vars does not show the
-        # environment.
+        # The quota in effect differs from the flag, so a config file must be in use:
+        # nothing else overrides a flag. Assume that ETCD_CONFIG_FILE names the file,
+        # since /debug/vars does not show the environment.
         variables = {"ETCD_CONFIG_FILE": "$ETCD_CONFIG_FILE"}
         settings = Settings.read(words, variables, lambda _: None)
     return settings.of_program(PurePosixPath(path).name)

@@ -125,9 +125,9 @@ def _query(
         return None
     if found is None:
         return None
-    # Suggested commands will send credentials and backups over `verified_endpoint`. So
-    # do not use this URL for it if the URL lacks the TLS of the user's own endpoint, or
-    # logs in as another etcd user.
+    # The doctor's suggested commands send credentials and backups to
+    # `verified_endpoint`. Leave it unset if this URL would lose the TLS of the endpoint
+    # that the user passed, or would log in as another etcd user.
     is_weaker = (
         client.endpoint.is_tls and not other.endpoint.is_tls
     ) or other.credentials.user != client.credentials.user
@@ -211,7 +211,8 @@ def _active_peers(metrics: MetricSample, status: Any) -> Mapping[str, float] | N
     """
     own = f"{status.header.member_id:x}"
     active = metrics.by_label("etcd_network_active_peers", "Remote")
-    # Early 3.3 releases lack the metric.
+    # Early 3.3 releases lack this metric. A Status with raftAppliedIndex comes from 3.4
+    # or later, which has it.
     is_exported = active or status.raftAppliedIndex
     if not is_exported or metrics.label("etcd_server_id", "server_id") != own:
         return None

@@ -139,9 +139,9 @@ class KeyCounter:
     def _old_revisions(self, pair: kv_pb2.KeyValue) -> int:
         """Estimate how many earlier versions of a key still exist.
 
-        A compaction keeps the newest version at its revision and deletes the older
-        ones. If that revision lies between the key's first and last version, assume
-        that the versions were written at equal intervals.
+        A compaction keeps the version that was current at the compaction revision, and
+        deletes older ones. If the key was written both before and after that revision,
+        assume that it was written at equal intervals.
         """
         earlier = pair.version - 1
         compacted = self._compact_revision
@@ -232,7 +232,11 @@ class KeyReader:
         )
 
     def _ask(self, call: Callable[[int], Any]) -> Any:
-        """Run `call` at the first response's revision; None if that was compacted."""
+        """Send a request at the scan's revision; None if that was compacted.
+
+        `call` takes the revision and sends the request. The scan's first response sets
+        the revision.
+        """
         reading = self._reading
         for attempt in range(RETRIES_MAX + 1):
             reading.request_count += 1
@@ -291,7 +295,8 @@ class KeyReader:
         found = [kv for each in answers for kv in each.response_range.kvs]
         by_key = {pair.key: pair for pair in found}
         for pair in chosen:
-            # If the key no longer exists after a compaction, use another sample.
+            # If the scan moved to a later revision, the key may be gone. Use another
+            # sampled key instead.
             yield by_key.get(pair.key) or (found or [pair])[0]
 
     def _ask_whole(self, pairs: Sequence[Any]) -> Any:

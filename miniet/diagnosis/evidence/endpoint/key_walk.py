@@ -17,11 +17,13 @@ times.
 from collections.abc import Sequence
 
 _SLACK = 4
-"""If a range has at most this many pages of keys left, it is requested as a whole.
-Counting these keys costs less than requests for many empty ranges."""
+"""If a range's unread keys fill at most this many pages, request the rest of the range
+without splitting it. etcd then counts more keys, but that costs less than requests for
+many empty ranges."""
 _RANGE_KEYS = 1000
-"""A range with at most this many keys left is requested as a whole, however small the
-pages are. Counting that many keys costs about as much as one request."""
+"""If a range has at most this many unread keys, request the rest of the range without
+splitting it, whatever the page size. etcd counts that many keys in about the time of
+one request."""
 
 
 class KeyWalk:
@@ -75,9 +77,10 @@ class KeyWalk:
             if count - len(keys) > _RANGE_KEYS:
                 self._bits = max(self._bits + 1, _common_bits(keys[0], keys[-1]))
         else:
-            # Widen the range faster after several empty responses, but slowly as it
-            # nears the enclosing range's width. A range wider than that would make etcd
-            # count the enclosing range's keys again.
+            # This range is finished, so make the next one wider. Widen faster after
+            # several empty responses. Slow down near the width of the enclosing range,
+            # because a wider range would make etcd count the enclosing range's keys
+            # again.
             step_max = (self._bits - _common_bits(self.key, outer)) // 8
             step = max(1, min(self._empty_count, step_max))
             self._leave(end)

@@ -70,8 +70,8 @@ class LogRule:
             last_snapshot: index of the last snapshot on disk.
             applied: the applied index.
         """
-        # `last_snapshot` is the last one on disk, whatever --snapshot-count is, so
-        # simulate only in-memory snapshots after it.
+        # Simulate only the in-memory snapshots after `last_snapshot`. It is known to be
+        # the last one on disk, so set the snapshot count too high to trigger another.
         rule = replace(self.truncation, snapshot_count=applied)
         on_disk = LogPosition(last_snapshot, last_snapshot, last_snapshot)
         cut = rule.advance(on_disk, applied).snapshot_index

@@ -1,8 +1,9 @@
 """Reads the keys of a small store through the API, at a cost that is known beforehand.
 
 Any value may be as large as a request, and before 3.7 etcd loads the values even for a
-keys-only range. So this scan requests the values, which shows what each page has cost,
-and sizes the next page so that its worst case fits the rest of the budget.
+keys-only range. So this scan requests the values too, to see how many bytes each page
+made etcd load. It limits the next page so that even the largest values would fit the
+remaining byte budget.
 """
 
 from miniet.common.units import MIB
@@ -65,8 +66,8 @@ def _requests_max(server: EtcdServer, capture: Capture) -> int:
     entries = heap_items_max(server.metrics.sample)
     if "index_key_count" not in capture.estimated:
         entries = counts.index_key_count
-    # If the put counter covers every revision, the index cannot have more keys than
-    # puts.
+    # If the put counter is at least the number of revisions, it covers the store's
+    # whole history. The index then has at most one key per put.
     elif counts.put_total >= counts.current_revision - 1:
         entries = min(entries, counts.put_total)
     return min(_REQUESTS_MAX, int(_VISITS_MAX / max(1, entries)))

@@ -158,16 +158,19 @@ def _unit_files(text: str, name: str) -> dict[str, str]:
     for file in _UNIT_FILE.split(text):
         found = re.match(r"# \S*/([^\s/]+?\.service)", file)
         unit = found[1] if found else name
-        # Start each file in a dummy section, so that the previous file's section does
-        # not continue. Text with neither a path nor a [Service] header is assumed to be
-        # an excerpt of [Service].
+        # The files are concatenated, so start each in a dummy section to end the
+        # previous file's last section. Skip this for text with neither a path nor a
+        # [Service] header: it is assumed to be an excerpt of [Service].
         section = "[None]\n" if found or "[Service]" in file else ""
         units.setdefault(unit, []).append(f"{section}{file}\n")
     return {unit: "".join(files) for unit, files in units.items()}
 
 
 def _service_section(text: str) -> tuple[str, list[str]]:
-    """Return the text of [Service], and the keys that systemd ignores elsewhere."""
+    """Return the text of [Service], and the service keys found in other sections.
+
+    systemd ignores such misplaced keys.
+    """
     own, *pieces = _SECTION.split(text)
     sections = list(zip(pieces[::2], pieces[1::2], strict=True))
     others = "".join(body for title, body in sections if title != "Service")
@@ -176,7 +179,7 @@ def _service_section(text: str) -> tuple[str, list[str]]:
 
 
 def _unit(text: str, name: str, *, is_own: bool) -> list[Evidence]:
-    """Parse a systemd unit. A key's last value wins, and an empty one resets it."""
+    """Parse a systemd unit. An empty value discards the key's earlier values."""
     keys: dict[str, list[str]] = {}
     service, ignored = _service_section(text)
     for line in _lines(service):

@@ -91,7 +91,8 @@ def _containers(text: str) -> Iterator[dict[str, Any]]:
                 {"name": volume, "mountPath": path}
                 for path, volume in re.findall(r"(?m)^ +(/\S*) from (\S+)", block)
             ],
-            # Marks the settings as incomplete: kubectl does not resolve references.
+            # The presence of this key makes the manifest parser treat the settings as
+            # incomplete. They are, because kubectl does not resolve references.
             "envFrom": [],
             "resources": {"limits": {"memory": limit}},
             "restartCount": _first(r"^Restart Count: +(\d+)", block) or 0,

@@ -62,7 +62,8 @@ def read_text(file: TextIO, name: str, *, is_named: bool = True) -> list[Evidenc
     """
     text = file.readline(LINE_BYTES_MAX)
     if recording.is_recording(text):
-        # Allow twice the maximum size, in case the line endings were converted.
+        # Allow twice the maximum size of a recording, because converting its line
+        # endings may have made it larger.
         text = file.read(2 * recording.BYTES_MAX)
         if file.read(1):
             raise ValueError(
@@ -113,8 +114,8 @@ def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Ev
         if is_named or (is_document and signs.may_be_document(first)):
             raise TooLargeError(name)
         return []
-    # A large text that does not start like a document is another program's log, even if
-    # it quotes etcd's settings.
+    # A large text that does not start like a scrape, profile, JSON or similar is taken
+    # to be another program's log. Skip it, even if it quotes etcd's settings.
     is_whole = is_document or first.lstrip().startswith(("{", "[", "Name:"))
     if not (is_named or (is_whole and any(map(signs.may_be_document, kept)))):
         return []
@@ -206,8 +207,8 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
         or (is_manifest and not is_named)
     ):
         return parts
-    # `text` lacks the commands that were typed at shell prompts. Parse `raw`, which has
-    # them, only if `text` yields nothing.
+    # `raw` is the whole input, and `text` is the input without the commands typed at
+    # shell prompts. Look for settings in those commands only if `text` has none.
     parts = commands.parse_commands(text, name, is_named=is_named)
     if parts or raw == text:
         return parts

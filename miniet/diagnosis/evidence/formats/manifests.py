@@ -98,7 +98,8 @@ def parse_manifest(
             parts += (
                 _service(each, name)
                 for key, each in services.items()
-                # A Compose override file names the service, but not its image.
+                # A Compose override file has no image, so also accept a service named
+                # etcd that sets a memory limit.
                 if _runs_etcd(each) or (key == "etcd" and _at(each, "mem_limit"))
             )
     return parts
@@ -107,7 +108,8 @@ def parse_manifest(
 def _members(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return a pod's containers that are etcd members, and not sidecars.
 
-    Sidecars can use etcd's image too, so containers named etcd, or running it, win.
+    Sidecars can use etcd's image too. So prefer the containers whose name or command is
+    `etcd`.
     """
     found = list(filter(_runs_etcd, spec.get("containers") or ()))
     sure = [each for each in found if _is_named_etcd(each)]
@@ -130,8 +132,8 @@ def _helm(document: Any, name: str, *, is_named: bool) -> list[Evidence]:
     variables = {v: _scalar(values.get(key)) for key, v in _HELM_VARIABLES.items()}
     variables |= _environment(values.get("extraEnvVars"))
     unread = [key for key in _HELM_UNREAD if values.get(key)]
-    # A resource preset is reported as unread, because its sizes differ between versions
-    # of the chart.
+    # Report the memory limit of a `resourcesPreset` as unknown, because the presets'
+    # sizes differ between versions of the chart.
     preset = "none" if values.get("resources") else values.get("resourcesPreset")
     unread += ["resourcesPreset"] * (preset not in ("none", "", None))
     settings = read_flags(_command(values), variables)

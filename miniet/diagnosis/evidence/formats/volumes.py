@@ -24,8 +24,8 @@ def parse_with_volumes(
     ]
     for owner in owners:
         if paths := list(_memory_mounts(owner, volumes)):
-            # `owner` may be a single Compose service, so also parse it wrapped in
-            # `services`.
+            # Find the members that `owner` defines. A single Compose service is
+            # recognized only under `services`, so also parse it in that form.
             own = parse_manifest([owner, {"services": {"": owner}}], name)
             parts = [with_mounts(p, paths) if p in own else p for p in parts]
     return parts
