@@ -138,7 +138,7 @@ class AsyncServer(MemberServer):
         self._commit_due(seconds)
 
     def _commit_due(self, advanced_s: float) -> None:
-        """Commit the backend if the clock has jumped over a whole batch interval."""
+        """Commit the backend if the clock jumped by at least its commit interval."""
         if advanced_s >= self.config.backend_batch_interval_s:
             self._faults.holds.commit()
 
@@ -408,7 +408,8 @@ class AsyncServer(MemberServer):
 
     async def _release(self) -> None:
         self._is_serving = False  # other tasks may call controls during the stop
-        # Ignore the error of a failed member, which cannot disarm its alarm.
+        # If the member has failed, it cannot disarm an injected alarm. Ignore that
+        # error, so that the shutdown continues.
         with suppress(RequestError):
             await self._faults.clear()
         self._clients.disconnect(is_outage=True)
@@ -449,7 +450,7 @@ class AsyncServer(MemberServer):
         )
 
     async def _reset_in_place(self) -> bool:
-        """Reset without closing connections; return False if it takes a restart."""
+        """Reset without closing connections; return False if a restart is needed."""
         if not self._can_reset_in_place():
             return False
         self._generation += 1

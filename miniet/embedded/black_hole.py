@@ -32,9 +32,10 @@ class BlackHole:
 
 
 class _Gap:
-    """Replaces a client's transport: it pauses reading, and buffers all writes.
+    """Stands in for a client's transport during a black hole.
 
-    This way, connections need no extra checks while there is no black hole.
+    It pauses reading and buffers all writes. Because the transport is swapped, the
+    normal connection code needs no checks for a black hole.
     """
 
     def __init__(self, client: Any) -> None:
@@ -73,7 +74,11 @@ class _Gap:
         return self._is_closing or self._transport.is_closing()
 
     def bridge(self, clients: Clients) -> None:
-        """Restore the client's transport, and perform the delayed writes and close."""
+        """Restore the client's real transport, and send the buffered writes.
+
+        If the connection was closed during the black hole, close the real transport
+        too.
+        """
         transport = self._client._transport = self._transport
         if transport.is_closing():
             return

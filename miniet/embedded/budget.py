@@ -1,11 +1,12 @@
 """Estimates how much a test's writes would grow a real etcd, and checks a budget.
 
-The estimate covers the memory that writes retain. It is the same on every run, within a
-few database pages. Connections and requests in flight depend on timing and are left
-out.
+The estimate covers only the memory that writes retain, so it is repeatable to within a
+few database pages. Connections and requests in flight are left out, because they depend
+on timing.
 
-It sums the raft log, keyIndex and leases, doubles that for Go's garbage collector, and
-adds the backend's growth, resident or not.
+The growth of the raft log, keyIndex and leases is summed, then doubled to allow for
+Go's garbage collector. The growth of the backend file is added, whether or not its
+pages are resident.
 """
 
 from miniet.common.units import parse_size, signed_size, size

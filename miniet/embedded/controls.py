@@ -37,7 +37,11 @@ class Controls(ABC):
     _canceled_total = 0  # watchers that `cancel_watches` has canceled
 
     def _lease_time_s(self) -> float:
-        """Return a time that passes as fast as the TTLs of the server's leases."""
+        """Return the seconds on the clock by which the server's leases expire.
+
+        It includes clock jumps, and otherwise stands still if the server's clock is
+        frozen.
+        """
         return self._advanced_s + (0 if self._is_frozen else monotonic())
 
     @abstractmethod
@@ -387,8 +391,9 @@ class Controls(ABC):
             handle.mark = partial(link.call, "call_block", block, "settle_and_mark")
             try:
                 yield MemoryTrace(handle)
-                # Wait for the member to settle before leaving `_measuring`, so that the
-                # trace survives a Ctrl-C during the wait.
+                # Wait here for the member to catch up and finish compacting, rather
+                # than in the exit code of `_measuring`. That way, a Ctrl-C during the
+                # wait does not lose the trace.
                 with suppress(NotRunningError):
                     link.call("call_block", block, "settle_end")
             finally:

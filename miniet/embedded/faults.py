@@ -48,11 +48,14 @@ _POLL_S = 0.001
 
 
 class Faults:
-    """The active faults. They may overlap, and a fault's block may end after `clear`.
+    """The active faults of one server.
 
-    Calls are intercepted only once a fault needs it, so they have no overhead until
-    then. Long-lived streams are always intercepted, because a later fault may select
-    one of their requests.
+    Faults may overlap. `clear` may undo a fault while its `async with` block is still
+    open.
+
+    A gRPC method's handler is wrapped only once a fault needs it, so calls have no
+    overhead until then. The handlers of long-lived streams are always wrapped, because
+    a later fault may apply to a request on a stream that is already open.
     """
 
     def __init__(
@@ -70,7 +73,8 @@ class Faults:
         self._held: list[AsyncHeldCalls] = []
         # Maps each failure to its selector, and to whether a call runs before it fails.
         self._failures: dict[Failure, tuple[Selector, bool]] = {}
-        # Maps a future, which is done when a delay ends, to its selector and seconds.
+        # Each `slow` block's call selector and delay in seconds. The key is a future
+        # that is done when the block's delays should end early.
         self._delays: dict[asyncio.Future[None], tuple[Selector, float]] = {}
         self._outages: set[object] = set()
         self._silences: set[object] = set()
@@ -96,8 +100,8 @@ class Faults:
         while self._delays:
             self._delays.popitem()[0].cancel()
         if self._had_black_hole:
-            # Drop the connections, so that requests buffered by the black hole do not
-            # arrive after a reset.
+            # Drop the connections. Otherwise, the requests that the black hole held
+            # back would reach the server after it has been reset.
             self._had_black_hole, self._clients.is_refusing = False, True
             await self._clients.drop()
             self._silences.clear()
@@ -215,8 +219,8 @@ class Faults:
         usual, passes.batch_revisions_max = passes.batch_revisions_max, 1
         try:
             while before and positions() == before and not gate.is_set():
-                # Open the gate only for the catch-up pass that is already waiting at
-                # it.
+                # Setting and immediately clearing the event wakes only the catch-up
+                # pass that is already waiting for it. The next pass blocks again.
                 gate.set()
                 gate.clear()
                 await sleep(_POLL_S)
@@ -263,8 +267,8 @@ class Faults:
         )
         applied = self._driver.propose(RequestKind.ALARM, request.SerializeToString())
         if action is AlarmAction.DEACTIVATE and self.holds.stop_writes:
-            # A `hold` is blocking writes, so do not wait. The entry is applied when the
-            # hold ends.
+            # `Server.hold` is blocking writes, so do not wait for the alarm's raft
+            # entry. The entry is applied when writes resume.
             applied.cancel()
         else:
             await applied
@@ -327,7 +331,7 @@ class Faults:
     async def _hold(self, name: str, request: Any, turn: Turn) -> None:
         """Wait until each matching `holding_calls` block releases this call.
 
-        The oldest block comes first.
+        The call waits for the blocks in the order in which they were entered.
         """
         clear_count = self._clear_count
         for held, arrival in [(each, each.note(name, request)) for each in self._held]:

@@ -58,7 +58,7 @@ def any_differ(one: Group, other: Group) -> bool:
 
 
 def differ(one: Evidence, other: Evidence) -> bool:
-    """Return whether two parts have conflicting identities, and must not be merged."""
+    """Return whether two sources' identities conflict, which forbids merging them."""
     a, b = one.identity, other.identity
     pairs: list[tuple[object, object]] = [
         (a.member_id, b.member_id),
@@ -74,8 +74,9 @@ def differ(one: Evidence, other: Evidence) -> bool:
             return not _is_copy(one, other)
         pairs.append((a.instance, b.instance))
     if one.endpoint and other.endpoint and _is_unlikely(one, other):
-        # Equal IDs prove nothing here: unrelated servers that use the default peer URL
-        # have the same IDs.
+        # Two live endpoints with different versions or start times are different
+        # servers, even if their IDs are equal. All servers that use the default peer
+        # URL have the same IDs.
         return True
     return any(x and y and x != y for x, y in pairs)
 
@@ -90,9 +91,10 @@ def _is_copy(one: Evidence, other: Evidence) -> bool:
 
 
 def excludes(one: Group, other: Group) -> bool:
-    """Return whether two groups appear to be different members or processes.
+    """Return whether two groups of evidence seem to be from different processes.
 
-    Only a shared identifier (`is_linked`) can still merge such groups.
+    This is weaker than `any_differ`: such groups are still merged if they share an ID,
+    name, pod or address (`is_linked`).
     """
     if _nodes(one) and _nodes(other) and not is_same_node(one, other):
         return True

@@ -33,9 +33,10 @@ def prefix_of(key: bytes) -> bytes:
 
 
 class Totals:
-    """Counts and bytes by name.
+    """A running count and byte total for each name, such as a key or a prefix.
 
-    Beyond 20,000 names, the half with the fewest bytes is dropped, so totals are lower
+    To bound memory, at most 20,000 names are tracked. When that limit is reached, the
+    10,000 names with the fewest bytes are forgotten. The totals are therefore lower
     bounds.
     """
 
@@ -101,8 +102,8 @@ class KeyTally(PrefixTally):
         self._live, self._old = _Records(), _Records()
         self._history = Totals()
         self._rewritten = Totals()
-        """Bytes and count of each key's earlier versions, estimated from its version
-        number. Unlike `_history`, this includes compacted writes."""
+        """The bytes and number of each key's earlier versions, estimated from the key's
+        version number. These totals include compacted versions; `_history` does not."""
 
     def note_value(self, key: bytes, value_bytes: int, version: int = 0) -> None:
         self._live.add(len(key) + value_bytes)

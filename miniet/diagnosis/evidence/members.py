@@ -101,9 +101,9 @@ class _Members:
 
     def place_all(self, groups: list[Group]) -> None:
         """Place groups that share no identifier, the best-identified first."""
-        # On a tie, start with the group that has process facts, such as the collector
-        # script's `host.txt`, because the other files in its folder belong to the same
-        # member.
+        # Among equally well-identified groups, start with one that describes the etcd
+        # process, such as the collector script's `host.txt`. The other files in that
+        # file's folder can then join the same member.
         waiting = sorted(
             groups, key=lambda each: (vagueness(each), not _has_process(each))
         )
@@ -113,10 +113,12 @@ class _Members:
             self._place(group, [each for each in rivals if excludes(group, each)])
 
     def _place(self, group: Group, rivals: list[Group]) -> None:
-        """Merge `group` into the nearest member, add it as a new one, or skip it.
+        """Merge `group` into the likeliest member, make it a new one, or skip it.
 
-        `rivals` are the unplaced groups that conflict with `group`. It is not merged
-        into a member that a rival matches at least as well.
+        Args:
+            rivals: evidence that is not assigned yet, and that describes a different
+                member than `group` does. If a rival fits the likeliest member at least
+                as well as `group` does, `group` is not merged.
         """
         ranks = [
             (nearness(group, member), member)
@@ -142,7 +144,7 @@ class _Members:
             self._skip(group, "it could not be matched to one member")
 
     def _is_member(self, group: Group, *, is_ambiguous: bool) -> bool:
-        """Return whether evidence that joins no known member describes a new one."""
+        """Return whether `group`, which matches no known member, is a new member."""
         if kind_of(group[0]) is Kind.NODE_LOG:
             return all(kind_of(member[0]) is Kind.NODE_LOG for member in self.groups)
         is_substantial = any(
@@ -150,8 +152,9 @@ class _Members:
         )
         if self._is_named(group) or (is_substantial and marks_of(group)):
             return True
-        # Settings alone, such as an old manifest for another etcd version, count as a
-        # new member only if they identify one, or if no member is known yet.
+        # Accept a group that has only settings if it names a member, or if no member is
+        # known yet. Otherwise an old manifest, such as one for another etcd version,
+        # would show up as an extra member.
         return not is_ambiguous and (
             is_substantial or bool(marks_of(group)) or not self.groups
         )
@@ -205,8 +208,9 @@ class _Members:
 def _join(member: Group, group: Group) -> None:
     sources = set(map(source_of, member))
     first, *others = (part for part in group if not _holds(member, part))
-    # The collector script saves all files of one member in the folder of its
-    # `host.txt`. Merging those files is no assumption, so it needs no note.
+    # Decide whether the user needs a note that the merge is an assumption. The
+    # collector script's output needs no note: the script saves each member's files in
+    # one folder, next to `host.txt`.
     both = [*member, first]
     is_collected = _has_process(both) and (
         len({dirname(source_of(part)) for part in both}) == 1
@@ -229,9 +233,10 @@ def _is_listing(parts: Sequence[Evidence]) -> bool:
 
 
 def _with_rows(group: Group, listings: Sequence[Group]) -> Group:
-    """Add a member's rows from cluster listings to its group.
+    """Return a member's evidence plus its rows from tables of the whole cluster.
 
-    Such a row can link the member's ID to its address or pod.
+    A row of such a table, as from `etcdctl endpoint status`, can link the member's ID
+    to its address or pod.
     """
     for rows in listings:
         own = [row for row in rows if is_linked([row], group)]

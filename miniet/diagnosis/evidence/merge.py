@@ -37,7 +37,8 @@ _TRUST = (
 """Kinds of sources, most trusted first. What a running server reports takes precedence
 over what a file configures."""
 _COLLECTED = "go_memstats_last_gc_time_seconds"
-"""The metric that dates a saved scrape: Go runs a GC at least every two minutes."""
+"""The time of the last GC stands in for the time of a saved scrape that has no
+timestamp. It is close enough, because Go runs a GC at least every two minutes."""
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
 """A heap profile is ignored if its in-use bytes exceed this multiple of the peak RSS or
@@ -45,7 +46,8 @@ heap size in the metrics. The margin allows for a profile that was taken a littl
 the scrapes, while the heap grew."""
 _UNSCANNED_BYTES_MAX = 8 * MIB
 """A key scan still counts as complete if the backend has grown by at most this many
-bytes since the scan. The advised memory limit has room for that much extra data."""
+bytes since the scan. The memory limit that the doctor recommends has enough headroom
+for that much unscanned data."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -168,8 +170,8 @@ def _in_order(samples: list[MetricSample]) -> tuple[MetricSample, ...]:
 
 def _heap(parts: Sequence[Evidence], notes: list[str]) -> HeapProfile | None:
     rss = [s.get(RESIDENT) or 0 for part in parts for s in part.metrics]
-    # Go never unmaps its heap, so in-use plus idle bytes are the process's peak heap
-    # size.
+    # Find the peak heap size, to reject a profile that is too large for this process.
+    # Go never unmaps its heap, so the peak is the in-use bytes plus the idle bytes.
     peaks = [sum(s.get(n) or 0 for n in _HEAP) for part in parts for s in part.metrics]
     most = _PROFILE_FACTOR * max(*rss, *peaks) if any(peaks) else float("inf")
     profiles = []
@@ -229,7 +231,8 @@ def _without_flags(part: Evidence) -> Evidence:
         ignored=ignored,
         is_complete=False,
     )
-    # Keep the quota, because the server reports its effective value.
+    # Remove the ignored flags from the capture too. Keep the backend quota, because the
+    # server itself reports the quota in effect.
     wrong = {n.removeprefix("experimental-") for n in ignored} - {"quota-backend-bytes"}
     flags = {n: value for n, value in part.capture.flags.items() if n not in wrong}
     capture = replace(part.capture, flags=flags)
@@ -265,8 +268,9 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
                     f"{new.origin} sets {name}={new.value}, but another source "
                     f"differs; this report uses {used}."
                 )
-        # Once the process or its log has shown all flags, ignore any further tuning
-        # flags in less trusted files: the running etcd does not use them.
+        # If the running process or its log shows the complete set of flags, etcd uses
+        # no others. From then on, ignore tuning flags that appear only in less trusted
+        # files.
         is_running = bool(part.process or part.log)
         is_settled |= is_running and part.configuration.is_complete
     merged = _overlay([part.configuration for part in ranked])

@@ -59,10 +59,11 @@ class Identity:
     cluster_id: int | None = None
     name: str = ""
     version: str = ""
-    """Such as `3.5.14`. If it is unknown, `Capture.profile` is an assumption."""
+    """The etcd version, such as `3.5.14`. If it is empty, the etcd release in
+    `Capture.profile` is only assumed."""
     client_urls: Sequence[str] = ()
     instance: str = ""
-    """The Prometheus instance, pod or container that a source names."""
+    """The name of the Prometheus instance, pod or container that the data came from."""
     pod: str = ""
     namespace: str = ""
     node: str = ""
@@ -109,8 +110,9 @@ class HeapProfile:
     has_in_use: bool = True
     has_allocated: bool = True
     has_callers: bool = True
-    """False for `pprof top`, where only some callers can be inferred. The rows that
-    pprof omitted then form one stack without frames."""
+    """Whether the call stacks are complete. False for the output of `pprof top`, from
+    which only some callers can be inferred. In that case, the functions that pprof
+    omitted are summed in one stack without frames."""
 
     @property
     def shows_live_heap(self) -> bool:
@@ -175,8 +177,8 @@ class LogEvent:
     index of a snapshot or log compaction, the member ID of an alarm, the anonymous RSS
     in bytes at an OOM kill, or the bytes of a v2 store."""
     stamp: str = ""
-    """The logged timestamp, kept only if it has no year and no other source provides
-    one."""
+    """The timestamp as it was logged, if it lacks a year and no other source could
+    supply the year; otherwise empty."""
     revision: int | None = None
     """The store's revision at a `start`; etcd logs it from 3.5 on."""
 
@@ -310,10 +312,10 @@ class Share:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalWrites:
-    """Totals of the WAL entries that count as client writes.
+    """Totals of the WAL entries that are client writes.
 
-    These are the entries of `WalFacts` that contain a put, or are larger than a health
-    probe (`PROBE_BYTES_MAX`).
+    An entry that `WalFacts` covers counts as a client write if it contains a put, or is
+    larger than a health probe (`PROBE_BYTES_MAX`).
     """
 
     count: int
@@ -328,13 +330,18 @@ class WalWrites:
     """Number of writes larger than a health probe. 0 in evidence saved by miniet before
     0.14."""
     large_ages: Sequence[int] = ()
-    """How many raft entries are newer than the 1st, 100th, 200th, ... 500th most recent
-    large write, as counted by `large_count`."""
+    """How long ago the large writes happened, measured in raft entries. The values are
+    the number of entries after the newest large write, after the 100th newest, the
+    200th newest, and so on up to the 500th. A large write is one that `large_count`
+    counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalFacts:
-    """The WAL entries that the raft log holds in memory, or would after startup."""
+    """Statistics of the in-memory raft log's entries, as read from the WAL.
+
+    For a stopped member, these are the entries that it would load at startup.
+    """
 
     first_index: int
     entry_count: int
@@ -352,21 +359,24 @@ class WalFacts:
     that key's operation makes up most of it."""
     by_prefix: Sequence[Share] = ()
     batches: Sequence[Share] = ()
-    """Totals of the transactions in which the first key's operation is less than half
-    of the bytes. They are listed under that key here instead of in `by_key`. Their
-    other keys are not read."""
+    """Totals of the transactions whose bytes are not mainly due to their first key:
+    that key's operation is less than half of the bytes. Only the first key is read, so
+    each transaction is listed under it. These transactions are left out of `by_key`."""
     snapshot_file_bytes: int | None = None
     """Size of the newest `.snap` file, which holds the v2 store."""
     purged_entry_count: int = 0
     """Number of older entries that are still in memory, but whose WAL segments were
     deleted."""
     replay_bytes: int = 0
-    """Bytes of entries that a restart would read from the WAL, if they include entries
-    already compacted from the in-memory raft log; otherwise 0."""
+    """Bytes of entries that a restart would read from the WAL. Set only if the restart
+    would reload entries that the in-memory raft log has already dropped; otherwise 0.
+    """
     sustained_entry_bytes: Sequence[int] = ()
-    """Mean size in bytes of the newest 100, 200, ... 500 entries, with the few largest
-    capped. It excludes the entries before the first write, after the last write, and in
-    the latest pause between writes. Empty in evidence saved by miniet before 0.12."""
+    """The usual entry size in bytes while clients are writing: the mean of the newest
+    100 entries, of the newest 200, and so on up to 500. The few largest entries are
+    capped, so that they do not distort the means. Idle periods are left out: before the
+    first write, after the last write, and the latest long pause between writes. Empty
+    in evidence saved by miniet before 0.12."""
     writes: WalWrites | None = None
     """Totals of the entries that are client writes. None in evidence saved by miniet
     before 0.13."""
@@ -394,8 +404,9 @@ class RecordSizes:
     counts: Sequence[int]
     """How many revisions have each of `sizes`."""
     batch_bytes: int | None
-    """Largest total of `sizes` for 10,000 consecutive revisions. None for an API scan,
-    because only the file shows their order."""
+    """The most page bytes that any 10,000 consecutive revisions occupy. None if the
+    keys were scanned through the API, because only the backend file shows the order of
+    the revisions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -420,7 +431,10 @@ class KeyFacts:
 
     @property
     def has_all_batches(self) -> bool:
-        """Whether `batch_bytes` was measured in a complete scan of a backend file."""
+        """Whether `live_records.batch_bytes` is known and covers the whole backend.
+
+        That takes a complete scan of the backend file.
+        """
         live = self.live_records
         return self.is_complete and live is not None and live.batch_bytes is not None
 
@@ -491,7 +505,10 @@ class Detail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """The gaps, details and downtime of a time series, whose samples may be thinned."""
+    """What a time series records besides its metric samples, such as its gaps.
+
+    The samples themselves may have been downsampled.
+    """
 
     gaps: Sequence[Gap] = ()
     details: Sequence[Detail] = ()
@@ -529,12 +546,19 @@ class Evidence:
 
     @classmethod
     def part(cls, kind: Kind, name: str, time_s: float | None = None) -> Self:
-        """Return empty partial evidence for one source; `merge` derives its capture."""
+        """Return empty evidence for one source to fill in.
+
+        The `capture` is a placeholder; `merge` computes the real one.
+        """
         capture = Capture(label="", time_s=0.0, product="", counts=Counts())
         return cls(capture=capture, origins=(Origin(kind, name, time_s),))
 
     def with_keys(self, keys: KeyFacts | None) -> Self:
-        """Return a copy with a key scan, and the index estimates corrected by it."""
+        """Return a copy with the results of a key scan.
+
+        The scan's counts also correct the estimated key bytes and revisions of etcd's
+        index.
+        """
         capture = self.capture
         if keys and keys.is_complete and "index_key_bytes" in capture.estimated:
             size = keys.prefixes.total.key_bytes
@@ -544,8 +568,9 @@ class Evidence:
                 estimated={**capture.estimated, "index_key_bytes": "the live keys"},
             )
         if keys and keys.is_exact and "index_revision_count" in capture.estimated:
-            # After a restart, the estimate counts only one revision per txn, so use the
-            # scan's count if it is higher.
+            # Use the scan's revision count if it is higher. After a restart the
+            # estimate can be too low, because it counts a txn as one revision even if
+            # the txn changed several keys.
             total, counts = keys.prefixes.total, capture.counts
             count = total.key_count + total.old_revision_count
             if count > counts.index_revision_count:

@@ -28,8 +28,8 @@ class Options:
     keys: bool = True
     """Find the largest and hottest keys in the backend and the WAL."""
     tally: PrefixTally | None = None
-    """A `PrefixTally` that counts the keys of a data directory or snapshot by prefix.
-    It is used only with `keys=False`."""
+    """A `PrefixTally` to fill with the keys of a data directory or snapshot. It is
+    ignored unless `keys` is False, because `keys=True` uses a tally of its own."""
     interval_s: float = 1.0
     """Seconds between the two scrapes from which rates are computed; 0 to scrape
     once."""

@@ -7,10 +7,13 @@ from miniet.diagnosis.evidence.model import Evidence
 
 
 def with_peers(member: Evidence, members: Sequence[Evidence]) -> Evidence:
-    """Add the name that a peer lists for `member`, and mark the peers that responded.
+    """Return `member` with two gaps filled from the other members' evidence.
 
-    A learner may reject the member list request, and so cannot report its own name.
-    Behind a port forward, a member responds only at the endpoint that the user passed.
+    Its name is taken from a peer's member list, because a learner may reject the member
+    list request and so cannot report its own name.
+
+    A peer that seemed unreachable is marked if it responded at another endpoint. Behind
+    a port forward, a member responds only at the endpoint that the user passed.
     """
     who, health = member.identity, member.capture.health
     if not member.endpoint or health is None:

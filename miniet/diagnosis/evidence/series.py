@@ -21,10 +21,10 @@ HANDLED = "grpc_server_handled_total"
 only the nonzero ones are read."""
 TIME_S_MAX = 1e10
 ALARMS = "etcd_debugging_server_alarms"
-"""The alarm metric, from etcd 3.6 on. It is set when an alarm entry is applied, so a
-restart can lose it."""
-# etcd does not export the following series. miniet derives them from its container or
-# its Status.
+"""The alarm metric, from etcd 3.6 on. etcd sets it only when it applies an alarm's raft
+entry, so after a restart the metric may miss an alarm that is still active."""
+# etcd does not export the following series. miniet derives them from etcd's container,
+# or from etcd's Status response.
 LIMIT = "miniet_memory_limit_bytes"
 OOM_KILLS = "miniet_oom_kills_total"
 AFTER_OOM_KILL = "miniet_after_oom_kill"
@@ -92,7 +92,8 @@ METRICS = (
     "etcd_snap_db_fsync_duration_seconds_count",
     "kubernetes_build_info",
 )
-"""The metrics that the doctor reads, besides `CALL_METRICS` for `METHODS`."""
+"""The metrics that the doctor reads. It also reads the gRPC metrics in `CALL_METRICS`,
+but only for the gRPC methods in `METHODS`."""
 CALL_METRICS = _family(
     "grpc_server", "started_total handled_total msg_sent_total msg_received_total"
 )
@@ -114,7 +115,11 @@ GAP_STEPS = 2.5
 
 
 def kept_name(name: str, labels: Mapping[str, str]) -> str | None:
-    """Return the series name to sum a metric's value under; None to drop the value."""
+    """Return the series name under which a value is stored; None to drop the value.
+
+    The name omits the labels that the doctor does not use. Callers add up the values
+    that get the same name.
+    """
     if name not in KEPT or labels.get("grpc_method", METHODS[0]) not in METHODS:
         return None
     kept = {"version"} if name == "go_info" else _KEPT_LABELS
@@ -132,8 +137,8 @@ def has_restarted(old: MetricSample, new: MetricSample) -> bool:
     if STARTED in a and STARTED in b:
         if a[STARTED] == b[STARTED]:
             return False
-        # A clock adjustment also moves the start time, but not past the time of the
-        # older sample.
+        # A clock adjustment also moves the reported start time. So count a later start
+        # time as a restart only if it falls after `old` was scraped.
         has_moved = b[STARTED] - a[STARTED] > _START_JITTER_S
         if has_moved and b[STARTED] > time_of(old) - _START_JITTER_S:
             return True
@@ -148,8 +153,8 @@ def _counters(old: MetricSample, new: MetricSample) -> list[tuple[float, float]]
 def _is_same_process(one: MetricSample, other: MetricSample) -> bool:
     """Return whether two samples that are close in time are from the same process.
 
-    It compares their start times. Without those, the counters must be within a factor
-    of 2.
+    The process start times must match. If a sample has no start time, each counter must
+    instead differ by at most a factor of 2 between the samples.
     """
     a, b = one.series, other.series
     if STARTED in a and STARTED in b:
@@ -211,8 +216,9 @@ def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
 def _interleaved(sources: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
     """Merge sources by timestamp, dropping samples whose data is out of order.
 
-    Each step of `query_range` repeats the latest scrape, so its data can be older than
-    that of another source's sample with an earlier timestamp.
+    A timestamp can be later than its data, because Prometheus' `query_range` repeats
+    the latest scrape at each step. Such a sample can sort after a fresher sample from
+    another source.
     """
     by_time: dict[float, tuple[int, MetricSample]] = {}
     for source, samples in enumerate(sources):
@@ -276,7 +282,7 @@ def identity_of(sample: MetricSample, instance: str = "") -> Identity:
 def series_part(
     name: str, samples: Sequence[MetricSample], history: History, instance: str = ""
 ) -> Evidence:
-    """Return partial evidence for one member's samples, which must not be empty."""
+    """Wrap one member's metric samples as `Evidence`; there must be at least one."""
     part = Evidence.part(Kind.METRICS, name, samples[-1].time_s)
     limit = int(samples[-1].series.get(LIMIT, 0)) or None
     configuration = part.configuration

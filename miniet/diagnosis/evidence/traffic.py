@@ -1,9 +1,9 @@
 """`Traffic`: infers a member's requests since startup from its metrics.
 
-This module also has the only estimate of the raft log's size for when the WAL cannot be
-read. Captures and the doctor's ledger both start from that estimate. It never
-attributes unexplained heap to the raft log; only the ledger weighs that against other
-possible causes.
+This module also estimates the raft log's size when the WAL cannot be read. Captures and
+the doctor's memory breakdown (the ledger) both start from this one estimate. The
+estimate never attributes unexplained heap to the raft log. Only the ledger may do so,
+after it has considered the other possible causes.
 """
 
 from functools import cached_property
@@ -19,14 +19,12 @@ LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
 V2_WRITES = "etcd_debugging_store_writes_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
-"""The names of the delete counter: the current one, then the one in etcd 3.3.
-`PUT_TOTAL` has the same order."""
+"""The delete counter's current name, followed by its name in etcd 3.3."""
 ALLOCATION_FACTOR = 1.07
 """Mean ratio of allocated to requested bytes, due to Go's size classes."""
 FROM_WAL = "the WAL"
-"""An estimate of the raft log's size names its source. That text starts with this
-prefix if the entry sizes were read from the WAL, and only the log's first index is
-estimated."""
+"""The start of the text that names the source of a raft log size estimate, if the entry
+sizes were read from the WAL. In that case, only the log's first index is estimated."""
 _APPLIES = "etcd_server_apply_duration_seconds_count"
 _KEY_OPERATIONS = ("Put", "Txn", "DeleteRange", "LeaseRevoke")
 _SNAPSHOTS_RECEIVED = "etcd_snap_db_fsync_duration_seconds_count"
@@ -49,7 +47,11 @@ _OBJECTS_PER_ITEM = 3
 
 
 def heap_items_max(sample: MetricSample) -> float:
-    """Return the most leases, or index keys, that Go's heap object count allows."""
+    """Return an upper bound on the leases, or the index keys, in the Go heap.
+
+    The bound follows from the number of heap objects; it is infinite without that
+    metric.
+    """
     return (sample.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
 
 
@@ -114,9 +116,11 @@ class Traffic:
 
     @property
     def has_all_entries(self) -> bool:
-        """Whether the member has received no snapshot since startup; False if unknown.
+        """Whether every entry committed since startup went through this member's log.
 
-        A snapshot from the leader raises the commit index without adding entries.
+        False if the member has received a snapshot from the leader, which raises the
+        commit index without adding entries. Also False if the snapshot metric is
+        missing.
         """
         return self.sample.get(_SNAPSHOTS_RECEIVED) == 0
 
@@ -143,13 +147,13 @@ class Traffic:
         running_s = self.sample.get("go_memstats_last_gc_time_seconds") or started_s
         for event in reversed(self._events):
             if event.kind == "stop" and (event.time_s or inf) < running_s:
-                # The previous process stopped here, so all older log lines are
-                # irrelevant.
+                # This stop ended the previous process, so no older log line can
+                # describe the current process's startup.
                 return None
             is_near = 0 <= (event.time_s or 0) - started_s < _STARTUP_S
             index = event.value if event.kind == "start" and is_near else None
-            # A startup with a higher commit index than the scrape's happened after the
-            # scrape.
+            # Skip a startup whose commit index is not below the scraped one: that
+            # startup happened after the scrape.
             if index is not None and index < last:
                 return event if self._may_have_applied(last - index) else None
         return None
@@ -162,9 +166,9 @@ class Traffic:
         """Whether the process started on existing data, or has received a snapshot."""
         if self.startup_index or self.total(_SNAPSHOTS_RECEIVED):
             return True
-        # Each revision needs one request. It also needs a put, or the delete of a key
-        # that was put, so there are at most two revisions per put. If the store has
-        # more revisions than these counters allow, some predate this process.
+        # Check whether the store has more revisions than this process can have created.
+        # Each revision needs one request. Each revision is also a put, or the delete of
+        # a key that was put, so there are at most two revisions per put.
         requests = self.applies(*_KEY_OPERATIONS) or self.request_count or inf
         created = min(self.key_change_count, 2 * self.counts.put_total, requests)
         return created < _EQUAL_SHARE * (self.counts.current_revision - 1)
@@ -191,8 +195,8 @@ class Traffic:
         """Upper bound on the leases loaded at startup, which no metric counts."""
         counts, most = self.counts, heap_items_max(self.sample)
         if counts.raft_last_index < counts.current_revision - 1:
-            # A restore from a snapshot has reset the raft index, so the index gives no
-            # bound.
+            # The raft index was reset by a restore from a snapshot, so it cannot bound
+            # the number of leases.
             return most
         # Each lease granted before startup took a raft entry that created no revision,
         # so there are at most as many leases as such entries.
@@ -231,9 +235,9 @@ class Traffic:
         changes = (
             self.key_change_count + leases + self.login_count + self.v2_write_count
         )
-        # Count the Put and Txn calls too: a txn whose comparison fails changes no key,
-        # but still takes a raft entry. A read-only txn takes none, so count at most as
-        # many calls as mean-sized puts fit in the bytes written.
+        # Count the Put and Txn calls too, because a txn whose comparison fails changes
+        # no key but still adds a raft entry. A read-only txn adds no entry, so cap the
+        # count at the bytes written divided by the mean size of a put.
         calls = self.write_call_count
         if put_bytes := self.counts.put_bytes_total:
             calls = min(calls, self.counts.put_total * self.written_bytes // put_bytes)
@@ -271,10 +275,12 @@ class Traffic:
 def estimate_payload(
     traffic: Traffic, profiled_bytes: int | None
 ) -> tuple[int, str] | None:
-    """Estimate the raft log's payload bytes; return them and the basis, or None.
+    """Estimate the raft log's payload bytes.
 
     Args:
-        profiled_bytes: the raft log's heap according to a profile.
+        profiled_bytes: the raft log's heap bytes according to a heap profile, if any.
+    Returns:
+        the bytes and a phrase that names their source; None if no estimate is possible.
     """
     count = traffic.counts.raft_entry_count
     by_mean = traffic.log_payload_bytes(count)

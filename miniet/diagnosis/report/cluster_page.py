@@ -25,8 +25,9 @@ from miniet.diagnosis.report.sheet import Column, Sheet
 
 _OUTLIER_RATIO = 1.5
 _OUTLIER_BYTES = 64 * MIB
-"""The page explains why one member's RSS is higher if it exceeds the lowest member's by
-this many bytes, and is also at least `_OUTLIER_RATIO` times as high."""
+"""The page explains why one member uses more memory than another only if the gap is
+large. The highest RSS must exceed the lowest by this many bytes, and must be at least
+`_OUTLIER_RATIO` times the lowest."""
 _OF_CLUSTER = (
     "no-space", "corrupt", "members-away", "member-behind", "abandoned-observer"
 )  # fmt: skip
@@ -186,8 +187,8 @@ def differences(members: Sequence[MemberReport]) -> Iterator[str]:
 def _limits_to_raise(members: Sequence[MemberReport]) -> Iterator[str]:
     """Yield the advice to raise the memory limit, for each member that needs it.
 
-    The page shows each finding with the steps of only one member, so it would otherwise
-    omit this advice for the other members.
+    When several members have the same finding, the page shows the fix for only one of
+    them. Without these sentences, the advice for the other members would be lost.
     """
     names: dict[str, list[str]] = {}
     for member in members:
@@ -279,7 +280,7 @@ def _highest_sample(member: MemberReport) -> int | None:
 
 
 def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
-    """Yield the section with the memory limit that suits each cluster's members."""
+    """Yield the "Memory limit" section, which has separate advice for each cluster."""
     clusters = clusters_of(members)
     blocks = [block for each in clusters for block in _limit_blocks(each)]
     if not blocks:
@@ -328,7 +329,11 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
 def _with_highest_traffic(
     member: MemberReport, cluster: Sequence[MemberReport]
 ) -> Diagnosis:
-    """Return a member's diagnosis with the cluster's highest `same_traffic_limit`."""
+    """Return a member's diagnosis, adjusted to the cluster's heaviest traffic.
+
+    Its `same_traffic_limit`, the memory limit needed if the present traffic continues,
+    is replaced by the highest of any member.
+    """
     limits = [m.diagnosis.same_traffic_limit for m in cluster if m.diagnosis.limits]
     highest = max(filter(None, limits), key=lambda n: n.limit_bytes, default=None)
     if None in limits:  # If one member's limit is unknown, the highest is unknown too.
@@ -339,11 +344,11 @@ def _with_highest_traffic(
 def member_notes(
     members: Sequence[MemberReport], *, summaries: bool = True, keys: bool = True
 ) -> Iterator[str]:
-    """Yield each note once, with member names unless it applies to all.
+    """Yield each distinct note once, naming its members unless all members have it.
 
     Args:
-        summaries: include the summary of each member's period.
-        keys: include the notes that name keys.
+        summaries: include the text that summarizes each member's memory timeline.
+        keys: include the notes that mention specific etcd keys.
     """
     names: dict[str, list[str]] = {}
     for member in members:

@@ -108,9 +108,10 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
 
 
 def error_text(measured: int | None, band: Band | None) -> str:
-    """Return the likely prediction's error against the measurement, such as `+3 %`.
+    """Return how far the predicted `band.likely` is from `measured`, such as `+3 %`.
 
-    Below 1 MiB a percentage is meaningless, so the text is `-`.
+    The result is `-` if either is unknown, or if `measured` is below 1 MiB, where a
+    percentage is meaningless.
     """
     if measured is None or measured < MIB or band is None:
         return "-"

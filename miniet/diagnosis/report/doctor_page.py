@@ -38,8 +38,8 @@ _WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
 """On a brief page, ledger parts below this share of the total are merged in one bar."""
 _LOWER_SHARE = 0.9
-"""A second memory limit is printed only if the lower of the two is below this fraction
-of the higher."""
+"""The page prints an alternative memory limit only if it differs clearly from the main
+one: the lower limit must be below this fraction of the higher."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
 """Kinds of findings that show only in the container's memory usage."""
 _DIAGNOSE_AGAIN = (
@@ -132,7 +132,11 @@ def doctor_page(
 
 
 def headline(capture: Capture, diagnosis: Diagnosis) -> str:
-    """Return the first finding, or else the largest part and what was not checked."""
+    """Return the report's headline, which states the first finding.
+
+    Without findings, it names the largest use of memory and the checks that lacked
+    data.
+    """
     sentences, ledger = [verdict(capture, diagnosis.findings)], diagnosis.ledger
     if not diagnosis.findings:
         whole = "RSS" if ledger.resident_bytes else "the live heap"
@@ -242,7 +246,10 @@ def finding_blocks(
 
 
 def _wholes(capture: Capture | None) -> Iterator[int]:
-    """Yield the backend sizes and RSS, which a rounded saving must not exceed."""
+    """Yield the totals that a saving comes out of: the backend's sizes and RSS.
+
+    A saving must not be rounded up beyond the total that it is part of.
+    """
     if capture:
         yield capture.counts.backend_size_bytes
         yield capture.counts.backend_in_use_bytes
@@ -253,10 +260,12 @@ def _wholes(capture: Capture | None) -> Iterator[int]:
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     """Return the recommended memory limit in bytes and its text; (0, "") if none.
 
-    The limit covers the load so far and the advised fixes if such a limit is known, and
-    otherwise the worst case. A stopped member gets the limit that it needs to start. It
-    gets the worst-case limit instead if that is one to two times as high, and no
-    finding reports that its limit is too low.
+    For a running member, the limit covers the load so far and the recommended fixes. If
+    that limit is unknown, the worst-case limit is used.
+
+    For a stopped member, the limit is normally what the member needs to start. The
+    worst-case limit is used instead if it is one to two times that amount, unless a
+    finding reports that the member's current limit is too low.
     """
     startup = diagnosis.startup_limit_bytes
     if not diagnosis.limits:
@@ -302,9 +311,10 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
 
 
 def assumed_flags(diagnosis: Diagnosis, limit: MemoryLimit) -> str:
-    """State whether a memory limit assumes the present or the advised raft log flags.
+    """Return a sentence on which raft log flags a memory limit assumes.
 
-    The text is empty unless a finding or a note is about the raft log's growth.
+    These are either the member's present flags or the recommended ones. The result is
+    empty if no finding or note is about the raft log's growth.
     """
     if not diagnosis.has_log_forecast:
         return ""
@@ -400,21 +410,22 @@ def _worst_case_basis(diagnosis: Diagnosis) -> str:
 
 
 def _has_lighter_traffic(diagnosis: Diagnosis) -> bool:
-    """Return whether the present traffic needs clearly less than the worst case.
+    """Return whether the present traffic needs clearly less memory than the worst case.
 
-    Small raft entries between the writes, such as health probes, make a full raft log
-    smaller.
+    That happens when small raft entries, such as health probes, are mixed in with the
+    writes: a full raft log then takes fewer bytes.
     """
     limit, same = diagnosis.limits[0], diagnosis.same_traffic_limit
     return bool(same and _is_lower(same, limit))
 
 
 def _second_limit(diagnosis: Diagnosis, first: MemoryLimit) -> str:
-    """Return a sentence that compares the memory limit `first` with another one.
+    """Return a sentence that offers an alternative to the memory limit `first`.
 
-    It gives the limit for the present traffic if that differs clearly. Otherwise, if
-    `first` is at least ten times what the load so far needed, it gives that amount. In
-    other cases it is empty.
+    The alternative is the limit needed if the present traffic continues, provided that
+    it differs clearly from `first`. Failing that, it is the limit that the load so far
+    needed, provided that `first` is at least ten times as high. The result is empty if
+    neither applies, or if `first` already assumes the recommended flags.
     """
     same, observed = diagnosis.same_traffic_limit, diagnosis.observed_limit
     has_new_flags = any(each.flags for each in diagnosis.findings)
@@ -437,7 +448,12 @@ def _is_lower(limit: MemoryLimit, other: MemoryLimit) -> bool:
 
 
 def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
-    """Return whether over a tenth of `limit` is for raft entries not yet written."""
+    """Return whether over a tenth of `limit` is reserved for future raft log growth.
+
+    Args:
+        observed: the memory limit for the load so far, from which the growth is
+            measured.
+    """
     log = limit.terms.get(Term.RAFT_LOG, 0)
     added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
     return 10 * added > limit.limit_bytes
@@ -504,7 +520,7 @@ def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
 
 
 def diagnose_again(diagnosis: Diagnosis) -> str:
-    """Return advice on how to get a lower limit; empty if there is none."""
+    """Return advice to rerun the doctor later for a lower memory limit, or ""."""
     if any(each.flags and each.at_stake_bytes for each in diagnosis.findings):
         return f"{_DIAGNOSE_AGAIN} {_SECOND_RESTART}"
     if diagnosis.may_cover_old_wal:

@@ -139,8 +139,8 @@ _MAIN = {
     Component.RAFT: "raft_entry_count",
     Component.MVCC: "index_revision_count",
 }
-"""The field of `Counts` that leads a component's description. If that field was
-estimated, the description starts with "about"."""
+"""For each component, the field of `Counts` whose value comes first in the component's
+description. If that value was estimated, the description starts with "about"."""
 
 _HELD: Mapping[Component, Callable[[Counts], str]] = {
     Component.RAFT: _raft,

@@ -42,8 +42,8 @@ if that term is at least this share of the limit.
 A small limit consists mostly of fixed costs, so no change is worth suggesting.
 """
 _PEAK_SHARE = 0.15
-"""The report names the operation during which usage peaks, such as defragmentation,
-only if its extra memory is at least this share of the live memory at that peak."""
+"""The report blames an operation, such as defragmentation, for the memory peak only if
+the operation adds at least this share of the live memory at the peak."""
 _NO_WRITE_RATE = (
     "The limit does not cover a snapshot send to a follower, because the write rate "
     "is unknown. Add 35 seconds of writes to it."
@@ -102,13 +102,14 @@ def terms_sheet(
 
 
 def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
-    """Name the largest reducible term of a memory limit, and how to reduce it.
+    """Name the largest reducible cost in a memory limit, and how to reduce it.
 
-    The text is empty if that term is too small to matter.
+    The text is empty if that cost is too small to matter.
 
     Args:
-        fixed_by: the flags that shrink the raft log, or a reference to the finding
-            that lists them. If given, the text does not state the reduced limit.
+        fixed_by: words that complete the advice "apply ..." if the cost is due to the
+            raft log, such as `the fix for finding 1` or a list of flags. That advice
+            replaces the sentence that states the reduced limit.
     """
     reducible = (*_SMALLER_TERM, Term.OPERATION)
     term = max(reducible, key=lambda each: limit.terms.get(each, 0))
@@ -163,10 +164,10 @@ def _term_label(limit: MemoryLimit, term: Term) -> str:
 
 
 def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
-    """Format the limit after a saving, with the correspondingly lower GOMEMLIMIT.
+    """Format a memory limit and its GOMEMLIMIT, both reduced by `saved_bytes`.
 
-    The report prints this instead of the saving, because the rounding error of a large
-    saving can exceed the remaining limit.
+    The report prints the reduced limit so that readers need not subtract. A large
+    saving is rounded, and its rounding error can exceed the limit that remains.
     """
     least = "no less than " if limit.unknown or limit.lacks_write_rate else ""
     go_limit = limit.go_limit_bytes and limit.go_limit_bytes - saved_bytes

@@ -26,16 +26,17 @@ def observed_page(
     where: str,
     ledger: Ledger | None = None,
 ) -> Document:
-    """Return the page for one reading.
+    """Return the page for one refresh of `miniet observe`.
 
     Args:
         first: the learner's first capture; write rates are averaged since then.
         capture: the learner's current capture.
-        prediction: ignored; the ledger has replaced it.
+        prediction: ignored; `ledger` has replaced it.
         keys: usage by key prefix; None if not counted yet.
-        where: the endpoint, as the user gave it.
-        ledger: the ledger of the member at `where`; None if it could not be read. The
-            learner's is no substitute, because it lacks clients and older raft entries.
+        where: the observed member's endpoint, as the user gave it.
+        ledger: the observed member's memory breakdown; None if it could not be read.
+            The learner's own breakdown cannot replace it, because the learner has no
+            clients and lacks the older raft entries.
     """
     blocks: list[Block] = [Paragraph(_headline(ledger))]
     if ledger is not None and ledger.entries:

@@ -96,7 +96,7 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
 
 
 def _lesson(charts: Sequence[Chart]) -> Canvas:
-    """Draw the charts that open the HTML report, one below the other."""
+    """Draw a lab run's main charts, as at the top of its HTML report, in a column."""
     heights_in = [
         1.0 + 0.2 * len(chart.categories) * len(chart.series)
         if chart.categories

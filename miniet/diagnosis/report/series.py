@@ -67,11 +67,12 @@ def moments(variant: Variant) -> list[Moment]:
 
 
 def _peak_between(before: Capture, after: Capture) -> Capture | None:
-    """Reconstruct a peak of RSS that the kernel recorded between two captures.
+    """Return a made-up capture for an RSS peak between two real ones, if any.
 
-    The peak's size is exact. It is placed halfway between the captures, with the counts
-    of the one with the larger RSS. If the range responses in flight reached a new
-    maximum, the extra RSS is attributed to them.
+    The kernel records the peak's exact size, but not its time, so the result is dated
+    halfway between the captures. It copies the counts of the capture with the larger
+    RSS. If the bytes of range responses in flight also reached a new maximum, the extra
+    RSS is attributed to those responses.
     """
     if before.process is None or after.process is None:
         return None
@@ -97,11 +98,12 @@ def _peak_between(before: Capture, after: Capture) -> Capture | None:
 
 
 def growth_above(idle: Ledger, ledger: Ledger) -> dict[Part, int]:
-    """Return the growth of each part above the idle server.
+    """Return how many bytes each part of memory has grown since the server was idle.
 
-    The parts add up to the growth of the total, or to 0 if it shrank. Memory that one
-    part released and another reused is not growth. It is deducted from the unexplained
-    part first, then from overhead, and last from live data.
+    The results add up to the growth of the total, or to 0 if the total shrank. The
+    parts can grow by more than the total, because one part may reuse memory that
+    another released. That excess is deducted from unexplained memory first, then from
+    overhead, and last from live data.
     """
     grown = {
         entry.part: max(entry.size_bytes - idle.size(entry.part), 0)

@@ -57,7 +57,7 @@ class _Control:
         return value
 
     def to_json(self, value: float | None) -> dict[str, Any]:
-        """Return the control, with its slider at the stop nearest to `value`."""
+        """Return the control as JSON, with its slider as near `value` as possible."""
         stops = self.stops.split()
         nearest = min(stops, key=lambda stop: abs(self.parse(stop) - (value or 0)))
         return {
@@ -182,8 +182,8 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         )
     yield Paragraph(" ".join([*text, *outcome.notes]))
     if scenario == present_scenario(case):
-        # For an unchanged scenario, the diagnosis already shows a limit, which is based
-        # on more evidence.
+        # The user has changed no value, so print no memory limit here. The diagnosis
+        # already shows one, which is based on more evidence.
         yield Paragraph(
             "Move a slider, or enter a value, to see that scenario's limit."
         )
@@ -196,9 +196,10 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
 
 
 def _why_no_limit(case: Case, scenario: Scenario) -> Unknown | None:
-    """Return the missing fact that prevents a limit for the scenario, if any.
+    """Return the missing fact that makes the scenario's memory limit unknown, if any.
 
-    If the user entered a write size, the number of raft entries is not needed.
+    An unknown number of raft entries matters only if the user left the value size
+    unchanged.
     """
     is_typed = scenario.value_bytes != present_scenario(case).value_bytes
     return unmeasured_contents(case) or (None if is_typed else uncounted_entries(case))
@@ -228,9 +229,10 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
 
 
 def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:
-    """Yield the reasons why the limit is below the predicted peak, if it is.
+    """Yield why the recommended memory limit can be below the predicted peak RSS.
 
-    The predicted peak assumes no memory pressure.
+    The peak is predicted without memory pressure, so a lower limit can still be safe.
+    Nothing is yielded if the limit covers the peak.
     """
     ledger, limit = outcome.ledger, outcome.limit
     if ledger.total_bytes <= limit.limit_bytes:

@@ -52,8 +52,9 @@ class MemberHistory:
             self._scan = None
             return evidence
         if scan.wal:
-            # Reuse the last scan's WAL facts. They supply only the raft log's breakdown
-            # by key and by entry age; its total size stays current.
+            # Reuse the WAL statistics of the last scan. They only split the raft log's
+            # size by key and by entry age; the size itself comes from the current
+            # reading.
             evidence = replace(evidence, wal=scan.wal)
             appended = now.raft_last_index - then.raft_last_index
             self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
@@ -85,11 +86,14 @@ class MemberHistory:
 
 
 def _with_state(evidence: Evidence) -> MetricSample:
-    """Return the latest sample, with series added for alarms and the memory limit.
+    """Return the latest metric sample, completed with data from the capture.
 
-    etcd does not export those. The sample's time and RSS are replaced by the capture's:
-    a local process is read a moment after the scrape, and the findings and the chart
-    must not show two values for one reading.
+    Series for the alarms and the memory limit are added, because etcd does not export
+    them.
+
+    The time and RSS are replaced by the capture's. A local process's RSS is read a
+    moment after the scrape, so the findings and the chart would otherwise show
+    different values.
     """
     sample, capture = evidence.metrics[-1], evidence.capture
     values, health = dict(sample.series), capture.health

@@ -17,7 +17,8 @@ from socketserver import ThreadingTCPServer
 from typing import Any, Self
 
 _LOOPBACK = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:\d+)?", re.IGNORECASE)
-"""Any port is accepted, because an SSH tunnel may change it."""
+"""The Host headers that the server accepts. Any port matches, because an SSH tunnel may
+change the port."""
 _HEADERS = {
     "Cache-Control": "no-store",
     "Referrer-Policy": "no-referrer",

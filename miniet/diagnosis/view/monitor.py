@@ -26,7 +26,7 @@ from miniet.diagnosis.view.roster import Roster, Seat, Target
 from miniet.errors import MinietError
 
 GRACE_S = 10
-"""A member is stale once its next reading has taken this long."""
+"""A member is shown as stale if its next reading is this many seconds overdue."""
 _NO_URL = "it has not responded at a client URL that is safe to use from this host"
 
 

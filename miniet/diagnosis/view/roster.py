@@ -1,8 +1,11 @@
-"""`Roster`: which members `view` shows, and where it reads them.
+"""`Roster`: which members `miniet view` shows, and at which URLs it reads them.
 
-A member that the user did not name is read only at a URL where it has responded with
-its own ID. A member is removed from the page when its peers no longer list it, or when
-its whole cluster stops responding and a new cluster responds at the named endpoint.
+A member that was discovered through a peer is read only at a URL that has responded
+with that member's ID.
+
+A member is removed from the page when its peers no longer list it. It is also removed
+when its whole cluster stops responding, and a different cluster responds at an endpoint
+that the user passed for the old one.
 """
 
 from collections.abc import Collection, Iterable
@@ -35,8 +38,8 @@ class Seat:
     source: Target | None = None
     """The target at which the member last responded."""
     advertised: Target | None = None
-    """The member's advertised client URL, which was last verified to respond with this
-    member's ID while another member was read."""
+    """The member's advertised client URL. It is set only after a check, made while
+    reading a peer, that the URL responds with this member's ID."""
     listed: Collection[int] = ()
     """The IDs of the cluster's members, as of this member's last reading."""
     read_s: float = 0.0
@@ -98,8 +101,9 @@ class Roster:
             seat.listed = {member.member_id for member in health.members}
         if target in self._named:
             self._named[target] = seat
-        # Another member was expected at this target. That is no error within one
-        # cluster, because a load balancer may route to several of its members in turn.
+        # If a different member was expected at this URL, report an error for that
+        # member. Skip the error if both are in the same cluster, because a load
+        # balancer may route to each of them in turn.
         for other in self.expected_at(target):
             if other is not seat and not _lists(seat, other):
                 other.error = f"another server responds at {target.urls[0]}"
@@ -108,7 +112,11 @@ class Roster:
         return seat
 
     def drop_departed(self, current: Collection[Seat]) -> None:
-        """Drop the members that no longer respond, and have provably left."""
+        """Remove the members that no longer respond and have left their cluster.
+
+        Args:
+            current: the members that still respond.
+        """
         self.seats = [
             seat
             for seat in self.seats

@@ -85,7 +85,10 @@ def _as_control_errors(name: str) -> Iterator[None]:
 
 
 class _Api:
-    """The methods of `HostedServer` that work through etcd's API alone."""
+    """Implements test controls for a real etcd, using only etcd's client API.
+
+    The methods have the same names as miniet's own in `HostedServer`.
+    """
 
     def __init__(self, process: Process, url: str, clients: OwnClients) -> None:
         self._process = process
@@ -181,10 +184,10 @@ class _Api:
         raise UnsupportedError("a real etcd has no advance(); only miniet does")
 
     def restore_member(self) -> None:
-        """Do nothing: a real etcd needs no faults undone here.
+        """Do nothing, because a real etcd has no injected faults to undo here.
 
-        The only fault that can be injected into it is an alarm, which `cleanup`
-        disarms.
+        An alarm is the only fault that can be injected into a real etcd, and the
+        `cleanup` module disarms alarms.
         """
 
     def add_users(self, users: Users) -> str:

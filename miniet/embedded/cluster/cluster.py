@@ -325,9 +325,10 @@ class Cluster:
             self.heal()
         for member in self.members:
             member._restore()
-        # Before waiting for the members, check for changes that could keep them from
-        # ever serving again. With users, the check needs a login and thus a quorum;
-        # without one, it runs after the members have started.
+        # Check first for changes, such as to the membership, that would make the wait
+        # for the members time out. If the cluster has users, the check must log in,
+        # which needs a quorum. If there is no quorum yet, postpone the check until the
+        # members have started.
         can_check = not self._users or self._majority()
         if can_check:
             self._check_reusable()
@@ -492,13 +493,14 @@ class Cluster:
         return ()
 
     def _leader_of(self, majority: Iterable[Member]) -> Member | None:
-        """Return the given member that a quorum reports as leader, or None."""
+        """Return the member of `majority` that a quorum reports as leader, or None."""
         statuses = {member: member.raft_status() for member in majority}
         known = {member: status for member, status in statuses.items() if status}
         named = Counter(status.leader_id for status in known.values())
         leaders = [m for m, each in known.items() if each.leader_id == each.member_id]
-        # Some followers report only that they have a leader, not which. If exactly one
-        # member claims leadership, count them as its followers.
+        # A follower may report that it has a leader without naming it. If exactly one
+        # member reports being the leader, count such followers as votes for that
+        # member.
         unnamed = named[UNKNOWN] if len(leaders) == 1 else 0
         for member in leaders:
             if named[known[member].member_id] + unnamed > len(self.members) // 2:

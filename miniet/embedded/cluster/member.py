@@ -31,13 +31,14 @@ if TYPE_CHECKING:
     from miniet.memory.capture import Capture
 
 MINIET = (*python_command("miniet"), "serve")
-"""The default command. `Member` replaces it with a variant that has a control pipe."""
+"""The default command. `Member` does not run it literally: it starts a miniet process
+that also accepts test controls, such as fault injection, through a pipe."""
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
 _UNBLOCK_S = 5.0
-"""Seconds between calls of `_unblock_startup` while a member starts. For comparison,
-etcd retries its startup proposal after 7 s."""
+"""Seconds between attempts to unblock a real etcd whose startup is stuck; see
+`_unblock_startup`. etcd itself retries its startup proposal every 7 s."""
 _REASON_CHARACTERS_MAX = 300
 _EXIT_REASON = re.compile(
     r"^(panic|fatal error|Error): "  # printed before a stack trace or usage text
@@ -247,20 +248,22 @@ class Member(Controls):
             if not process.is_running:
                 raise StartError(f"{self.name} exited: {self.last_words()}")
             self.kill()
-            # Quote the log's last line rather than an error: the process was still
-            # running, so no logged error was fatal.
+            # Quote the log's last line instead of searching the log for a fatal error.
+            # The process timed out but did not exit, so there is no fatal error to
+            # find.
             raise StartError(f"{self.name} is not serving: {self._log_lines()[-1]}")
         self._clients.disconnect()
         self._repeat_conversion_warning()
 
     def _unblock_startup(self) -> None:
-        """Commit a raft entry through a peer, if this real etcd may be waiting for one.
+        """Work around a stuck etcd startup by committing a raft entry through a peer.
 
-        etcd serves clients once it has applied its own startup proposal. If that entry
-        arrives inside a snapshot, it proposes again. But a snapshot does not advance
-        the applied index that etcd checks before a proposal. From 3.6 on, a member that
-        was over 5,000 entries behind therefore rejects each retry with "too many
-        requests" until it applies another entry. An idle cluster commits none.
+        etcd serves clients only after it has applied its own startup proposal. If a
+        snapshot from the leader covers that entry, etcd proposes again. From 3.6 on,
+        every retry fails with "too many requests" if the member was over 5,000 entries
+        behind. The cause is that etcd checks its applied index before each proposal,
+        and a snapshot does not advance that index. Applying any new entry ends the
+        failures, but an idle cluster commits none.
         """
         if self._has_pipe or not self._peer_endpoint:
             return
@@ -272,8 +275,9 @@ class Member(Controls):
                 continue
             oldest = read_release(peer._peer_endpoint, of_cluster=True)
             if not (oldest and oldest.has_auth_status):
-                # etcd 3.4 lacks AuthStatus, and would panic on the entry that
-                # `commit_entry` commits.
+                # The workaround commits an AuthStatus request. A cluster may still have
+                # an etcd 3.4 member, which does not know that request and would panic
+                # on it.
                 continue
             with suppress(MinietError):  # the peer may stop, or deny the request
                 status = peer.raft_status()
@@ -282,7 +286,10 @@ class Member(Controls):
                     return
 
     def _repeat_conversion_warning(self) -> None:
-        """Show the user a warning that would otherwise stay in the member's log."""
+        """Repeat the member's warning that it converted etcd's bbolt database file.
+
+        The user would otherwise find the warning only in the member's log.
+        """
         if any(self.data_dir.glob("member/snap/db.bbolt*")):
             for line in self.log_path.read_text(errors="replace").splitlines():
                 if "db.bbolt" in line:
@@ -396,7 +403,8 @@ class Member(Controls):
         self._clients.disconnect()
 
     def _end(self, number: signal.Signals) -> None:
-        # An alarm is stored in the whole cluster, and would outlive the member.
+        # Disarm the alarms that `no_space` raised through this member. Every member
+        # stores an alarm, so it would stay active after this member stops.
         while self._alarms and self.state == "running":
             with suppress(MinietError):  # without a quorum, the alarm stays
                 self._alarms[-1].close()

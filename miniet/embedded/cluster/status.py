@@ -26,7 +26,8 @@ class MemberStatus:
 
     member_id: int
     leader_id: int
-    """0 if the member has no leader; `UNKNOWN` if it hides which peer leads."""
+    """The leader's member ID; 0 if there is no leader. `UNKNOWN` if the member reports
+    that it has a leader, but not which one."""
     term: int
     """The raft term, or `UNKNOWN`."""
     applied_index: int
@@ -74,9 +75,9 @@ def _is_serving_without_range(endpoint: str, tls: ssl.SSLContext | None) -> bool
     if release is not None and not release.health_commits_v2_entry:
         page = _ask(endpoint, tls, "/health?exclude=NOSPACE&exclude=CORRUPT")
         return page is not None and page.get("health") == "true"
-    # In older releases, /health commits an entry, so only check for a leader. That can
-    # miss a later loss of quorum, but suffices for a startup, which cannot finish
-    # without one.
+    # In older releases, /health commits a raft entry, so only check that the member has
+    # a leader. This check can miss a later loss of quorum. It is enough to detect the
+    # end of a startup, because a startup cannot finish without a quorum.
     status = read_status(endpoint, tls)
     return status is not None and status.leader_id != 0
 

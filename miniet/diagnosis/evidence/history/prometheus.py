@@ -149,7 +149,8 @@ def _parse_selector(text: str) -> str:
 class _Grid:
     """The evaluation times of a range query: multiples of the step, up to `end_s`.
 
-    Several servers round unaligned times down, which would drop the newest samples.
+    The times are aligned here because several Prometheus-compatible servers would
+    otherwise round them down themselves, and so drop the newest samples.
     """
 
     end_s: float
@@ -185,8 +186,9 @@ class _TargetReader:
             highs[end_s] = max(sizes)
         if not highs:
             return None
-        # If data covers less than half of the period, read again with finer steps: only
-        # the part with data, and the failed scrapes after it.
+        # If the target has data for less than half of the period, read it again at a
+        # finer resolution. The new period covers only the data and the failed scrapes
+        # just after it.
         first_s, last_s = min(highs) - step_s, min(end_s, max(highs) + step_s + 120)
         if last_s - first_s < (end_s - start_s) / 2 and step_s > _STEP_S_MIN:
             return self.read(max(start_s, first_s), last_s)
@@ -248,9 +250,11 @@ class _TargetReader:
         ]
 
     def _samples(self, grid: _Grid) -> list[MetricSample]:
-        """Read all metrics on a grid, and return one sample per scrape.
+        """Query all metrics at the times of `grid`; return one sample per scrape.
 
-        Each step repeats the latest scrape, so samples get the scrape's timestamp.
+        Prometheus returns the latest scrape at each of those times, so a scrape may
+        appear repeatedly. Each sample gets the time of its scrape, not the time of the
+        query step.
         """
         methods = f'grpc_method=~"{"|".join(series.METHODS)}",{self._matchers}'
         calls = sorted({*series.CALL_METRICS} - {series.HANDLED})

@@ -43,12 +43,14 @@ from miniet.diagnosis.evidence.series import RESIDENT, time_of
 from miniet.memory.records import to_json
 
 JUMP_RATIO, JUMP_BYTES = 1.25, 32 * MIB
-"""A heap profile is taken when RSS reaches `JUMP_RATIO` times its baseline, and is also
-`JUMP_BYTES` above it. The baseline is the RSS at the process's first sample or at the
-last profile, or a lower RSS since then."""
+"""A heap profile is taken when RSS jumps: it must be at least `JUMP_RATIO` times a
+baseline, and at least `JUMP_BYTES` above that baseline. The baseline is set to the RSS
+at the etcd process's first sample, and again at each profile. It also follows RSS down.
+"""
 _REARM_S = 600.0
-"""Seconds after a profile during which the RSS baseline is not lowered, so that the
-same RSS level does not trigger another profile."""
+"""Seconds after a heap profile during which the baseline for RSS jumps does not follow
+RSS down. Otherwise, RSS that dips and returns to the same level would trigger another
+profile."""
 _POLL_S = 0.1
 _TIMEOUT_S = 5.0
 _PROFILE_BYTES_MAX = 128 << 10
@@ -273,10 +275,11 @@ class Recorder:
             self._alarms = self._alarms if alarms is None else alarms
 
     def _follow(self, last: MetricSample, sample: MetricSample) -> bool:
-        """Handle any gap or restart between `last` and `sample`.
+        """Record a gap, and reconnect after a restart, between two samples.
 
         Returns:
-            True after a restart, and for this recorder's first sample.
+            whether `sample` is the first that this recorder took of the current etcd
+            process.
         """
         old, new = (series.identity_of(each).member_id for each in (last, sample))
         if old and new and old != new:

@@ -118,7 +118,7 @@ class RecordingFile:
 
     @property
     def detail_bytes_max(self) -> int:
-        """The maximum total size of the `Detail` records in a thinned file."""
+        """The most bytes of `Detail` records that are kept when a full file shrinks."""
         return self._bytes_max // 5
 
     def close(self) -> None:

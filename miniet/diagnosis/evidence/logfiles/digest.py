@@ -96,8 +96,9 @@ REJECTIONS = {
     "etcdserver: no space": "NOSPACE",
     "etcdserver: corrupt cluster": "CORRUPT",
 }
-"""Maps the errors of rejected requests to alarms. After a restart, only these errors
-and failed health checks reveal an alarm."""
+"""Maps the error of a rejected request to the alarm that caused it. If an alarm was
+raised before a restart, the new log shows it only through these errors and through
+failed health checks."""
 _TEXT_REJECTION = re.compile(
     rf"""(?:err is |with result "error:)({"|".join(REJECTIONS)})(?:" took|\s*$)"""
 )
@@ -140,8 +141,8 @@ FIELDS = (
     "prefix", "request size", "response (type|size|count)", "commit-index",
     "current-rev",
 )  # fmt: skip
-"""Patterns of the zap log fields that are parsed, as `MESSAGES` is for messages. The
-collector script copies only these fields and messages from a node's log."""
+"""Patterns for the names of the zap log fields that are parsed. The collector script
+copies only these fields from a node's log, and only the messages in `MESSAGES`."""
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -224,8 +225,8 @@ class _Stream:
         self._go_version = ""
         self._words: list[str] = []
         self._variables: dict[str, str] = {}
-        """Environment variables logged since the last startup line. They and the
-        command line in `_words` belong to the next startup line."""
+        """etcd logs its environment variables and command line before its startup
+        message. They are collected here and in `_words` until that message arrives."""
         self._given = Settings({}, False)
         self._reported: dict[str, str] = {}
 
@@ -408,7 +409,7 @@ class _Stream:
         self._words, self._variables, self._reported = [], {}, {}
 
     def _start_member(self, message: str, commit_index: str | int | None) -> None:
-        """Add the commit index to the latest start event; it is 0 for a new member."""
+        """Store the commit index in the latest start event; 0 for a new member."""
         index = commit_index if message.startswith("restarting") else 0
         starts = self._events["start"]
         if index is not None and starts and starts[-1][1].value is None:
@@ -416,9 +417,10 @@ class _Stream:
             starts.append((line, replace(event, value=int(index))))
 
     def _start_store(self, revision: int | None) -> None:
-        """Add the store's revision to the latest start event, unless it has one.
+        """Store the MVCC revision at startup in the latest start event.
 
-        etcd logs the same message again for each snapshot from the leader.
+        Only the first revision after a startup is stored, because etcd logs the same
+        message again for each snapshot from the leader.
         """
         starts = self._events["start"]
         if revision is not None and starts and starts[-1][1].revision is None:

@@ -25,8 +25,8 @@ _KERNEL = re.compile(
 _SYSTEMD = re.compile(
     r"(?<![\w@.-])(?:etcd\d?(?:-member|@[\w.-]+)?|k3s)\.service: "
     r"(?:Failed with result 'oom-kill'|systemd-oomd killed)"
-    # This message does not count for k3s.service: the killed process may be another
-    # one, such as containerd.
+    # Match the next message only for etcd's own unit. In k3s.service, the killed
+    # process may be another program, such as containerd.
     r"|(?<![\w@.-])etcd\d?(?:-member|@[\w.-]+)?\.service: "
     r"A process of this unit has been killed by the OOM killer"
     r"|Active: .*\(Result: oom-kill\)(?P<status>)"

@@ -14,7 +14,8 @@ from miniet.diagnosis.evidence.model import RequestGroup
 GROUPS_MAX = 200
 _TRACKED_MAX = 20_000
 _OVERLAPS_MAX = 2000
-"""Maximum number of groups whose recent large responses are tracked for overlap."""
+"""The most request groups for which recent large responses are remembered, in order to
+find the responses that were in flight at the same time."""
 _LARGE_BYTES = 256 << 10
 """Only responses of at least this size are checked for overlap in time."""
 _CONCURRENT_MAX = 128
@@ -138,9 +139,10 @@ class Requests:
             group.concurrent_bytes_max, group.peak_s = size, time_s
         if size < _LARGE_BYTES or time_s is None:
             return
-        # etcd logs a request when it ends. To find overlapping responses, add this
-        # one's size at the end time of each earlier request that ended while this one
-        # ran.
+        # Find the peak size of the responses in flight at the same time. etcd logs a
+        # request when it ends, so keep a total of the bytes in flight for each recent
+        # end time. Add this response's size to the total of every end time that falls
+        # within this request.
         ends = self._ends.get(key)
         if ends is None:
             if len(self._ends) >= _OVERLAPS_MAX:
@@ -214,9 +216,9 @@ def _host(address: str) -> str:
 
 
 def _refined(method: str, request: str) -> str:
-    """Return the method, counting a Txn that deletes but never reads as a delete.
+    """Return `DeleteRange` for a Txn with a delete and no range; otherwise `method`.
 
-    Such a transaction can return only deleted values.
+    The response of such a transaction can contain only deleted values.
     """
     if method == "Txn" and "request_delete_range" in request:
         return method if "request_range" in request else "DeleteRange"
@@ -246,8 +248,9 @@ def _prefix(quoted_key: str, quoted_end: str) -> str:
     key, end = _unquoted(quoted_key), _unquoted(quoted_end)
     if not end:
         return key_text(prefix_of(key))
-    # For a later page of a list, the key is inside the prefix, so derive the prefix
-    # from the range end.
+    # Derive the listed prefix from the range end, not from the key. In a paginated
+    # list, each later page starts at a key inside the prefix, but has the same range
+    # end.
     listed = end[:-1] + bytes([max(end[-1] - 1, 0)])
     if end != b"\0" and key.startswith(listed):
         return key_text(listed)
@@ -267,9 +270,10 @@ def _unquoted(text: str) -> bytes:
 
 
 def _seconds(duration: str | float) -> float:
-    """Convert a Go duration to seconds.
+    """Convert a Go duration, such as `1m2.5s`, to seconds.
 
-    An unknown unit is taken as µs, because re-encoding often garbles that one.
+    An unknown unit is taken as microseconds, because the `µ` in `µs` is often garbled
+    when a log is re-encoded.
     """
     if not isinstance(duration, str):
         return float(duration)

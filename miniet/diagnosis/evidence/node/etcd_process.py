@@ -31,8 +31,8 @@ _SAME_S = 0.05
 resolution is a hundredth of a second."""
 _OTHER_S = 1.5
 """Start times that differ by at least this many seconds belong to different processes.
-The margin allows for the boot time, which both include and which is rounded to seconds.
-"""
+The margin is needed because each start time is computed from the boot time, which is
+rounded to whole seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,9 +223,11 @@ def _checked(
 
 
 def _search(endpoint: Endpoint, started_s: float | None) -> EtcdProcess | None:
-    """Find the etcd that listens at `endpoint`, or else the one that started closest.
+    """Find the local etcd process that serves `endpoint`; None if there is none.
 
-    The start time must match `started_s`, and a tie returns None.
+    Only processes whose start time matches `started_s` are considered. If none of them
+    listens at `endpoint`, as behind a proxy, choose the one whose start time is closest
+    to `started_s`. Return None if two are equally close.
     """
     found = list(_etcds(started_s))
     if serving := next((each for each in found if each.serves(endpoint)), None):

@@ -136,8 +136,8 @@ _BY_NEAREST_FRAME = _compiled(
     (Owner.RAFT_LOG, r"/wal\.MustUnmarshalEntry$"),
     (Owner.RAFT_LOG, r"/rafthttp\.\(\*\w+Decoder\)\.decode$"),
     (Owner.RAFT_LOG, r"\(\*EtcdServer\)\.processInternalRaftRequest"),
-    # Attribute decoded requests to the index, because it keeps their new keys in memory
-    # after they are applied.
+    # Attribute decoded requests to the index: after a request is applied, the index
+    # still refers to any new key that was decoded from it.
     (Owner.INDEX, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Unmarshal|/apply\.Apply$"),
     (Owner.INDEX, r"/mvcc\.restore|/google/btree\."),
     (Owner.INDEX, r"/mvcc\.\(\*(treeIndex|keyIndex|generation)\)"),
@@ -188,8 +188,8 @@ def owner_of(stack: HeapStack, *, is_embedded: bool = False) -> Owner:
     )
     owner = next(nearest, Owner.OTHER)
     if owner is Owner.INDEX and _DECODED.search(text):
-        # User names are the only decoded strings that stay in memory; auth tokens refer
-        # to them.
+        # A decoded string that is still in memory must be a user name, which an auth
+        # token refers to.
         if "consumeString" in text:
             return Owner.AUTH_TOKENS
         if stack.in_use_bytes > _KEY_BYTES_MAX * stack.in_use_count > 0:

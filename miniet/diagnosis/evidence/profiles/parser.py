@@ -118,12 +118,16 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
 def _callers(
     flat: Mapping[str, int], cumulative: Mapping[str, int]
 ) -> dict[str, list[str]]:
-    """Infer each `pprof top` row's callers, nearest first, from cumulative sizes.
+    """Guess each function's callers, nearest first; `pprof top` shows no stacks.
 
-    A function's cumulative size minus its flat size is what its callees allocated. The
-    function is taken to call the largest row if that amount must include at least half
-    of that row, because the other rows are too small to supply it. Otherwise it is
-    taken to call a row whose flat size is within 5 % of that amount.
+    A function's cumulative size minus its flat size is the bytes that its callees
+    allocated. Two rules infer a callee from those bytes:
+
+    1. The function with the largest flat size is a callee if the bytes must include at
+       least half of that flat size, because all other functions are too small to supply
+       them.
+
+    2. Otherwise, a function is a callee if its flat size is within 5 % of the bytes.
     """
     callers: dict[str, list[str]] = defaultdict(list)
     total = sum(flat.values())

@@ -16,7 +16,10 @@ _INCIDENTS = (EventKind.OOM_KILL, EventKind.SPIKE)
 
 
 def ledger_json(ledger: Ledger) -> dict[str, Any]:
-    """Return a ledger; each part has its bytes, its method and its basis."""
+    """Return a memory breakdown as JSON.
+
+    Each part has its size in bytes, how that size was determined, and the data source.
+    """
     return {
         "parts": {e.part: (e.size_bytes, e.method, e.basis) for e in ledger.entries},
         "total": ledger.total_bytes,
@@ -28,7 +31,7 @@ def ledger_json(ledger: Ledger) -> dict[str, Any]:
 
 
 def _growth_json(idle: Ledger, ledger: Ledger) -> dict[str, Any]:
-    """Return the growth above the idle server, in the form of a ledger."""
+    """Return how much `ledger` exceeds `idle`, in the format of `ledger_json`."""
     grown = growth_above(idle, ledger)
     entries = [replace(ledger.entry(part), size_bytes=grown[part]) for part in grown]
     return ledger_json(Ledger(entries=entries))

@@ -30,7 +30,8 @@ class Flame:
     title: str
     lines: Mapping[Component, Sequence[Line]]
     estimated_bytes: Mapping[Component, int] = field(default_factory=dict)
-    """Bytes per component that have no source line. `reason` labels their bars."""
+    """Each component's bytes that cannot be traced to a source line. They are drawn as
+    one bar per component, with `reason` as its label."""
     reason: str = "older than the trace, estimated"
 
     def size_of(self, component: Component) -> int:

@@ -49,9 +49,9 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class KeyLine:
-    """A key count over time in a memory trace.
+    """A chart line that shows a number of etcd keys over time, in a memory trace.
 
-    It is drawn on its own scale, below the backend's sizes.
+    It has its own scale, and is drawn below the lines for the backend's sizes.
     """
 
     name: str
@@ -68,8 +68,8 @@ class Track:
     name: str
     timeline: Timeline
     milestones: Mapping[int, Milestone] = field(default_factory=dict)
-    """The ends of lab stages, by index of their timeline point. If there are any, times
-    are shown relative to the first point."""
+    """Maps the index of a timeline point to the lab stage that ended there. If it has
+    any entries, the chart shows times relative to the first point."""
     idle: Ledger | None = None
     """The idle server's ledger. If set, the page draws only the growth above it."""
     peaks: Collection[int] = ()
@@ -78,8 +78,8 @@ class Track:
     """The backend's sizes in a memory trace, by name, with one value per timeline
     point. They are drawn as lines outside the stacked chart."""
     marks: Sequence[Mark] = ()
-    """The events of a memory trace, largest memory change first. If `lesson` is set,
-    they are the lesson's steps, in order."""
+    """The events to mark on a memory trace's chart, largest memory change first. If
+    `lesson` is set, they are instead the steps that its text explains, in order."""
     lesson: Sequence[Block] = ()
     """An introduction to the chart, shown above it."""
     focus: str = ""
@@ -133,7 +133,8 @@ class Page:
     problem: str = ""
     """On a live page, a warning that names the members without a current reading."""
     ages: Sequence[Age] = ()
-    """The age of each track's reading, in order, followed by members never read."""
+    """How long ago each member was last read, in the order of `tracks`. Entries for the
+    members that were never read come last."""
     summary: Sequence[Block] = ()
     charts: Sequence[Chart] = ()
     tracks: Sequence[Track] = ()

@@ -46,8 +46,8 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         scripts += [write_path.script(), read_asset("lab.js")]
         style += write_path.style() + read_asset("lab.css")
     if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
-        # Put the large Plotly script last, so that it does not delay drawing the
-        # ledger.
+        # Put the large Plotly script last, so that the browser can draw the memory
+        # breakdown before it parses Plotly.
         scripts.append(plotly)
     data = {
         "parts": [
