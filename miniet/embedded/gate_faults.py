@@ -8,12 +8,13 @@ from miniet.embedded.own_clients import OwnClients
 
 
 class GateFaults:
-    """The active faults of one `ClientGate` proxy.
+    """The active network faults of one `ClientGate` proxy.
 
-    Faults may overlap, and a fault's `with` block may outlast `clear`.
+    Several faults may be active together. `clear` may end a fault before its `with`
+    block exits.
 
-    member_port: the port behind the gate, which no fault affects.
-    clients: the clients from `client()` that connect through the gate.
+    member_port: the member's own port behind the proxy, which no fault affects.
+    clients: the clients from `client()` that connect through the proxy.
     """
 
     def __init__(
@@ -44,7 +45,7 @@ class GateFaults:
         self.clients.disconnect()
 
     def clear(self) -> None:
-        """End all faults; what a black hole held back is never delivered."""
+        """End all faults, and discard any data that `black_hole` has held back."""
         if self._active:
             self._active.clear()
             self._gates.call(self._port, "drop")

@@ -1,7 +1,8 @@
-"""`Gates`: runs `PeerGate`s and `ClientGate`s in a child process.
+"""`Gates`: runs the proxies `PeerGate` and `ClientGate` in a child process.
 
-In the test's process, they would stall under gevent whenever the test blocks, and its
-forked children would keep their connections open.
+The proxies cannot run in the test's process, for two reasons. Under gevent, they would
+stall whenever the test blocks. And any process that the test forks would keep the
+proxies' connections open.
 """
 
 import os
@@ -34,8 +35,8 @@ class Gates:
         """Forward each advertised port to the port that its member listens on.
 
         Args:
-            ports, client_ports: the advertised and real ports for peers and for
-                clients.
+            ports: maps each advertised peer port to the member's real peer port.
+            client_ports: maps each advertised client port to the real client port.
             host: where the members listen for clients.
         Raises:
             StartError: a port is in use.
@@ -50,7 +51,11 @@ class Gates:
             raise
 
     def shut_out(self, senders: Mapping[int, Collection[str]]) -> None:
-        """Call `PeerGate.shut_out` for each advertised port."""
+        """Block the given senders at each peer port, and unblock all others.
+
+        `senders` maps an advertised port to the peer URLs to block there; see
+        `PeerGate.shut_out`.
+        """
         self._ask([(port, "shut_out", (each,)) for port, each in senders.items()])
 
     def call(self, port: int, method: str, *arguments: object) -> Any:

@@ -20,7 +20,7 @@ assumed to be stuck, and the remaining calls start concurrently."""
 
 @dataclass(slots=True)
 class Arrival:
-    """A received call, as the timeout error of `wait` lists it."""
+    """A received call, kept so that a timeout error from `wait` can list it."""
 
     description: str
     state: str = ": held by an earlier hold"
@@ -41,8 +41,9 @@ class Turn:
 
         Return a new event, which is set when this call finishes or waits again.
         """
-        # Only a call through the JSON gateway has this method. `isinstance` would need
-        # the gateway's module, which is imported lazily.
+        # While this call waits, cancel it if its client disconnects. Only JSON gateway
+        # calls need to be told so. Detect them with `hasattr`, because `isinstance`
+        # would need the gateway's module, which is imported lazily.
         if hasattr(self._caller, "cancel_if_client_leaves"):
             self._caller.cancel_if_client_leaves()
         self.close()
@@ -109,7 +110,7 @@ class AsyncHeldCalls:
         self._changes.notify()
 
     def note(self, method: str, request: Any) -> Arrival:
-        """Record a newly arrived call, before any hold has selected it."""
+        """Record a new call for timeout errors, whether or not it will be held."""
         self._seen_count += 1
         self._latest.append(arrival := Arrival(describe(method, request)))
         return arrival

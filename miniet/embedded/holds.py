@@ -53,9 +53,10 @@ class Holds:
     def writing(self, control: str) -> Iterator[None]:
         """Wrap a method that writes; raise `RequestError` if a hold blocks it.
 
-        `control` is the method's name. If the calling thread or task began the hold,
-        waiting would deadlock, so the method fails immediately. Otherwise it waits,
-        because the hold may end before the write times out.
+        `control` is the method's name, for the error message. If the calling thread or
+        task began the hold, the method fails immediately, because waiting would
+        deadlock. If another thread or task began the hold, the method waits, because
+        the hold may end before the write times out.
         """
         for hold, stage in self._stages.items():
             if stage != "commit" and self._holders[hold] == _caller():
@@ -117,7 +118,9 @@ class Holds:
         engine = self._driver.engine
         last = _last_index(engine)
         put = asyncio.ensure_future(self._call("KV/Put", request))
-        put.add_done_callback(_rejection)  # so that asyncio never logs its error
+        # Retrieve the put's exception, so that asyncio does not log it as never
+        # retrieved.
+        put.add_done_callback(_rejection)
         # Wait until the put's entry is in the log; on a follower, it must come back
         # from the leader. Without a leader, the put times out, which ends the loop.
         while not put.done() and _last_index(engine) == last:
@@ -148,7 +151,7 @@ class Holds:
         self._driver.wake()
 
     def commit(self) -> None:
-        """Commit the backend, unless that is held or an entry is half applied."""
+        """Commit the backend, except during `hold("commit")` or in mid-apply."""
         engine = self._driver.engine
         if not (self._is_held("commit") or engine.is_applying or self._driver.failed):
             engine.backend.commit()
@@ -180,7 +183,10 @@ def _caller() -> object:
 
 
 def _rejection(put: "asyncio.Future[Any]") -> BaseException | None:
-    """Return a put's error. A timeout is ignored, since the put is still applied."""
+    """Return a put's error, or None if it has none or has only timed out.
+
+    A put that timed out is still applied.
+    """
     error = put.exception() if put.done() and not put.cancelled() else None
     if error and isinstance(error.__cause__, RequestTimeoutError):
         return None

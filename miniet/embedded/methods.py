@@ -82,7 +82,7 @@ class Selector:
         return self.selects_call(method) or self.selects_request(method, request)
 
     def selects_call(self, method: str) -> bool:
-        """Return whether a new call is selected, whatever its requests are."""
+        """Return whether a call is selected by its method alone, not by keys."""
         return self.keys is None and self.method in (None, method)
 
     def selects_request(self, method: str, request: Any) -> bool:

@@ -9,7 +9,8 @@ def may_use_mocks() -> bool:
     """Return whether this program runs tests, or has imported a mock library."""
     if any(map(sys.modules.get, ("pytest", "unittest.mock", "mock", "pyfakefs"))):
         return True
-    # An imported `unittest` proves nothing: matplotlib imports it.
+    # Look for `unittest` on the call stack instead of in `sys.modules`, because
+    # matplotlib imports it outside of tests too.
     callers = (frame.f_globals for frame, _ in walk_stack(sys._getframe()))
     return any(str(each.get("__name__")).startswith("unittest.") for each in callers)
 

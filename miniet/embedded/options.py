@@ -86,7 +86,10 @@ def is_frozen_clock(clock: str) -> bool:
 def _configure(
     config: Config, settings: Mapping[str, Any], certificates: Certificates | None
 ) -> Config:
-    """Apply settings on top of a free loopback port and generated certificates."""
+    """Return `config` with `settings` applied.
+
+    The defaults are a free loopback port and, if given, the generated `certificates`.
+    """
     defaults: dict[str, Any] = {}
     settings = dict(settings)
     address = {

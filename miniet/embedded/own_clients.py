@@ -20,14 +20,18 @@ class Disconnects(NamedTuple):
 
 
 class OwnClients:
-    """One client per URL and login, in the test's process, wherever the server runs.
+    """Caches the clients that `client()` returns, one per URL and login.
+
+    The clients live in the test's process, even if the server is in a child process.
 
     had_outage: whether connections were refused since the last `wait_out_backoff`.
-    is_silenced: whether their proxy is holding back all traffic.
+    is_silenced: whether the clients connect through a proxy that is currently holding
+        back all traffic (`black_hole`).
     """
 
     are_local = True
-    """False in a child process, where this object stands for its parent's clients."""
+    """Whether the clients are in this process. False in a server's child process, where
+    this object is only a stand-in for the parent's clients."""
 
     def __init__(self, users: Users, certificates: Certificates | None) -> None:
         self._users = users
@@ -42,7 +46,7 @@ class OwnClients:
     def behind_proxy(self) -> Iterator["OwnClients"]:
         """Yield a separate set of clients for a proxy in front of this server.
 
-        They also disconnect whenever this object's clients do.
+        Calling `disconnect` on this object also disconnects the yielded clients.
         """
         self._proxied.append(clients := OwnClients(self._users, self._certificates))
         try:
@@ -68,8 +72,9 @@ class OwnClients:
                 cacert=own.ca if own else "",
                 cert=own.cert if own else "",
                 key=own.key if own else "",
-                # If the user supplied the server's certificate, do not verify it: this
-                # program started the server itself.
+                # Skip verification if the server uses a user-supplied certificate
+                # instead of a generated one. The server is trusted, because this
+                # program started it.
                 insecure_skip_tls_verify=not own and url.startswith("https:"),
                 user=login[0],
                 password=login[1],

@@ -19,8 +19,9 @@ _HTTP_MODULES = (
     "miniet.server.web",
 )
 _TRACER_MODULES = ("miniet.server.member.memory", "miniet.trace.block")
-# Importing the libraries in the next two tuples does not make protobuf choose its
-# implementation, so a test can still choose it.
+# `_CONTROL_LIBRARIES` and `_SERVER_LIBRARIES` are safe to import early. Importing them
+# does not make protobuf select its implementation (native or pure Python), so a test
+# can still select one.
 _CONTROL_LIBRARIES = ("crc32c", "google._upb._message", "grpc._channel", "lmdb")
 _SERVER_LIBRARIES = ("bcrypt", "httptools", "trustme", "uvloop", "websockets.speedups")
 _PROTOBUF_CHOICE = "google.protobuf.internal.api_implementation"
@@ -30,12 +31,12 @@ _PROTOBUF_USERS = (
     "miniet.trace.memory_trace",
 )
 _imported: dict[str, dict[str, ModuleType]] = {}
-"""For each `_preload` call, all modules that it newly imported. The key is the first
-requested module that was not imported yet."""
+"""The modules that each `_preload` call imported, for `restore_unloaded`. The key is
+the first module that the call was asked for and that was not yet imported."""
 
 
 def is_test_run() -> bool:
-    """Return whether pytest is loaded, so that a server may belong to a fixture."""
+    """Return whether pytest is loaded; if so, servers preload the HTTP modules."""
     return "pytest" in sys.modules
 
 
@@ -61,7 +62,7 @@ def preload_controls() -> None:
 
 
 def preload_factories() -> None:
-    """Import what servers and clusters need, wherever they will run."""
+    """Import what the pytest fixtures need to create servers and clusters."""
     # Importing `real_etcd` also imports `Server` and `Cluster`.
     _preload("miniet.embedded.cluster.real_etcd", *_SERVER_LIBRARIES)
     preload_controls()
@@ -87,7 +88,8 @@ def _preload(*names: str) -> None:
     if not may_use_mocks():
         return
     if has_fake_files() or any(map(is_stubbed, ("grpc", "google", "google.protobuf"))):
-        # Modules imported now would keep references to the fakes after the test.
+        # Import nothing while pyfakefs is active or grpc or protobuf is stubbed. The
+        # imported modules would keep references to those fakes after the test.
         return
     restore_unloaded()
     before = set(sys.modules)

@@ -23,7 +23,8 @@ class AsyncRecording(RecordedCalls):
         self.has_ended = False
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # A copy is a plain list of calls, without `wait`.
+        # Pickle or copy this as a plain `RecordedCalls`, which has the calls but no
+        # `wait`.
         return RecordedCalls, (self._calls,)
 
     async def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> Call:
@@ -71,10 +72,11 @@ class Recorder:
     def observe(
         self, calls: Mapping[str, MethodCalls], path: str, metadata: Mapping[str, str]
     ) -> "_Observer | None":
-        """Follow a call that has just arrived, if a recording may want its requests.
+        """Return an observer for a new call; None if no recording can need it.
 
         Args:
-            calls: the methods of the server; `path` may name another one.
+            calls: the server's gRPC methods, by path.
+            path: the called method, which the server may not implement.
         """
         if not (self.open or path.endswith(LASTING_STREAMS)):
             return None
@@ -83,7 +85,10 @@ class Recorder:
 
 
 class _Observer:
-    """Adds a call or a stream to the recordings, and then each call on that stream."""
+    """Adds one gRPC call or stream to the open recordings.
+
+    Later requests on a stream, such as a new watcher, are added as calls too.
+    """
 
     __slots__ = (
         "_calls",

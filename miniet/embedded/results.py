@@ -35,10 +35,13 @@ _DOWN_POLL_S = 0.01
 
 
 class Live:
-    """A result that can change during its `with` block, and later while `is_open`.
+    """A result, such as a recording, that the server keeps updating.
 
-    If the server runs in a child process, the test holds a copy of the result. The
-    copy's `update` is replaced by a function that fetches the current state.
+    The result can change during its `with` block. After the block, it can change only
+    while `is_open` is true.
+
+    If the server runs in a child process, the test has a copy of the result. The copy's
+    `update` is replaced by a function that fetches the current state.
     """
 
     update: Callable[[], None] = staticmethod(lambda: None)
@@ -135,10 +138,10 @@ class HeldCalls:
     def release(self) -> None:
         """End the hold: run the held calls in arrival order, and hold no new calls.
 
-        Each held call starts when the previous call has finished. It does not wait if
-        the previous call is a Lock or Campaign, or is blocked by another fault or hold.
-        After 10 s in total, all remaining calls start concurrently. This method returns
-        once the last call has started.
+        Each held call starts when the previous call has finished. However, a Lock or
+        Campaign call does not delay the next call, and neither does a call that another
+        fault or hold blocks. After 10 s in total, all remaining calls start
+        concurrently. This method returns once the last call has started.
         """
         if not self.has_ended and self._link.is_open:
             self._link.call_or_queue("call_block", self._block, "release")
@@ -209,7 +212,11 @@ class Call(Live):
 
     @property
     def has_request_or_ended(self) -> bool:
-        """Whether the first request has arrived or never will, as last fetched."""
+        """Whether there is no need to wait for this call's first request.
+
+        That is so if the request has arrived or never will. This uses the last state
+        fetched from the server.
+        """
         return bool(self.encoded or self._code) or self.method == UNREAD_STREAM
 
     def summary(self) -> str:
@@ -356,8 +363,8 @@ class Recording(Calls):
     def follow(self, link: Link, control: str = "resume_recording") -> None:
         """Record the server's calls from now until its next stop.
 
-        `control` is the server method to call: `"recording"` for a running server, or
-        `"resume_recording"` before a startup.
+        `control` names the server method that begins the recording. Pass `"recording"`
+        if the server is running, or `"resume_recording"` if it is about to start.
         """
         block = self._blocks.enter_context(
             link.block(control, *self._methods, **self._keys)

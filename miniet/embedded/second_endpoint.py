@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
 
 _ANY_PORT = 0
-# The proxy needs no `ProcessGroup` to kill it: it exits by itself when this process
-# does.
+# The value 0 starts the proxy in a process group of its own. No `ProcessGroup` is
+# needed to kill the proxy, because it exits by itself when this process does.
 _OWN_PROCESS_GROUP = 0
 
 

@@ -78,7 +78,10 @@ class Users:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """The lowest bcrypt cost, so that logins are fast; empty without users."""
+        """The server settings for these users; empty if there are no users.
+
+        They select the lowest bcrypt cost, so that logins are fast.
+        """
         return {"bcrypt_cost": _BCRYPT_COST_MIN} if self else {}
 
     def login(self, user: str | None, password: str | None) -> tuple[str, str]:

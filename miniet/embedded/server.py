@@ -34,10 +34,11 @@ def _stop_all() -> None:
         server.stop()
 
 
-# Python does not wait for daemon threads when it exits, and a thread that is in C code
-# at that moment may crash the process. So every server is stopped first. An `atexit`
-# function would run too late: thread pools, which a stop needs, are closed before it.
-# The pools use this same hook, and the hook calls the last registered function first.
+# Stop all servers before Python exits. Python does not wait for daemon threads, and a
+# thread that is in C code at exit may crash the process. Stopping a server needs thread
+# pools, which are closed before `atexit` functions run. So use the hook through which
+# the pools are closed. It calls the last registered function first, so `_stop_all` runs
+# while the pools still work.
 threading._register_atexit(_stop_all)  # type: ignore[attr-defined]
 
 
@@ -98,7 +99,8 @@ class Server(Controls):
         self._wants_process = process
         self._clients = OwnClients(self._options.users, self._options.certificates)
         self._run: ServerLink | None = None
-        # Whether the server behind `_run` has finished its startup.
+        # Whether the current server thread or process (`_run`) has finished its
+        # startup.
         self._has_started = False
         self._last_listeners: Listeners | None = None
         # Keeps restarts, resets and stops from running concurrently.

@@ -48,7 +48,10 @@ async def advance(
 
 @asynccontextmanager
 async def deferring_expiry(driver: Driver, leases: set[int]) -> AsyncIterator[None]:
-    """Let these leases expire only when the block ends, even if granted within it."""
+    """Keep the given leases from expiring until the `with` block ends.
+
+    `leases` may include IDs that are granted only inside the block.
+    """
     expiry = driver.engine._lease_expiry
     expiry.deferred |= leases
     try:

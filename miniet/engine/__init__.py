@@ -57,7 +57,8 @@ from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
 from miniet.engine.statistics import EngineStatistics
 
-__path__ = PackagePath(__path__)  # so that old module paths work when compiled
+# Keep deprecated module paths importable when this package is compiled with mypyc.
+__path__ = PackagePath(__path__)
 
 __all__ = [
     "VERSION",  # deprecated

@@ -60,7 +60,8 @@ from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.releases import Release
 
-# Constants, because looking up an enum member takes longer than the checks themselves.
+# Cached as constants, because looking up an enum member takes longer than checking for
+# an alarm.
 _CORRUPT: Final = AlarmType.CORRUPT
 _NOSPACE: Final = AlarmType.NOSPACE
 
@@ -101,7 +102,8 @@ class Applier:
     def __post_init__(self) -> None:
         self.slow_applies_total = 0
         self.auth = self.authorization.auth
-        # Requests whose work can grow with the store.
+        # Handlers that run in steps, because their work can grow with the size of the
+        # store.
         self._long_handlers = {
             DeleteRangeRequest: self._delete_range,
             TxnRequest: self._txn,
@@ -216,7 +218,10 @@ class Applier:
         return AuthResult(self.store.current_revision, value)
 
     def _hashed(self, password: str) -> bytes:
-        """Hash a plaintext password. From 3.5 on, an empty one disables logins."""
+        """Hash a plaintext password.
+
+        From etcd 3.5 on, an empty password is not hashed, and the user cannot log in.
+        """
         is_set = bool(password) or self.release.logs_plaintext_passwords
         if is_set and self.hash_password is not None:
             return self.hash_password(password)

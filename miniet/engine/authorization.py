@@ -2,10 +2,10 @@
 
 A txn needs the permissions of both branches, whichever will run.
 
-Older releases skip some checks within a txn. A committed entry must have the same
-outcome on all members, so `check` follows the release. For those releases the server
-runs the full `check_operation` before it proposes a txn, so its own clients cannot use
-the gap.
+Older etcd releases skip some checks within a txn. When emulating such a release,
+`check` skips them too, because a committed entry must have the same outcome on all
+members. The server then runs the full `check_operation` before it proposes a txn, so
+miniet's own clients cannot exploit the skipped checks.
 
 Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go.
 """
@@ -86,8 +86,8 @@ class Authorization:
         if isinstance(operation, PutRequest):
             access.check_write(identity, operation.key)
             if operation.lease:
-                # Otherwise the user could attach a key to a lease that they may not
-                # revoke.
+                # Attaching a key to a lease requires the same permissions as revoking
+                # that lease.
                 self.check_lease_writes(identity, operation.lease)
             if operation.prev_kv:
                 access.check_read(identity, operation.key)

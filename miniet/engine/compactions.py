@@ -33,8 +33,8 @@ class Compactions:
         self._proposals = proposals
         self._compactor = compactor
         self._batch_limit = batch_limit
-        # Physical compactions whose clients wait for the end, oldest first: (revision,
-        # callback, result).
+        # (revision, callback, result) of each physical compaction whose client waits
+        # for it to finish, oldest first.
         self._waiting: deque[tuple[int, Answer, CompactionResult]] = deque()
 
     def answer_when_done(self, request_id: int, result: CompactionResult) -> None:

@@ -39,9 +39,9 @@ class Compactor(Protocol):
 class PeriodicCompactor:
     """Keeps the revisions of the last `period_s` seconds.
 
-    It records the current revision ten times per interval; an interval is the period,
-    but at most an hour. It compacts to the revision recorded one period ago: first
-    after a whole period, then once per interval.
+    The first compaction runs after one whole period. Later ones run once per period, or
+    once per hour if the period is longer. The current revision is sampled ten times as
+    often. Each compaction uses the revision that was sampled one period earlier.
     """
 
     def __init__(self, clock: Clock, period_s: float) -> None:
@@ -49,9 +49,9 @@ class PeriodicCompactor:
         self._interval_s = min(period_s, _HOUR_S)
         self._pause_s = self._interval_s / _SAMPLES_PER_INTERVAL
         self._period_s = period_s
-        # Samples of (time at which the revision leaves the retention period, revision),
-        # oldest first. Of the samples that have left the period, `record` keeps only
-        # the newest.
+        # Sampled revisions as (expiry time, revision), oldest first. A sample expires
+        # one retention period after it was taken. `record` drops all expired samples
+        # except the newest.
         self._revisions: deque[tuple[float, int]] = deque()
         self._last_s = self._wait_s = self._next_sample_s = 0.0
         self.reset()

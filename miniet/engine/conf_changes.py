@@ -101,9 +101,9 @@ def refused_change(change: ConfChange, membership: Membership) -> ConfChange:
 
     Raft must see every change, so this is normally a no-op with node ID 0.
 
-    The exception is a change that the backend already contains, which is returned as it
-    is. An etcd 3.4 log can have such a change, because 3.4 saves members before the
-    consistent index. Raft still needs it, and ignores it if it has already applied it.
+    If the backend already contains the change, the change is returned unmodified. This
+    can happen with data from etcd 3.4, which saves members before the consistent index.
+    Raft may not have applied the change yet, and ignores it otherwise.
     """
     known = membership.get(change.node_id)
     if change.type == ConfChangeType.REMOVE_NODE:
@@ -117,9 +117,10 @@ def refused_change(change: ConfChange, membership: Membership) -> ConfChange:
 def replayed_change(change: ConfChange, membership: Membership) -> ConfChange:
     """Return the change to pass to raft when an entry is replayed at startup.
 
-    The backend already reflects the change, and so shows whether it was rejected. An
-    addition was rejected if its member is neither present nor removed, or if it added a
-    voter that is now a learner. A rejected change becomes a no-op with node ID 0.
+    A change that was rejected when first applied becomes a no-op with node ID 0. The
+    membership in the backend shows whether an addition was rejected. It was rejected if
+    the member is neither present nor removed. It was also rejected if it adds a voter,
+    but the backend lists that member as a learner.
     """
     known = membership.get(change.node_id)
     if known is None:

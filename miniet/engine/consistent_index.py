@@ -26,7 +26,7 @@ class ConsistentIndex:
 
     Args:
         with_raft_state: write `term` and `conf_state`, too, as etcd does from 3.5 on.
-            Only etcd reads them, from a snapshot that it restores.
+            miniet never reads them, but etcd does when it restores a snapshot.
     """
 
     def __init__(self, backend: EngineBackend, *, with_raft_state: bool) -> None:
@@ -92,10 +92,10 @@ class ConsistentIndex:
         self._backend.before_commit = _refuse_commit
 
     def save(self) -> None:
-        """Write the index to the backend. Every commit does this by itself.
+        """Write the index to the backend; this runs automatically before a commit.
 
-        Call it before a commit if nothing else was written: the backend commits only if
-        there is something to write.
+        The backend skips a commit that has nothing to write. So if only the index has
+        changed, call this explicitly before committing.
         """
         if self.is_between_steps:
             _refuse_commit()

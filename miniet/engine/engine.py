@@ -126,7 +126,7 @@ class Engine:
         # Entries up to this index were already in the backend at startup.
         self._replayed_index = 0
         self._applied_index = 0
-        # Copied from the last Ready, so that reading them costs nothing.
+        # Cached copies of raft's hard state and configuration, for cheap reads.
         self._hard_state, self._conf_state = raft_storage.initial_state()
         self._campaign_pending = False
         self._entry_revisions = EntryRevisions()
@@ -203,9 +203,10 @@ class Engine:
         self._consistent_index.check_log(
             self._applied_index, self._raft_storage.last_index()
         )
-        # Mark the replayed entries as committed, so that the first turn applies them
-        # all. Otherwise this member could send a snapshot whose database is ahead of
-        # its index, and the receiver would apply some entries twice.
+        # Mark all entries that the backend already contains as committed, so that the
+        # first `Ready` advances the applied index past them. Otherwise this member
+        # could send a snapshot whose database is ahead of the snapshot's index, and the
+        # receiver would apply some entries twice.
         self._raft.restore_commit(self._replayed_index)
 
     def campaign_soon(self) -> None:
@@ -298,7 +299,7 @@ class Engine:
 
     @property
     def serves_leases(self) -> bool:
-        """Whether the lessor is primary, and raft has not lost leadership since."""
+        """Whether the lessor is primary and this member is still raft's leader."""
         own_id = self.config.member.member_id
         return self.lessor.is_primary and self.latest_leader_id == own_id
 
@@ -491,7 +492,7 @@ class Engine:
         self.step_commit()
 
     def finish_apply(self) -> None:
-        """Run all remaining steps."""
+        """Run the apply, snapshot installation or exclusive operation to its end."""
         while self._work is not None:
             self.step_apply()
 
@@ -536,7 +537,8 @@ class Engine:
             elif not entry.data:
                 yield from self._begin_term_steps(entry.term)
             elif is_new:
-                # Count the previous entry's watch events toward the size of this step.
+                # Yield the cost of the work so far, so that the caller can decide when
+                # to pause. It includes the watch events of the previous entry.
                 yield 1 + self.watch.take_cost()
                 yield from self._apply_request(entry)
             self._applied_index = entry.index
@@ -751,9 +753,9 @@ class Engine:
     def reset(self) -> None:
         """Delete all data but the membership, leaving an empty store at revision 1.
 
-        Use this only without a log on disk, which would restore the data at the next
-        startup, and without open watch streams, which would miss the repeated
-        revisions.
+        There must be no WAL on disk, because the next startup would restore the data
+        from it. There must also be no open watch streams, because revision numbers
+        start over and the watchers would miss the new events.
         """
         is_primary = self.lessor.is_primary
         self._state.reset()

@@ -21,8 +21,8 @@ class EntryRevisions:
         """Record that the entry at `index` created no revision."""
         if len(self._skipped) == _REMEMBERED:
             self._known_after = self._skipped.popleft()
-        # Adding 0 creates a new int, because tracemalloc attributes the entry's own int
-        # to raft.
+        # Adding 0 creates a new int, which tracemalloc attributes to this file. Keeping
+        # the entry's own int would attribute its memory to raft.
         self._skipped.append(index + 0)
 
     def forget(self, index: int) -> None:

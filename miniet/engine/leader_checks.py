@@ -26,7 +26,8 @@ class LeaderChecks:
         self._timeout_s = timeout_s
         # (sequence number, deadline, callback) of each caller, oldest first.
         self._waiting: deque[tuple[int, float, ReadAnswer]] = deque()
-        # Maps a ReadIndex context to the sequence number of the last caller it covers.
+        # Maps the context (ID) of each ReadIndex request to the sequence number of the
+        # last caller that its response will confirm.
         self._asked: dict[bytes, int] = {}
         self._added_total = 0
         self._stopped = False

@@ -16,10 +16,10 @@ REVOKES_IN_FLIGHT_MAX: Final = 16
 class LeaseExpiry:
     """Proposes a revoke for each expired lease.
 
-    If a lease is not revoked within the lessor's retry interval, the lessor returns it
-    again. So it does no harm to forget a lease here.
+    It is safe to drop a lease from the queue here. If the lease is not revoked within
+    the lessor's retry interval, the lessor reports it as expired again.
 
-    deferred: leases that the test kit keeps past their expiry, until `end_deferral`.
+    deferred: IDs of leases that a test keeps past their expiry, until `end_deferral`.
     """
 
     def __init__(self, lessor: Lessor, proposals: Proposals) -> None:
@@ -64,8 +64,9 @@ class LeaseExpiry:
         """Propose to revoke expired leases, just before raft gets the proposals.
 
         Args:
-            leads: whether this member is still the leader. With a slow disk it notices
-                a new leader late, and that leader may have renewed the leases.
+            leads: whether this member is still the leader. If False, the queued leases
+                are dropped, because a new leader may have renewed them. With a slow
+                disk, this member notices a new leader late.
         """
         if not leads:
             self._waiting.clear()

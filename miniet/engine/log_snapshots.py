@@ -36,9 +36,10 @@ def truncation_of(config: EngineConfig) -> Truncation:
 class LogSnapshots:
     """Takes snapshots of the applied state, and drops old entries.
 
-    disk_index: index of the last snapshot that was taken to be saved to disk, 0 for
-        none.
-    truncations_total, truncated_entries_total, truncated_bytes_total: since startup.
+    disk_index: index of the last on-disk snapshot, which may not be saved yet; 0 if
+        there is none.
+    truncations_total: the number of log truncations since startup.
+    truncated_entries_total, truncated_bytes_total: what those truncations dropped.
     """
 
     def __init__(
@@ -114,7 +115,10 @@ class LogSnapshots:
             self._sent_indexes.pop(member_id, None)
 
     def is_held(self) -> bool:
-        """Return whether a member may need the entries after a snapshot that it got."""
+        """Return whether a snapshot send is in progress or ended recently.
+
+        The recipient may then still need the entries that follow its snapshot.
+        """
         return bool(self._sending_count) or (
             self._needed_until_s > 0
             and self._clock.monotonic_s() < self._needed_until_s
@@ -135,8 +139,9 @@ class LogSnapshots:
     def enforce_limit(self) -> None:
         """Drop the oldest entries until the log fits into `log_bytes_max`.
 
-        Entries after the newest snapshot stay. So do those that a member still needs
-        after its snapshot: without them, it would never catch up under load.
+        Entries after the newest snapshot stay. Entries that a follower still needs
+        after receiving a snapshot stay too, or that follower would never catch up under
+        load.
         """
         storage, bytes_max = self._storage, self._config.log_bytes_max
         if not bytes_max:
@@ -153,8 +158,8 @@ class LogSnapshots:
         storage = self._storage
         first_index, before_bytes = storage.first_index(), storage.payload_bytes
         storage.compact(index)
-        # Dropping only entry 1 does not count as a truncation: etcd drops that entry
-        # even when the whole log is within the catch-up entries.
+        # Leave the totals unchanged if only entry 1 is dropped. etcd drops that entry
+        # even when the log is shorter than the number of catch-up entries.
         if index > 1:
             self.truncations_total += 1
             self.truncated_entries_total += index + 1 - first_index

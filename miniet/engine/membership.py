@@ -158,8 +158,9 @@ class Membership:
     def promote(self, voter_ids: Iterable[int]) -> None:
         """Promote each learner that raft lists as a voter.
 
-        etcd 3.5.1 to 3.5.19 do not store a promotion in the backend. A voter never
-        becomes a learner again, so older configurations are safe to pass.
+        This repairs data from etcd 3.5.1 to 3.5.19, which do not store a promotion in
+        the backend. `voter_ids` may come from an old raft configuration, because a
+        voter never becomes a learner again.
         """
         for member_id in voter_ids:
             member = self._members.get(member_id)

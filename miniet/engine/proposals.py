@@ -177,7 +177,8 @@ class Proposals:
         if not self._decoded:
             # An emptied dict keeps its peak-size hash table until it is cleared.
             self._decoded.clear()
-        # A later leader may have replaced the entry.
+        # Compare the terms, because a later leader may have put a different entry at
+        # this index.
         if own is not None and own[0] == entry.term:
             return own[1]
         try:

@@ -37,8 +37,9 @@ class Publication:
     def lead(self) -> None:
         """As a new leader, propose the attributes only if they have changed.
 
-        No proposal is needed to catch up: a leader has applied all earlier entries when
-        its term begins.
+        A member normally proposes them also to find out when it has caught up with the
+        log. A leader need not, because it has applied all earlier entries when its term
+        begins.
         """
         own = self._member
         known = self._membership.get(own.member_id)
@@ -79,8 +80,9 @@ class Publication:
     def replaced(self) -> None:
         """Propose this member's attributes again after installing a snapshot.
 
-        The leader's snapshot may cover the entry of the earlier proposal. This member
-        would then never apply that entry, and would wait 7 s for its timeout.
+        The leader's snapshot may already include the earlier proposal's entry. This
+        member would then never apply that entry, and would wait 7 s for the proposal to
+        time out.
         """
         self._is_proposed = False
         self.step()

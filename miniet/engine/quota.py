@@ -41,8 +41,8 @@ class Quota:
 
     Args:
         quota_bytes: 0 = etcd's default of 2 GiB; negative = no limit.
-        overhead_bytes: fixed file overhead that etcd does not have. It is not counted,
-            so a small quota admits the writes that it admits in etcd.
+        overhead_bytes: a fixed part of miniet's file that etcd's file does not have. It
+            is not counted, so that a small quota allows the same writes as in etcd.
     """
 
     def __init__(self, quota_bytes: int = 0, overhead_bytes: int = 0) -> None:

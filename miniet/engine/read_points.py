@@ -61,13 +61,14 @@ class ReadPoints:
             self._waiting.readers.append(answer)
 
     def ask(self, context: bytes) -> bytes:
-        """Return the context with which to send the next read index request.
+        """Return the context (ID) with which to send the next read index request.
 
-        If an earlier request is due for a retry, this is that request's context.
-        Otherwise it is `context`, which then covers all queued reads.
+        If an earlier request is due for a retry, return that request's context. If not,
+        return `context`, and assign all queued reads to it.
 
         A retry keeps its context, so that a late response to the first attempt still
-        counts. Otherwise no read would succeed while round trips are slow.
+        counts. With a new context for each retry, no read would succeed while round
+        trips are slow.
         """
         if self._unanswered:
             return self._unanswered.pop()

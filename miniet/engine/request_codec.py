@@ -49,7 +49,8 @@ _SORT_TARGETS: Final[dict[int, SortTarget]] = {
 }
 
 TXN_DEPTH_MAX: Final = 200
-"""Deepest txn that fits Python's stack. etcd's default --max-txn-ops allows 128."""
+"""The deepest txn nesting that fits Python's stack. etcd's default --max-txn-ops allows
+a depth of 128."""
 
 _TAGS: Final = {int(kind): varint(kind << 3 | 2) for kind in (*RequestKind, *AuthKind)}
 _HEADER_TAG: Final = varint(100 << 3 | 2)
@@ -63,14 +64,16 @@ is then faster."""
 def encode(
     kind: AnyKind, request_id: int, body: bytes, identity: Identity | None = None
 ) -> tuple[bytes, ...]:
-    """Encode the data of a log entry from an encoded request.
+    """Wrap an encoded request as the data of a log entry.
 
-    Returns the data in three parts, so that raft makes the only copy when joining them.
+    As in etcd, the protobuf fields are written in the order of their numbers, so a
+    membership request comes after the header.
 
-    `identity` is the user who made the request; None while authentication is off.
-    `body` is the encoded request message of etcd's API for `kind`. As in etcd, the
-    fields are written in the order of their numbers, so membership requests come after
-    the header.
+    Args:
+        body: the encoded request message of etcd's API for `kind`.
+        identity: the user who made the request; None while authentication is off.
+    Returns:
+        The data in three pieces. Raft joins them, so the data is copied only once.
     """
     fields_of_header = b"\x08" + varint(request_id)
     if identity is not None:
@@ -199,8 +202,9 @@ def _read_operation(data: memoryview, depth: int) -> TxnOp:
     try:
         return _operation(message)
     except InvalidSortOptionError:
-        # Ignore the unknown sort option. Sorting affects only the response, and the
-        # etcd member that proposed this entry sends the response.
+        # Ignore the unknown sort option. Sorting affects only the response, and miniet
+        # does not send it: an entry with such an option was proposed by a real etcd
+        # member.
         message.request_range.ClearField("sort_order")
         message.request_range.ClearField("sort_target")
         return _operation(message)
@@ -209,8 +213,9 @@ def _read_operation(data: memoryview, depth: int) -> TxnOp:
 def read_put(body: bytes) -> tuple[bytes, PutRequest]:
     """Decode a put request as the client sent it.
 
-    Most puts have only a key and a value. This function decodes them itself; compiled,
-    it takes a third of the library's time. The library decodes all other puts.
+    Most puts have only a key and a value. This function decodes such puts by hand,
+    which is three times as fast as the protobuf library when compiled with mypyc. All
+    other puts go to the library.
 
     Returns:
         (`body`, decoded request).
@@ -291,7 +296,8 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
 
 def txn_request(message: rpc_pb2.TxnRequest) -> TxnRequest:
     """Convert the protobuf message of a txn, with nested txns."""
-    # Slices, because iterating over a repeated field ends with a slow IndexError.
+    # Copy each repeated field with `[:]`, because iterating over it directly is slow:
+    # the iteration ends by raising an IndexError.
     return TxnRequest(
         list(map(_compare, message.compare[:])),
         list(map(_operation, message.success[:])),

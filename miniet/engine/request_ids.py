@@ -27,7 +27,8 @@ class RequestIds:
     def next_lease_id(self, is_taken: Callable[[int], object]) -> int:
         """Return the next id that is a positive int64 and not used by a lease.
 
-        An id can be in use if the wall clock was set back; etcd then rejects the grant.
+        An id can be in use if the wall clock was set back. etcd rejects the grant in
+        that case, whereas this method skips the id.
         """
         while True:
             lease_id = self.next() & (1 << 63) - 1

@@ -65,7 +65,7 @@ class DeleteRangeRequest:
 
 
 class CompareResult(IntEnum):
-    """The operator of a comparison; an unknown number is always true."""
+    """The operator of a comparison; with an unknown operator, it is always true."""
 
     EQUAL = 0
     GREATER = 1
@@ -74,7 +74,7 @@ class CompareResult(IntEnum):
 
 
 class CompareTarget(IntEnum):
-    """The field that is compared; an unknown number compares as equal."""
+    """The field to compare; an unknown field is treated as equal to the operand."""
 
     VERSION = 0
     CREATE = 1

@@ -24,7 +24,9 @@ from miniet.watch import WatchableStore
 
 
 class State:
-    """The keys, leases, watchers, users, alarms and members, and their `applier`.
+    """A member's keys, leases, watchers, users, alarms and cluster membership.
+
+    Its `applier` applies requests to them.
 
     Args: see `Engine`.
     """

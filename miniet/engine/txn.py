@@ -114,7 +114,8 @@ def execute_steps(
     with store.write() as txn:
         result = yield from _run(txn, branch)
         yield from txn.prepare_end_steps()
-    # Set this last, because a txn that changed nothing creates no new revision.
+    # Read the revision only after the write has ended, because a txn that changed
+    # nothing creates no new revision.
     result.revision = store.current_revision
     return result
 
@@ -183,8 +184,8 @@ _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     CompareResult.LESS: operator.lt,
 }
 
-# The compare targets that the keyIndex alone can evaluate, each with its position in
-# the `Found` tuple that an index lookup returns.
+# The compare targets that can be evaluated from the keyIndex, without reading the
+# backend. Each maps to its position in the `Found` tuple that an index lookup returns.
 _PLACES: Final[dict[int, int]] = {
     CompareTarget.MOD: MOD_REVISION,
     CompareTarget.CREATE: CREATE_REVISION,
@@ -203,9 +204,10 @@ def _holds_for_key(view: ReadTxn, compare: Compare) -> bool:
 
 
 def _fields_of(kvs: Sequence[bytes | memoryview], compare: Compare) -> list[Any]:
-    """Return the compared field of each key-value pair.
+    """Return the field that `compare` tests, for each key-value pair.
 
-    A missing key has lease 0, and no value.
+    If `kvs` is empty, the key does not exist. Its lease is then `[0]`, and its value is
+    `[]`.
     """
     pairs, target = map(KeyValue.decode, kvs), compare.target
     if target == CompareTarget.VALUE:
@@ -249,8 +251,9 @@ class _Checks:
         _check_put(self._view, request, self._lessor, self._lease_first)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and any(key <= request.key for key in self._deleted_from):
-            # An earlier delete in this txn removes the key. etcd accepts the put, finds
-            # no value or lease to keep, and panics.
+            # The put wants to keep the key's value or lease, but an earlier delete in
+            # this txn removes the key. Reject the put; etcd would accept it and then
+            # panic.
             raise KeyNotFoundError(request.key)
 
     def _check_revision(self, revision: int) -> None:

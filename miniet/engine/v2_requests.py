@@ -8,8 +8,9 @@ request, without an `InternalRaftRequest` around it:
 
 All other v2 requests change data of v2 clients.
 
-etcd 3.4 panics on an entry in the newer form, and 3.7 on one in this form. Both panic
-again at every restart. So the form depends on the version of the cluster.
+etcd 3.4 panics if these two writes come as v3 requests, and 3.7 panics if they come as
+v2 requests. Both panic again at every restart. So the cluster version decides which
+format is written.
 """
 
 import json

@@ -9,9 +9,10 @@ open the data. It ends when the leader runs that release.
 Older releases reject data whose cluster version was raised, so a leader raises an
 existing version only if the option `may_raise` is set, or to undo a canceled downgrade.
 
-etcd panics on an entry that it does not know: 3.4 reads names and versions only in the
-v2 form, and 3.7 only in the new one. Until the log has a cluster version, the versions
-that the other members report decide the form.
+etcd panics on an entry that it does not know: 3.4 reads member attributes and the
+    cluster version only as v2 requests, and 3.7 only as v3 requests. Until the log has
+    a cluster version, the versions that the other members report decide which format is
+    written.
 
 Source: etcd v3.6.14 server/etcdserver/server.go (monitorClusterVersions,
 monitorDowngrade), server/etcdserver/version.
@@ -87,7 +88,10 @@ def check_cluster_version(known: str, release: Release) -> None:
 
 
 def check_peer_version(version: str, release: Release) -> None:
-    """Warn of a member that applies entries differently; ignore an unknown version.
+    """Check that another member's etcd version is compatible with `release`.
+
+    Log a warning if that member applies entries differently. An unknown version passes
+    the check.
 
     Raises:
         DataError: that member would crash on the entries that `release` writes.
@@ -132,7 +136,7 @@ class Versions:
         self.downgrade_target = ""
 
     def expect_peers(self) -> None:
-        """Record that the other members have yet to report their versions to `hear`."""
+        """Mark the other members' versions as unknown until `hear` is called."""
         self._expects_peers = True
 
     def hear(self, versions: Iterable[str]) -> None:
@@ -146,7 +150,10 @@ class Versions:
 
     @property
     def awaits_peers(self) -> bool:
-        """Whether it is still unknown which entries the other members can read."""
+        """Whether this member is still waiting to learn its peers' versions.
+
+        Until then, it does not know which entry format they can read.
+        """
         is_known = self._membership.cluster_version not in ("", UNKNOWN_VERSION)
         return self._expects_peers and not is_known
 
@@ -160,7 +167,7 @@ class Versions:
 
     @property
     def storage(self) -> str:
-        """Version of the storage; empty if it has none."""
+        """etcd's storage version; empty before 3.6 or without a cluster version."""
         cluster_version = self._membership.cluster_version
         if cluster_version in ("", UNKNOWN_VERSION):
             return ""

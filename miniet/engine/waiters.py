@@ -63,7 +63,8 @@ class Waiters:
         while deadlines and deadlines[0][1] not in answers:
             deadlines.popleft()
         if not answers:
-            answers.clear()  # frees the table, which has the size of the last burst
+            # Free the hash table, which an emptied dict keeps at its peak size.
+            answers.clear()
         return answer
 
     def expire(self, now_s: float, applying_id: int | None = None) -> int:

@@ -158,13 +158,16 @@ class LeaseExpiredNotifier(DictLike[int, QueueElement]):
     def register_or_update(self, lease_id: int, time_s: float) -> None:
         """Set the time at which to check the lease; it replaces the previous time.
 
+        The heap keeps both argument objects.
+
         Args:
-            lease_id: stored by reference; pass the lease's own int object, not a copy.
-            time_s: a time on the monotonic clock; stored by reference.
+            lease_id: pass the lease's own int object, because a copy takes more memory.
+            time_s: a time on the monotonic clock.
         """
         element = self._elements.get(lease_id)
         if element is None:
-            # A keep-alive must find the element; etcd has `LeaseExpiredNotifier.m`.
+            # Store the element by lease ID, so that a keep-alive can find it. etcd's
+            # map for this is `LeaseExpiredNotifier.m`.
             self._elements[lease_id] = self._queue.push(lease_id, time_s)
         else:
             self._queue.move(element, time_s)

@@ -373,8 +373,8 @@ class Lessor(DictLike[int, Lease]):
     def demote(self) -> None:
         """Stop being primary: leases no longer expire here and cannot be renewed.
 
-        This runs only one step of `stop_timers_steps`; the caller must run that method
-        to completion soon.
+        This only begins to empty the expiry heap. The caller must finish that soon, by
+        running `stop_timers_steps` to completion.
         """
         self._is_primary, self._is_changing_role = False, True
         self._demotions_total += 1
@@ -456,9 +456,10 @@ class Lessor(DictLike[int, Lease]):
         """Return the checkpoints to propose now, as (lease id, remaining seconds).
 
         Call this every 500 ms, and immediately again if it returns `limit` items.
-        The next checkpoint of a lease is scheduled when this one is applied. A lease
-        that was renewed less than a second ago is left out; as in etcd, it then gets no
-        checkpoint before the next promotion.
+
+        A lease's next checkpoint is scheduled only when its previous checkpoint is
+        applied. A lease that was renewed less than a second ago is skipped. As in etcd,
+        a skipped lease therefore gets no more checkpoints until the next `promote`.
         """
         now_s = self._now_s()
         due: list[tuple[int, int]] = []

@@ -13,7 +13,7 @@ standard `tracemalloc.Snapshot` objects. `miniet.trace` follows memory over time
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
 the backend; *baseline* is RSS before the first request; *unexplained* is RSS that
-no other row accounts for.
+nothing else in a report accounts for.
 
 These modules import no component; they use only its name and its statistics. Three
 subpackages build on them:

@@ -86,10 +86,11 @@ _LIBRARIES = {
         *("miniet/mvcc/", "miniet/common/protowire.py", "miniet/common/steps.py"),
     ),
 }
-"""Paths of modules that belong to no component, by the component that uses them most.
+"""Maps a component to the library paths that it uses more than any other does.
 
-The path "miniet/mvcc/" affects only the encoding modules in `_CODECS`, because the
-other mvcc modules already have a component.
+These paths belong to no component themselves; see `claim_libraries`. The path
+"miniet/mvcc/" affects only the encoding modules in `_CODECS`, because the other mvcc
+modules already have a component.
 """
 _claimed: dict[Component, tuple[str, ...]] = {}
 

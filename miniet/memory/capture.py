@@ -46,8 +46,8 @@ class Past:
     """Size of the events that etcd would already have read from the backend for slow
     watchers, but that miniet has not read yet."""
     simulated_mapped_bytes: int | None = None
-    """Simulated size of the resident pages of a real etcd's backend file. None unless
-    the explorer has simulated all requests so far."""
+    """The bytes of the backend file that a real etcd would have resident. None unless
+    `miniet explore` has simulated this size for all requests so far."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -47,8 +47,8 @@ class ComponentGrowth:
     """Bytes that were allocated before tracing began and freed between the captures.
     tracemalloc cannot see these frees, so they are estimated from the counts."""
     untraced_bytes: int = 0
-    """Bytes held at the first capture that were allocated before tracing began,
-    estimated from the counts. `before_bytes` and `after_bytes` do not include them."""
+    """Estimated bytes that were allocated before tracing began and were still in use at
+    the first capture. `before_bytes` and `after_bytes` do not include them."""
 
     @property
     def growth_bytes(self) -> int:
@@ -163,8 +163,9 @@ def _traced_growth(
 def untraced_bytes(capture: Capture) -> dict[Component, int]:
     """Estimate each component's bytes that were allocated before tracing began.
 
-    The result is the estimate from the counts minus the traced bytes, capped at what
-    the component held when tracing began. `capture` must have traced memory.
+    This estimates the component's total size from `capture.counts`, and subtracts its
+    traced bytes. The result is capped at the component's size when tracing began.
+    `capture` must have been taken with tracing on.
     """
     traced = capture.traced
     assert traced is not None
@@ -186,9 +187,10 @@ def untraced_frees(
     each component, the estimate is the traced growth minus the growth that the counts
     predict.
 
-    A leak causes the same difference, so two limits keep the estimate from hiding one.
-    The estimate is at most the component's untraced bytes at `a`. And traced growth
-    counts only up to what the requests since `a` can have allocated.
+    A leak also makes the traced growth exceed the prediction. Two caps keep a leak from
+    being mistaken for such frees. First, the estimate is capped at the component's
+    untraced bytes at `a`. Second, the traced growth is capped at the most that the
+    requests since `a` can have allocated.
 
     Args:
         counts: the current counts.
@@ -210,8 +212,9 @@ def untraced_frees(
             is_significant = freed > abs(measured) // 50
         elif has_replaced_items(component, a.counts, counts):
             is_significant = freed > measured // 6
-        # The counts prove no removal or replacement, although one may have happened.
-        # Treat a small difference as estimation error.
+        # The counts show no sign that items were removed or replaced, but cannot rule
+        # it out. So accept only a large `freed`, and treat a small one as estimation
+        # error.
         else:
             is_significant = freed > measured // 2 + _NOISE_BYTES
         if freed > KIB and is_significant:

@@ -71,8 +71,8 @@ COUNTERPARTS = {
     Component.ENGINE: (),
     Component.SERVER: (GoComponent.CONNECTIONS, GoComponent.REQUESTS),
 }
-"""The Go components to compare with each component of miniet.
+"""The components of etcd's Go heap to compare with each component of miniet.
 
-The engine has none, because its Go counterpart is part of the Go component `fixed`.
-That component is compared with miniet's baseline, the RSS before the first request.
+The engine has none, because etcd's equivalent memory is included in the Go component
+`fixed`. `fixed` is compared with miniet's RSS before the first request instead.
 """

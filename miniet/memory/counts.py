@@ -23,13 +23,13 @@ class Counts:
     """
 
     raft_entry_count: int = _count("raft.storage.entry_count")
-    """Entries in the raft log's array."""
+    """Entries in the in-memory raft log (`MemoryStorage`)."""
     raft_payload_bytes: int = _count("raft.storage.entry_payload_bytes")
-    """Bytes of data of the entries in the raft log's array."""
+    """Bytes of data of the entries in the in-memory raft log."""
     raft_first_index: int = _count("raft.storage.first_index")
-    """Index of the first entry in the array."""
+    """Index of the first entry in the in-memory raft log."""
     raft_last_index: int = _count("raft.storage.last_index")
-    """Index of the last entry in the array."""
+    """Index of the last entry in the in-memory raft log."""
     raft_snapshot_index: int = _count("raft.storage.snapshot_index")
     """Index of the last raft snapshot, 0 for none."""
     raft_unstable_count: int = _count("raft.unstable_entry_count")
@@ -53,8 +53,9 @@ class Counts:
     index_revision_count: int = _count("store.index_revision_count")
     """Revisions in the index."""
     index_cut_revision_count: int = _count("store.index_cut_revision_count")
-    """Revisions that the last compaction removed from keys that still exist. Go only
-    re-slices the arrays of these keys: an array keeps its size until it must grow."""
+    """Revisions that the last compaction removed from keys that still exist. In etcd
+    they still take memory: Go only re-slices a key's revision array, which keeps its
+    size until it must grow."""
     index_compacted_revision_count: int = _count("store.index_compacted_revision_count")
     """Revisions that the last compaction left in the index, 0 before the first."""
     compaction_keep_count: int = _count("store.compaction_keep_count")
@@ -82,8 +83,9 @@ class Counts:
     backend_uncommitted_bytes: int = _count("backend.uncommitted_bytes")
     """Key and value bytes of the puts since the last commit."""
     backend_last_commit_count: int = _count("backend.last_commit_operation_count")
-    """Puts and deletes in the last commit that was not empty. Go's buffers point to the
-    values of that commit until new values overwrite them."""
+    """Puts and deletes in the last commit that was not empty. In etcd, the values of
+    that commit stay in memory, because the backend's buffers point to them until new
+    values take their place."""
     backend_last_commit_bytes: int = _count("backend.last_commit_bytes")
     """Key and value bytes of the puts in the last commit that was not empty."""
 

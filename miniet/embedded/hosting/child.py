@@ -1,10 +1,13 @@
 """The program of a child process: a `HostedServer` with a pipe as standard input.
 
-The first message sets it up. For a `Server`, that is its `Options`. A member of a
-cluster gets only the state of its clock, and whether to preload the HTTP modules: it
-takes the flags of `miniet serve`, and starts, logs and stops as that command does. Each
-further message is a call. A member starts after the call `begin`, so that a recording
-can see its first client.
+The first message on the pipe is the setup. Each further message is a method call.
+
+For a `Server`, the setup is its `Options`.
+
+For a cluster member, the setup is only the state of its clock, and whether to preload
+the HTTP modules. A member takes the flags of `miniet serve`, and starts, logs and stops
+as that command does. It waits for the call `begin` before it starts, so that a
+recording can see its first client.
 """
 
 import asyncio
@@ -99,7 +102,8 @@ class _Member(_Child):
         self._may_begin.set()
 
     async def start(self, listening: Sequence[Listening] | None = None) -> None:
-        # Serve the parent first, because the startup may wait for the other members.
+        # Begin handling the parent's calls before the startup, because the startup may
+        # have to wait for the other members.
         self._serving_parent = asyncio.create_task(self.serve_parent())
         await self._may_begin.wait()
         await super().start(listening)
@@ -122,7 +126,7 @@ def _run_server(options: Options, pipe: socket.socket) -> NoReturn:
         await server.serve_parent()
         await server.shut_down()
 
-    gc.freeze()  # collections can skip the modules
+    gc.freeze()  # Let later garbage collections skip the imported modules.
     gc.set_threshold(*serve.GC_THRESHOLDS)
     raise_open_files_limit()
     with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:

@@ -115,9 +115,10 @@ class ChildLink(Link):
     def _catch_up(self, wanted: Disconnects) -> None:
         """Disconnect the clients if the child has requested it since the last reply.
 
-        `wanted` counts the child's requests so far. Threads handle replies in any
-        order. The lock and the counts keep an older reply from closing a connection
-        that was opened after a later call returned.
+        `wanted` is the number of disconnects that the child has requested so far.
+        Threads may handle replies out of order. Comparing the counts under a lock
+        carries out each request only once, so a late reply cannot close a newer
+        connection.
         """
         with self._disconnecting:
             if wanted.total > (done := self._disconnects).total:
@@ -185,7 +186,8 @@ class ServerProcess(ChildLink, ServerLink):
         except BaseException:
             self._group.close()
             raise
-        # Keep the certificates here, because this process owns and deletes their files.
+        # Do not send the `Certificates` object to the child, because this process owns
+        # the certificate files and deletes them.
         setup = replace(options, certificates=None)
         super().__init__(process, clients, "the server", setup)
 

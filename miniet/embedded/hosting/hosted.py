@@ -43,7 +43,10 @@ class HostedServer(AsyncServer):
         keywords: Mapping[str, Any],
         thread_id: int | None = None,
     ) -> Any:
-        """Call a method by name on behalf of a test's thread; each call is a task."""
+        """Call a method by name; `thread_id` is the test's calling thread.
+
+        Each call runs in its own asyncio task.
+        """
         calling_thread.set(thread_id)
         return await _result_of(getattr(self, name)(*arguments, **keywords))
 
@@ -100,8 +103,9 @@ class HostedServer(AsyncServer):
     def traced_lines(self) -> "Lines":
         """Return each component's traced memory by source line; empty if not tracing.
 
-        This pauses the server, whereas `capture` uses a subprocess. That subprocess has
-        a low priority, so on a busy machine the explorer would wait seconds for it.
+        This blocks the server while it runs. `capture` avoids that by using a
+        low-priority subprocess, but on a busy machine `miniet explore` would wait
+        seconds for that subprocess.
         """
         from miniet.memory import stacks
 
@@ -111,7 +115,11 @@ class HostedServer(AsyncServer):
         return stacks.attribute(stacks.sizes_by_stack(stacks.current_traces()))[0]
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Set `Past.simulated_mapped_bytes`, the explorer's estimate, for captures."""
+        """Store how much of a real etcd's backend file would be resident.
+
+        `miniet explore` simulates this size. Later captures report it as
+        `Past.simulated_mapped_bytes`.
+        """
         self._check_running()
         self._memory_reader().note_simulated(mapped_bytes)
 
@@ -168,11 +176,14 @@ class HostedServer(AsyncServer):
         tracing.use_one_frame()
 
     def trace_only_marks(self) -> None:
-        """Make later traces measure only at their ends and at each `trace.mark()`."""
+        """Make later traces measure only at start, end and each `trace.mark()`."""
         self._traces_only_marks = True
 
     def trace_memory(self) -> Any:
-        """Start a trace; it yields a `Handle`, from which the caller builds results."""
+        """Return a context manager that traces memory during a `with` block.
+
+        It yields a `Handle`, from which the caller builds its `MemoryTrace`.
+        """
         return self._trace(only_marks=self._traces_only_marks)
 
     def resume_recording(
@@ -223,10 +234,10 @@ class HostedServer(AsyncServer):
             self._commit_due(seconds)
 
     async def commit_due(self, advanced_s: float) -> None:
-        """Commit the backend if the clock has advanced by a whole batch interval.
+        """Commit the backend if `advanced_s` is at least its batch interval.
 
-        On a follower, the commit includes the entries applied since the clock was
-        advanced.
+        A cluster calls this after it has moved the clocks by `advanced_s`. A follower's
+        commit thus includes the entries that it has applied since the clocks moved.
         """
         if self.is_running:
             self._commit_due(advanced_s)

@@ -48,9 +48,11 @@ class Link(ABC):
         self.call("call_block", block, "wait", count, timeout_s=timeout_s)
 
     def update_values(self) -> None:  # noqa: B027
-        """Refresh this process's copies of the `as` values of `with` blocks.
+        """Fetch the latest state of the objects that `with` blocks have yielded.
 
-        Call this before the server pauses or stops, when they can no longer be fetched.
+        If the server is in a child process, this process has only copies of those
+        objects. Call this before the server pauses or stops, because the copies cannot
+        be refreshed after that.
         """
 
     @contextmanager

@@ -24,7 +24,8 @@ _ATOMIC_BYTES = 512
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
-        # pickle would assign the fields of a compiled dataclass, even a frozen one.
+        # Rebuild mypyc-compiled dataclasses through their constructor. By default,
+        # pickle would assign their fields one by one, which a frozen dataclass rejects.
         if hasattr(type(value), "__mypyc_attrs__") and is_dataclass(value):
             values = {each.name: getattr(value, each.name) for each in fields(value)}
             return _new_record, (type(value), values)
@@ -143,7 +144,8 @@ class Pipe:
 
 
 def _wait_readable(end: socket.socket, timeout_s: float) -> None:
-    # Not `settimeout`, which would also apply to another thread's `sendall`.
+    # Use a selector for the timeout, because `socket.settimeout` would also apply to
+    # another thread's `sendall`.
     with selectors.DefaultSelector() as selector:
         try:
             selector.register(end, selectors.EVENT_READ)

@@ -21,7 +21,8 @@ _POLL_S = 0.005
 
 def pause(seconds: float) -> None:
     """Sleep without `time.sleep`, which a test may have mocked."""
-    # Not `Event.wait`, which can turn a signal's exception into a RuntimeError.
+    # Wait on a lock instead of an `Event`: `Event.wait` can turn an exception from a
+    # signal handler into a RuntimeError.
     with (held := threading.Lock()):
         held.acquire(timeout=max(0.0, seconds))
 
@@ -29,16 +30,17 @@ def pause(seconds: float) -> None:
 def check_can_start(name: str) -> None:
     """Raise `StartError` if pyfakefs is active.
 
-    A restart calls this before it stops the server.
+    A restart checks this first, so that it does not stop a server that it cannot start
+    again.
     """
     require_real_files(f"start, restart or reset {name}", StartError)
 
 
 class Process:
-    """A child process. In a forked copy of this program, it counts as ended.
+    """A child process. Forked copies of this program treat it as ended.
 
-    pipe: for calls, if the child was started with one as its standard input.
-    is_paused: whether it was sent SIGSTOP and no SIGCONT.
+    pipe: carries calls to the child, if the child was started with `has_pipe`.
+    is_paused: whether the child was sent SIGSTOP and no SIGCONT.
     """
 
     def __init__(
@@ -54,7 +56,8 @@ class Process:
         check_can_start("a server's process")
         self._owner_pid = os.getpid()
         self.is_paused = False
-        # The user's ETCD_ variables are meant for another server.
+        # Do not pass on ETCD_ and ETCDCTL_ variables: the user set them for another
+        # server.
         inherited = {
             name: value
             for name, value in os.environ.items()
@@ -63,8 +66,9 @@ class Process:
         ours, theirs = map(keep_from_forks, socket.socketpair())
         self.pipe = Pipe(ours)
         with theirs:
-            # Give the child a blocking duplicate of the socket. gevent starts a program
-            # by forking, and makes its own sockets non-blocking.
+            # The child needs a blocking socket, but gevent makes its own sockets
+            # non-blocking and starts programs by forking. So pass a plain duplicate of
+            # the file descriptor, set to blocking.
             stdin = os.dup(theirs.fileno())
             try:
                 os.set_blocking(stdin, True)

@@ -32,7 +32,9 @@ class ThreadLink(ServerLink):
         return self._owner_pid == os.getpid()
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        self._check_open()  # before the lock, which a forked child may never get
+        # Check before taking the lock: a forked child may have inherited it in the
+        # locked state.
+        self._check_open()
         caller = threading.get_ident()
         with self._submitting:
             self._check_open()

@@ -54,9 +54,9 @@ class Place:
     def needs_database(self) -> bool:
         """Return whether the member needs its database file to recover its data.
 
-        This is the case once a raft snapshot exists. Without a snapshot, a member
-        rebuilds its database from the WAL. It can also recover from the `.snap.db` file
-        that a leader sent with the snapshot.
+        Without a raft snapshot, it does not: the member rebuilds its database from the
+        WAL. With a snapshot, it does, unless the leader sent the newest snapshot and
+        its `.snap.db` file still exists.
         """
         newest = max(self.snapshots.glob("*-*.snap"), default=None)
         if newest is None:
