@@ -86,7 +86,10 @@ def estimated_bytes(counts: Counts) -> dict[Component, int]:
 
 
 def error_bytes_max(before: Counts, after: Counts) -> dict[Component, int]:
-    """Return each component's maximum error in the change of `estimated_bytes`."""
+    """Return, per component, how far the estimated growth can be off, in bytes.
+
+    The estimated growth is the change in `estimated_bytes` from `before` to `after`.
+    """
     errors = _EMPTY.copy()
     for component, name, size in _ITEM_ERRORS:
         errors[component] += size * abs(getattr(after, name) - getattr(before, name))
@@ -111,7 +114,8 @@ def allocated_bytes_max(component: Component, before: Counts, after: Counts) -> 
         case Component.RAFT:
             return added + _ITEM_BYTES_MAX * (entries + puts) + put_bytes
         case Component.MVCC:
-            # Each put, delete or compaction of a key replaces its packed revisions.
+            # Each put, delete or compaction of a key may reallocate the byte string
+            # that holds the key's revisions.
             deletes = max(before.key_count + puts - after.key_count, 0)
             written = before.index_revision_count + puts + deletes
             changes = puts + deletes + max(written - after.index_revision_count, 0)
@@ -145,8 +149,8 @@ def has_dropped_items(component: Component, before: Counts, after: Counts) -> bo
 def has_replaced_items(component: Component, before: Counts, after: Counts) -> bool:
     """Return whether the counts prove that a component has reallocated existing items.
 
-    This happens in the index: deleting a key replaces its packed revisions with a
-    longer copy.
+    This happens in the index: deleting a key replaces the byte string that holds its
+    revisions with a longer copy.
     """
     return (
         component is Component.MVCC

@@ -25,8 +25,8 @@ class Files:
     store: str
     """Format of the backend's file: `bbolt` or `LMDB`."""
     disk_bytes: int
-    """Size of the backend's file. Since bbolt 1.3.7, it exceeds the total size of the
-    pages."""
+    """Size of the backend's file. Since bbolt 1.3.7, the file is larger than the
+    database pages in it."""
     wal_bytes: int | None = None
     """Size of all WAL segments; None for a snapshot file, which has no log."""
     wal_segment_count: int | None = None

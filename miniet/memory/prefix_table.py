@@ -41,7 +41,8 @@ class PrefixRow:
     empty if there is none. In Kubernetes this is a namespace, such as
     `/registry/events/prod/`."""
     main_part_bytes: int = 0
-    """Bytes of keys, values, history and log in `main_part`."""
+    """Total bytes of keys, values, old revisions and raft log entries in the directory
+    `main_part`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,10 +70,11 @@ def table_of(
     unseen: Sequence[str] = (),
     estimated: Mapping[str, str] | None = None,
 ) -> PrefixTable:
-    """Return the table of a tally.
+    """Return the counts of a `PrefixTally` as a table.
 
     Args:
-        is_divided: give each prefix of the tally a row, to its full depth.
+        is_divided: if true, give every prefix its own row, down to the deepest level.
+            Otherwise, choose the rows by the rules in the module docstring.
     """
     root = _Part(tally.root)
     parts = [*root.leaves()] if is_divided else _divided(root)
@@ -158,7 +160,10 @@ def _divided(root: _Part) -> list[_Part]:
 
 
 def _is_telling(part: _Part, below: Sequence[_Part]) -> bool:
-    """Return whether the 10 largest sub-prefixes hold at least half of `part`."""
+    """Return whether dividing `part` into its sub-prefixes would be informative.
+
+    It is if the 10 largest sub-prefixes hold at least half of its bytes.
+    """
     weights = sorted((each.weight for each in below), reverse=True)
     return bool(below) and sum(weights[:_FEW]) >= _MOST * part.weight
 

@@ -132,8 +132,8 @@ class PrefixTally:
         too."""
         self._node_count = 0
         self._below_max = [prefixes_max] * (max(1, depth) + 1)
-        """For each depth, the maximum number of children of a node. A node that needs
-        more is closed: its children are merged into it."""
+        """For each depth, the maximum number of children that a node may have. If a
+        node would exceed it, the node's children are merged into the node."""
 
     def row(self, key: bytes) -> PrefixCounts:
         """Return the counts of the prefix that `key` belongs to.
@@ -181,7 +181,11 @@ class PrefixTally:
             end = key.find(b"/", end) + 1
 
     def _add(self, node: PrefixNode, prefix: bytes, depth: int) -> PrefixNode:
-        """Add a child to `node`; if it has too many, merge them and return `node`."""
+        """Add a child to `node`, and return the child.
+
+        If `node` already has its maximum of children, merge them into `node` and return
+        `node` instead.
+        """
         assert node.below is not None
         if len(node.below) >= self._below_max[depth]:
             self._close(node)
@@ -193,10 +197,10 @@ class PrefixTally:
     def _close_widest(self) -> None:
         """Shrink the tree by merging children into their parents.
 
-        Find the depth with the most nodes, halve the number of children that their
-        parents may have, and close each parent that has more. The new maximum also
-        applies to later keys. So two prefixes with equally many sub-prefixes are
-        treated alike, whatever the order of their keys.
+        Find the depth with the most nodes, and halve the maximum number of children for
+        their parents. Each parent above the new maximum absorbs its children. The new
+        maximum also applies to keys added later, so that the result does not depend on
+        key order: two prefixes with equally many sub-prefixes are treated alike.
         """
         while self._node_count > self._prefixes_max // 2:
             levels = [[self.root]]

@@ -72,7 +72,10 @@ def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
 
 
 def with_source(lines: Lines) -> Lines:
-    """Add each line's text and function, because a report may be read elsewhere."""
+    """Add the source text and the function name to each line.
+
+    The report may be read on a machine that does not have the source files.
+    """
     texts: dict[str, list[str]] = {}
 
     def quoted(line: Line) -> Line:
@@ -100,7 +103,9 @@ def function_at(text: Sequence[str], number: int) -> str:
     for line in reversed(text[:number]):
         code = line.lstrip()
         indent = len(line) - len(code)
-        if code.startswith(")"):  # may close a signature, at the indentation of `def`
+        # A line that starts with `)` may end a multi-line signature. Treat it as
+        # indented, so that the search still finds the `def` above it.
+        if code.startswith(")"):
             indent += 1
         if code and (depth is None or indent < depth):
             depth = indent

@@ -1,4 +1,7 @@
-"""The toy node's measurement: tracemalloc for the heap, and the OS for the backend."""
+"""Measures the memory of each structure of a `ToyNode`.
+
+Heap sizes come from tracemalloc, and the backend's size from the OS.
+"""
 
 import gc
 import tracemalloc

@@ -41,9 +41,10 @@ _READ_BYTES = 1 << 16
 _GRPC_FALSE = {"0", "f", "false", "n", "no"}
 # The forked child only reports memory, so it gets a lower priority than requests.
 _CHILD_NICENESS = 10
-# This tuple keeps the keys of lmdb's statistics interned. Without it, each commit
-# interns them again, until Python reallocates its table of interned strings.
-# tracemalloc would then attribute that table, about 2 MB, to the backend.
+# Keep the dict keys of lmdb's statistics interned, by holding them in this tuple.
+# Otherwise each commit would intern them again, and Python would eventually reallocate
+# its table of interned strings. tracemalloc would then attribute that table, about 2
+# MB, to the backend.
 _LMDB_KEYS = (
     *("psize", "depth", "branch_pages", "leaf_pages", "overflow_pages", "entries"),
     *("map_addr", "map_size", "last_pgno", "last_txnid", "max_readers", "num_readers"),
@@ -60,7 +61,7 @@ class TracingError(RuntimeError):
 
 
 def use_one_frame() -> None:
-    """Record one frame per block by default, which makes tracing cheaper.
+    """Record one stack frame per allocation by default, to make tracing cheaper.
 
     Call this before tracing starts, in a process that runs only a server.
     """
@@ -163,10 +164,12 @@ def with_details(traced: Traced, traces: list[stacks.Trace] | None) -> Traced:
 def claim_free_pairs() -> None:
     """Fill Python's free list of 2-tuples before the traces are read.
 
-    The list holds 2,000 tuples, about 110 kB. Freed tuples on it would stay attributed
-    to the code that last used them. Emptying it would not help: reading the traces
-    would refill it with untraced tuples, and the tuples that the server creates next
-    would reuse them and go unseen.
+    The free list holds 2,000 freed tuples, about 110 kB. Without this call, tracemalloc
+    would still attribute those tuples to the code that last used them.
+
+    Emptying the free list instead would not work. Reading the traces would refill it
+    with untraced tuples. The server would then reuse those tuples, and tracemalloc
+    would miss them.
     """
     list(zip(bytes(2000), bytes(2000), strict=True))
 
@@ -221,7 +224,11 @@ def read_traced_apart(
 
 
 def _can_fork() -> bool:
-    """Return whether forking is safe: the child would have only the calling thread."""
+    """Return whether this process can fork safely.
+
+    It cannot without `os.fork`, or if grpcio's fork support would start threads in the
+    child.
+    """
     if not hasattr(os, "fork"):
         return False
     grpc_follows = os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "1").lower()
@@ -259,8 +266,8 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
     try:
         exit_code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     except ChildProcessError:
-        # The exit code is lost, because the program that uses miniet has already reaped
-        # its children, or ignores them.
+        # The exit code is unavailable if the program that embeds miniet reaps or
+        # ignores its child processes. Assume success if the child sent any output.
         exit_code = 0 if chunks else 1
     if exit_code != 0:
         reason = f"signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}"

@@ -31,7 +31,8 @@ _KEYS_PER_ITEM: Final = 2
 uninterrupted work. Compacting a key takes 1 to 5 microseconds."""
 
 _HASH_SPEEDUP: Final = 4
-"""Factor by which a step's byte budget is multiplied when the step hashes values."""
+"""When a compaction hashes values, it may read this many times `step_bytes()` before
+other work runs."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
@@ -115,8 +116,11 @@ class CompactionJob:
             )
 
     def step_records(self, tx: BatchTx, limit: int) -> bool:
-        """Begin or continue a batch of `limit` records; delete those not in `keep`.
+        """Visit the next records, and delete those that are not in `keep`.
 
+        Args:
+            limit: number of records in a batch. A batch of large values takes several
+                calls.
         Returns:
             False if there are no more records to visit.
         """

@@ -25,9 +25,10 @@ EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 """Hash of an empty history."""
 
 _IN_PLACE_RECORDS_MAX: Final = 256
-"""Maximum number of records to hash one by one; larger batches are concatenated first,
-which is faster for many small records. Large records are not copied, because a step
-holds few of them. Copying 1 MiB values takes twice as long as hashing them."""
+"""Batches of up to this many records are hashed one record at a time. A batch with more
+records is concatenated first, which is faster for small records. Large records are
+never concatenated, because a batch holds few of them. That matters because copying a 1
+MiB value takes twice as long as hashing it."""
 
 
 def add_records(crc: int, records: list[Record]) -> int:
@@ -57,13 +58,12 @@ class KvHash:
 
 
 class HashJob:
-    """A HashKV computation that has its `keep` set, but has not read the records.
-
-    `keep` holds the backend keys of the puts that a read at the revision sees.
+    """A prepared HashKV computation; `run` reads the records and hashes them.
 
     Memory: `keep`, about 100 bytes per key that exists at the revision.
 
     Args:
+        keep: the backend keys of the puts that a read at the revision sees.
         known: the hash, if it was computed before; `run` then reads nothing.
     """
 
@@ -119,7 +119,7 @@ class HashJob:
         return crc
 
     def _kept(self, records: list[Record]) -> list[Record]:
-        """Filter records at or below the compact revision down to those to hash."""
+        """Given records at or below the compact revision, return those to hash."""
         keep, compacted = self._keep, self.compact_revision
         if keep:
             return [each for each in records if each[0].tobytes() in keep]

@@ -39,8 +39,8 @@ from miniet.mvcc.revision import revision_key, tombstone_key
 Found: TypeAlias = tuple[int, int, int, int]
 """What a read finds: (main revision, sub revision, create revision, version)."""
 
-# Positions of the fields in a `Found`. It is a plain tuple, because a named tuple would
-# hide its allocation from tracemalloc's traces.
+# Positions of the fields in a `Found` tuple. `Found` is not a named tuple, because that
+# would hide its allocation from tracemalloc's traces.
 MOD_REVISION: Final = 0
 CREATE_REVISION: Final = 2
 VERSION: Final = 3
@@ -65,7 +65,11 @@ class KeyIndex:
     def __init__(
         self, key: bytes, main: int, sub: int, created_main: int, version: int
     ) -> None:
-        """Start with one put: the key's first or, at startup, the oldest stored."""
+        """Create the history of a key from one put.
+
+        The put either creates the key, or is the oldest put that startup finds in the
+        backend.
+        """
         self.key = key
         self.closed: list[Generation] | None = None
         self.created_main = created_main
@@ -167,16 +171,16 @@ class KeyIndex:
         return generations - self.generation_count, revisions - self.revision_count
 
     def keep(self, at: int, keep: set[bytes]) -> None:
-        """Add the backend key of the put that a read at `at` sees to `keep`."""
+        """Add to `keep` the backend key of the put visible at revision `at`."""
         if found := self.get(at):
             main, sub, _, _ = found
             keep.add(revision_key(main, sub))
 
     def _tombstone_at(self, at: int) -> tuple[int, int] | None:
-        """Return the tombstone, if transaction `at` deleted the key.
+        """Return the tombstone if main revision `at` deleted the key, else None.
 
-        Return None if that txn also put the key again. (etcd 3.6 loses such a put when
-        it compacts at that revision.)
+        Also return None if the same transaction put the key again. (etcd 3.6 loses such
+        a put when it compacts at that revision.)
         """
         for generation in reversed(self.closed or ()):
             if generation.deleted_main == at and not self.get(at):
@@ -317,7 +321,7 @@ class Generation:
 
 
 def _without_overwritten(revisions: Revisions, at: int) -> Revisions:
-    """Of the revisions up to `at`, drop all but the last: a read at `at` needs it."""
+    """Drop the revisions up to `at`, except the last, which a read at `at` needs."""
     count = packed.count_up_to(revisions, at)
     return packed.drop_first(revisions, count - 1) if count else revisions
 

@@ -12,16 +12,17 @@ from typing import Final
 from miniet.common.steps import step_items
 
 _LENGTH_PER_ITEM: Final = 64
-"""Maximum log length, as a multiple of `step_items()`. It keeps a search of the whole
-log within about one step, the work that the server does without interruption."""
+"""Maximum length of a `KeyLog`, as a multiple of `step_items()`. At this length,
+searching the whole log takes about as long as the server may work without interruption.
+"""
 
 
 class KeyLog:
     """Keys with the main revision at which they were logged, oldest first.
 
-    A full log drops its older half. Its capacity is a quarter of the size of the index,
-    because a small index is quick to scan. The capacity is clamped to between 1,024 and
-    65,536 elements.
+    A full log drops its older half. The log's capacity is a quarter of the number of
+    keys in the index. A small index needs only a short log, because scanning the index
+    instead is quick. The capacity is clamped to between 1,024 and 65,536 elements.
 
     Memory: 16 bytes per element, at most 1 MiB; the keys belong to the index.
 

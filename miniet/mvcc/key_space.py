@@ -58,7 +58,8 @@ class KeySpace:
         self.history_observers: list[Callable[[int, int], None]] = []
         self.key_observers: list[KeyObserver] = []
         self.is_loading = False
-        # The compact revision that each open `PinnedTxn` saw, oldest first.
+        # For each open `PinnedTxn`, the store's compact revision when the transaction
+        # was opened; oldest first.
         self._pins: list[int] = []
         self.range_total = 0
         self.copied_bytes_total = 0

@@ -121,7 +121,10 @@ class RangeResult:
 
     @property
     def has_views(self) -> bool:
-        """Whether `kvs` holds memoryviews; only an uninterrupted read returns them."""
+        """Whether `kvs` holds memoryviews instead of copies.
+
+        Only a read that finished without yielding to other work returns views.
+        """
         kvs = self.kvs
         return isinstance(kvs, list) and bool(kvs) and isinstance(kvs[0], memoryview)
 
@@ -139,7 +142,8 @@ _FIELDS: Final[dict[SortTarget, int]] = {
     SortTarget.CREATE: CREATE_REVISION,
     SortTarget.VERSION: VERSION,
 }
-"""Sort targets whose values are in the index, with their positions in a `Found`."""
+"""For each sort target that the index stores, its position in the tuple that
+`KeyIndex.get` returns."""
 
 T = TypeVar("T")
 

@@ -16,10 +16,11 @@ Record = tuple[memoryview, memoryview]
 def scan_records(
     tx: ReadTx, start: bytes, end: bytes
 ) -> Iterator[tuple[list[Record], int]]:
-    """Yield views of the records in [start, end), as (batch, `steps.cost` of it).
+    """Yield the records in [start, end) in batches, as (views, cost).
 
-    No cursor stays open between batches, so writes, commits and defragmentation may
-    happen between them.
+    The cost is the work of reading the batch, as `steps.cost` counts it. No cursor
+    stays open between batches, so writes, commits and defragmentation may happen
+    between them.
     """
     is_full = True
     while is_full:

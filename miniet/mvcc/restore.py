@@ -177,9 +177,9 @@ def _restore_record(
     main, sub, is_tombstone = parse_revision_key(record_key)
     key, created, modified, version, _, lease = decode_key_value(pair)
     if not pair and not is_tombstone and main <= compact_revision:
-        # `etcdutl snapshot restore --bump-revision` writes an empty record.
-        # etcd indexes it under the empty key, which no request can name. So it
-        # survives compactions and is part of HashKV.
+        # Accept the empty record that `etcdutl snapshot restore --bump-revision`
+        # writes. etcd indexes the record under the empty key. No request can name that
+        # key, so the record survives compactions and is part of HashKV.
         created, modified, version = main, main, 1
     elif not key:
         raise ValueError("the key-value record has no key")

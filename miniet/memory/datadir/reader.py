@@ -45,7 +45,7 @@ from miniet.releases import ARTICLE_RELEASE, release_of
 
 
 def _from(*components: str) -> frozenset[str]:
-    """Return the names of the counts that a running server reads from `components`."""
+    """Return the names of the `Counts` fields whose source is in `components`."""
     return frozenset(
         spec.name
         for spec in fields(Counts)
@@ -169,8 +169,9 @@ def _require_database(place: Place) -> None:
 def _open(place: Place, progress: Progress) -> TreeFile:
     """Open the database.
 
-    An invalid file outside a data directory raises `NotADatabaseError`, because it is
-    no evidence that a member is damaged.
+    An invalid file outside a data directory raises `NotADatabaseError` instead of
+    `BackendDamagedError`. Such a file may simply be the wrong file, so it does not show
+    that a member is damaged.
     """
     if place.log is not None:
         return open_tree_file(place.backend, progress.add)
@@ -352,7 +353,10 @@ def _unseen(log: LogCounts | None) -> frozenset[str]:
 
 
 def _estimated(reading: _Reading) -> Mapping[str, str]:
-    """Return the counts that may differ after startup, each with the reason."""
+    """Return the names of the counts that are only estimates, each with the reason.
+
+    A server that starts from these files may report other values for them.
+    """
     reasons = {}
     if reading.file.restart_count:
         reasons["backend_in_use_bytes"] = "a backend that changed while it was read"
@@ -404,9 +408,9 @@ def _files(reading: _Reading, path: str, progress: Progress) -> Files:
 def _was_recreated(reading: _Reading) -> bool:
     """Return whether the database is the blank file that a failed startup leaves.
 
-    If the database is missing, etcd creates a blank one before it finds the raft
-    snapshot. A new member that is running also has a blank file, until it installs the
-    leader's database.
+    If the database is missing, etcd creates a blank one, and only then finds the raft
+    snapshot and fails. A running member is excluded, because a new member also has a
+    blank file until it installs the leader's database.
     """
     return (
         reading.health is not None

@@ -1,4 +1,7 @@
-"""Joins counts and listed items into an `Inspection`, for live members and files."""
+"""Builds an `Inspection` from a member's counts and the items that a scan found.
+
+Running members and data directories both use this module.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -33,7 +36,7 @@ class LogFindings:
     followers: tuple[model.Follower, ...] = ()
 
     def dropped_in(self, index: int, counts: Counts) -> int:
-        """Return how many more entries must be applied before `index` is dropped."""
+        """Return the number of entries to apply until entry `index` is truncated."""
         applied, bytes_max = self.position.applied_index, self.bytes_max
         by_count = self.truncation.dropped_at(index, self.position) - applied
         if not bytes_max or not counts.raft_payload_bytes:
@@ -47,7 +50,8 @@ class LogFindings:
 class Findings:
     """The items that a scan found, which supplement the counts of a `Capture`.
 
-    `scan`, `held` and `selected_lease_count` are used only if a key is selected.
+    The fields `scan`, `held` and `selected_lease_count` are used only when inspecting
+    one key or prefix.
     """
 
     scan: LogScan
@@ -146,7 +150,7 @@ def _raft_log(
         snapshot_index=counts.raft_snapshot_index,
         commit_index=log.commit_index,
         applied_index=log.position.applied_index,
-        # Start at entry 2: any snapshot drops entry 1, which frees no memory.
+        # Ignore entry 1: every snapshot drops it, but that frees no memory.
         truncation_in=log.dropped_in(max(2, counts.raft_first_index), counts),
         entries=log.entries,
         omitted_count=max(0, selected_count - len(log.entries)),

@@ -52,7 +52,8 @@ def inspect_files(
     capture = read(path, wal_dir=wal_dir, on_progress=on_progress, visitor=scan)
     place = find_place(path, wal_dir)
     if capture.files and capture.files.is_in_use and capture.files.store == "bbolt":
-        # On failure, keep the raft log that startup would load. The notes state this.
+        # If the running member's log cannot be read, show the raft log that startup
+        # would load instead. The inspection's notes tell the user so.
         with suppress(DataError, OSError):
             capture = scan.use_running_log(capture, place)
     found = assemble(capture, selection, scan.findings(capture))
@@ -82,7 +83,8 @@ class _Lease:
 class _WalScan:
     """Passes WAL entries to a `LogScan`.
 
-    If no key is selected, only the last entries are decoded.
+    When inspecting all keys, only the newest entries are listed, so older entries are
+    not decoded.
     """
 
     def __init__(self, selection: Selection) -> None:
@@ -170,9 +172,11 @@ class _FileScan:
                 lease.keys += (key,)
 
     def _add_key(self, key: bytes) -> None:
-        """Track the revisions of `key` if the inspection may list it.
+        """Start tracking the revisions of `key` if the inspection may list it.
 
-        Drop the history of a key that `key` pushes off the list.
+        The inspection lists the keys of the newest records and the first keys in sort
+        order. If `key` displaces another key from that list, drop the other key's
+        revisions.
         """
         is_full = len(self._first_keys) == self._selection.limit
         if is_full and key > self._first_keys[-1] and key not in self._recent_keys:

@@ -37,7 +37,7 @@ class Holdings:
 
     @property
     def record_count(self) -> int:
-        """The number of backend records, and of revisions in the index."""
+        """The number of backend records, which equals the revisions in the index."""
         return self.live.count + self.old.count
 
 

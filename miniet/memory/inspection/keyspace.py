@@ -42,7 +42,11 @@ class Pair:
 
 
 def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) -> Pair:
-    """Decode a key-value pair but skip its value; `read` takes offset and size."""
+    """Decode a key-value pair without reading its value.
+
+    Args:
+        read: a function that takes an offset and a size, and returns those bytes.
+    """
     key, numbers = b"", {}
     position = start
     while position < start + size_bytes:

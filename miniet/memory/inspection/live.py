@@ -54,7 +54,11 @@ class LiveScan:
             yield from self._watchers.count_steps(self._held.events)
 
     def _log_entries(self) -> list[Entry]:
-        """Return all entries if a key is selected, and otherwise the newest."""
+        """Return the raft entries to scan.
+
+        For one key or prefix, these are all entries. For all keys, only the newest
+        entries are needed.
+        """
         storage, unstable = self._engine.raft_storage, self._engine.unstable_entries
         first, end = storage.first_index(), self._stable_index() + 1
         if self._selection.key is None:

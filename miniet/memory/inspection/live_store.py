@@ -29,11 +29,15 @@ SAMPLED_FROM = 20_000
 """With more selected records than this, their size is estimated from a sample."""
 
 _LOOKUP_ITEMS: Final = 4
-"""Cost of finding one record in the file, in the work items that limit a step."""
+"""Cost of finding one record in the backend's file, counted toward `step_items()`, the
+limit on uninterrupted work."""
 
 
 class _Sample:
-    """Counts backend keys, and samples every n-th; n doubles to bound memory."""
+    """Counts backend records, and keeps a sample of their keys to estimate their size.
+
+    The sample holds every n-th key. Whenever it gets too large, n doubles.
+    """
 
     def __init__(self, amount: Amount) -> None:
         self._amount = amount
@@ -73,9 +77,9 @@ class StoreScan:
         self._next_leases: list[tuple[float, int]] = []  # (expiry time, lease ID)
 
     def count_steps(self, held: Holdings) -> Steps[None]:
-        """Count the selected keys' items and bytes in `held`.
+        """Add the number and size of the selected keys' items to `held`.
 
-        Skip this call if all keys are selected.
+        Call this only when inspecting one key or prefix.
         """
         live, old = _Sample(held.live), _Sample(held.old)
         has_attached = self._lessor.statistics().attached_key_count > 0
@@ -132,8 +136,8 @@ class StoreScan:
         shown: dict[bytes, KeyIndex] = {}
         for backend_key in reversed(newest):
             pair, is_committed = self._read(extents, backend_key)
-            # The record was just compacted, or only marks a revision bumped by a
-            # restore.
+            # Skip a record without a key. Either it was just compacted, or it is the
+            # empty record of a snapshot restore with --bump-revision.
             if not pair.key:
                 continue
             entry = index.entry(pair.key)

@@ -37,7 +37,7 @@ class WatcherScan:
     def count_steps(self, events: Amount) -> Steps[None]:
         """Find the watchers of the selected keys, and add unsent events to `events`.
 
-        This visits all watchers, and is needed only if a key is selected.
+        This visits all watchers, so call it only when inspecting one key or prefix.
         """
         batches: set[EventBatch] = set()
         for stream in self._watch.streams():
@@ -165,8 +165,13 @@ class WatcherScan:
 
 
 def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> None:
-    """Add to `backlog` the events that etcd would read beyond those in `read`."""
-    # Sending a very large batch empties it, which leaves nothing to extrapolate from.
+    """Add to `backlog` the events that etcd would have read, but miniet has not.
+
+    Their number and size are extrapolated from `read`, the batches that miniet has
+    read.
+    """
+    # A very large batch is emptied when it is sent. An empty batch gives nothing to
+    # extrapolate from, so add no estimate.
     if not all(read):
         return
     revisions = sum(batch.revision_count for batch in read)

@@ -52,7 +52,7 @@ class _Summary:
 
 
 class LogScan:
-    """Counts the raft entries that write a selected key, and keeps the newest."""
+    """Counts the raft entries that write a selected key; keeps the newest to list."""
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
@@ -69,7 +69,7 @@ class LogScan:
         return self._newest[-1].index if self._newest else 0
 
     def add(self, entry: Entry) -> int:
-        """Scan the next entry; return its cost in the work items that limit a step."""
+        """Scan the next entry; return the work done, in `step_items()` units."""
         selection, data = self._selection, entry.data
         # Skip a txn whose bytes do not contain the selected key, because searching is
         # far faster than decoding. This misses txns that delete the key only as part of
@@ -93,7 +93,10 @@ class LogScan:
         return cost(1 + len(writes), 0 if kind == "put" else len(data))
 
     def describe_steps(self) -> Steps[None]:
-        """Format the kept entries' writes for `entries`; run after the last `add`."""
+        """Format the writes of the entries to list.
+
+        Run this after the last call of `add`, and before calling `entries`.
+        """
         for each in self._newest:
             each.described = tuple(
                 Write(key=key_text(key), range_end=key_text(end), value_bytes=size)
@@ -104,7 +107,7 @@ class LogScan:
     def entries(
         self, stage_of: Callable[[int], Stage], revision_of: Callable[[int], int | None]
     ) -> tuple[LogEntry, ...]:
-        """Return the kept entries, oldest first."""
+        """Return the newest selected entries, oldest first."""
         return tuple(
             LogEntry(
                 index=each.index,

@@ -51,8 +51,9 @@ def read_running_log(
     """
     snapshots = [WalSnapshot(), *valid_snapshots(directory)]
     on_disk = snapshots[-1]
-    # Any snapshots after `on_disk` were in memory only, whatever the member's
-    # --snapshot-count is. Override that flag so that the rule takes none on disk.
+    # Compute where the member took its last snapshot, on disk or in memory. `on_disk`
+    # is the last one on disk, so any later ones were in memory. Raise the rule's
+    # snapshot count so that the rule predicts no further snapshot on disk.
     position = replace(rule, snapshot_count=applied_index).advance(
         LogPosition(on_disk.index, on_disk.index, on_disk.index), applied_index
     )
@@ -70,8 +71,9 @@ def read_running_log(
         take(new)
 
     if first <= on_disk.index:
-        # If there is no snapshot at `first - 1`, `read_log` raises an error, and passes
-        # only the committed entries to `take_next`.
+        # Read the catch-up entries before the last snapshot. The WAL may have no
+        # snapshot at `first - 1`. `read_log` then raises an error, which is harmless:
+        # it has already passed the committed entries to `take_next`.
         before = {each.index: each for each in snapshots}.get(first - 1)
         with suppress(SnapshotNotFoundError):
             read_log(directory, before or WalSnapshot(first - 1), take_next)
@@ -86,9 +88,10 @@ def read_running_log(
 
 
 def _last_startup(directory: Path, member_id: int | None, after: int) -> int:
-    """Return the raft index of the member's last startup; 0 if not after `after`.
+    """Return the raft index of the member's last startup, or 0 if none is found.
 
-    A member publishes its attributes in a raft entry at each startup.
+    Only entries with an index above `after` are searched. A startup is recognized by
+    the raft entry in which the member publishes its attributes.
     """
     found = 0
     for index, size, data in entry_heads(directory, after, _PUBLICATION_BYTES_MAX):

@@ -87,7 +87,7 @@ class BoltFile:
         if is_defragmented:
             self.size, self._free = size, 0
             self.length = defragmented_length(round(size), self._step)
-        else:  # the leader's file has an old copy of its last leaf, too
+        else:  # the leader's file also has a stale copy of the last leaf
             self._free = self.leaf
             self.size = self.length = size + self.leaf
         self._opened = 0
@@ -97,8 +97,9 @@ class BoltFile:
         """Map the whole file, even its unused end (`MAP_POPULATE`)."""
         self._opened_max = self.length
         if self._opened and not self._remembers_length:
-            # Any commit since the file was last opened may have extended it, so assume
-            # the latest one for the upper bound.
+            # The file's true length is uncertain, because any commit since it was last
+            # opened may have extended it. For the upper bound, assume that the latest
+            # commit did.
             self._opened_max = max(self.length, self.size + self._step)
         self.resident = self._opened = self.length
         self._known_length = self.length if self._remembers_length else 0

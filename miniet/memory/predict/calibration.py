@@ -43,7 +43,8 @@ RANGE_WATCHER_BYTES = 593
 """Fit: bytes per watcher of a range that has no other watcher, including its interval;
 residual 1 %."""
 SWISS_MAP_ENTRY_BYTES = 33
-"""Fit: additional memory for each map entry of a watcher since Go 1.24."""
+"""Fit: extra bytes per entry in the maps that index watchers, with the map
+implementation of Go 1.24 and later."""
 CLOSED_BYTES = 1_250
 """Fit: memory that a closed connection or stream keeps: three goroutine descriptors."""
 CANCELED_WATCHER_BYTES = 50
@@ -57,9 +58,9 @@ BLOCKED_RESPONSES = 4.0
 """Fit: number of encoded responses, including their copies, that a blocked stream holds
 if a response is larger than `SEND_QUOTA_BYTES`."""
 EVENT_COPIES = 1.3
-"""Fit: mean number of copies of an unsent event that several watchers have read from
-history. There is 1 copy if etcd synced the watchers in the same pass, and otherwise up
-to 2.2."""
+"""Fit: mean number of copies of an unsent event that several slow watchers need.
+Watchers that etcd syncs in the same pass share one copy. Watchers synced in different
+passes hold up to 2.2 copies."""
 PEER_BYTES = 5_900_000
 """Source: bytes per peer, for four channels of 4,096 messages and their buffers."""
 
@@ -76,12 +77,13 @@ LOADED_SHARE = (0.78, 1.00, 1.25)
 """Fit: ratio of the resident heap under load to the heap goal, which is live heap x (1
 + GOGC / 100)."""
 LOADED_BYTES = 40 * MIB
-"""Fit: most bytes by which the resident heap exceeds heap goal x `LOADED_SHARE`. This
-happens when small objects are spread over many spans."""
+"""Fit: the most by which the resident heap under load exceeds heap goal x
+`LOADED_SHARE`, in bytes. The excess arises when small objects are spread over many
+spans."""
 BURST_SHARE = (0.85, 1.15)
 """Fit: bytes that stay resident per byte of a brief allocation burst, as (low, likely).
-There is no high factor: the high estimate is the heap goal for the live heap plus the
-burst."""
+The high estimate needs no factor: it is the heap goal that Go would set if the whole
+burst were live."""
 QUIET_SHARE = (1.0, 1.16, 1.35)
 """Fit: ratio of resident heap to live heap after minutes of idle time, when freed pages
 have been returned to the OS."""
@@ -98,8 +100,9 @@ STACK_BYTES = 700 * KIB
 """Fit: bytes of goroutine stacks in an empty server."""
 CONNECTION_STACK_BYTES = (14_000, 9_800)
 STREAM_STACK_BYTES = (17_500, 25_600)
-"""Fit: stack bytes of a stream's three goroutines. `CONNECTION_STACK_BYTES` is the same
-for a connection's three. Residual 8 %."""
+"""Fit: stack bytes of the three goroutines of a stream; residual 8 %.
+`CONNECTION_STACK_BYTES`, above, holds the stack bytes of the three goroutines of a
+connection."""
 FORCED_COLLECTION_S = 120.0
 """Source: Go's runtime forces a garbage collection after this many seconds without
 one."""
@@ -109,8 +112,8 @@ COLLECTED_REST_S = 30.0
 """Fit: idle seconds after which Go has returned freed pages to the OS, if a garbage
 collection was forced externally just before."""
 SCAVENGED_COLLECTIONS = 16
-"""Fit: number of garbage collections under load after which only `Go.kept_share` of the
-freed pages is still resident."""
+"""Fit: how slowly Go returns freed pages to the OS under load. After this many garbage
+collections, the fraction `Go.kept_share` of the freed pages is still resident."""
 
 # Allocations between collections --------------------------------------------------
 
@@ -146,7 +149,8 @@ PUT_S = 0.000_01
 WRITE_BYTES_PER_S = 120 * MIB
 """Fit: write speed for puts of large values."""
 MEAN_BATCH_SHARE = 0.45
-"""Fit: ratio of the mean backend batch size to the batch size under full load."""
+"""Fit: mean number of puts per backend commit, as a fraction of the number under full
+load (`puts_per_batch`)."""
 FAULT_BYTES = 64 * KIB
 """Source: bytes that Linux maps in around a page on a page fault."""
 

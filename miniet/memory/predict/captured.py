@@ -164,9 +164,9 @@ def _not_counted(capture: Capture) -> tuple[dict[str, int], tuple[str, ...]]:
 def _is_restarted(capture: Capture) -> bool:
     """Return whether the process was started on existing data.
 
-    Each revision needs a put or a delete, and there is at most one delete per put. So
-    if the process has made fewer puts than half of its revisions, it loaded older
-    revisions from disk.
+    Each revision needs a put or a delete, and there is at most one delete per put. So a
+    process that started empty has at most two revisions per put. If it has more, it
+    loaded older revisions from disk.
     """
     counts = capture.counts
     return (

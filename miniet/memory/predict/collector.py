@@ -12,15 +12,16 @@ from miniet.memory.predict import calibration as fitted
 from miniet.memory.predict.heap_pages import heap_goal
 
 EARLY_SHARE = 0.07
-"""Fraction of the heap goal by which a small heap peaks below that goal. Go collects
-concurrently with the program, and so starts early. Measured with `GODEBUG=gctrace=1`.
-"""
+"""How early a collection starts in a small heap, as a fraction of the heap goal. Go
+collects concurrently with the program, so it starts before the heap reaches the goal.
+Measured with `GODEBUG=gctrace=1`."""
 EARLY_BYTES_MAX = fitted.HEAP_MIN_BYTES
-"""Upper bound on how far below its goal the heap peaks, in bytes. Stored values contain
-no pointers, so Go scans a large heap as quickly as a small one, and starts collecting
-as late as its `maxTrigger` allows."""
+"""How early a collection starts at most, in bytes below the heap goal. This cap applies
+to large heaps. Stored values contain no pointers, so Go scans a large heap as quickly
+as a small one. It therefore starts collecting as late as its `maxTrigger` allows."""
 RETAINED_SHARE = 1.1
-"""The scavenger keeps a tenth more than the goal (`retainExtraPercent`)."""
+"""Resident heap that Go's scavenger leaves in place, as a multiple of the heap goal
+(`retainExtraPercent`)."""
 RETURNED_SHARE = 0.2
 """The share of excess pages that the scavenger returns to the OS in about 100 ms,
 fitted to measurements. The scavenger may use only 1% of a CPU, and skips pages that
@@ -54,12 +55,17 @@ class Collector:
     def collect(self, live: float) -> None:
         """Free all but `live` bytes."""
         goal = heap_goal(live, self._gogc)
-        # Go expects the next cycle to fill as much of its goal as this one did.
+        # Set how much memory the scavenger leaves resident. Go assumes that the heap
+        # will reach the same fraction of the new goal as it reached of the old goal.
         self._retained = RETAINED_SHARE * goal * self.size / self.goal
         self.size, self.goal = live, goal
         self.scavenge()
 
     def scavenge(self, share: float = RETURNED_SHARE) -> None:
-        """Return to the OS a share of the pages that this GC cycle will not need."""
+        """Return to the OS the fraction `share` of the excess pages.
+
+        Excess pages are resident pages that Go does not expect to need before the next
+        collection.
+        """
         needed = max(PAGE_SHARE * self.size, self._retained)
         self.resident -= share * max(0, self.resident - needed)

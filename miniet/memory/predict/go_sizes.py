@@ -137,8 +137,8 @@ def grown_capacity(start: int, count: int, item_bytes: int, go: Go) -> int:
 def mean_capacity(start: int, mean_count: float, item_bytes: int, go: Go) -> float:
     """Return the mean capacity of slices that hold `mean_count` items on average.
 
-    The function assumes that each slice holds the next whole number below or above the
-    mean.
+    For a fractional mean such as 2.5, each slice is assumed to hold either 2 or 3
+    items.
     """
     below = int(mean_count)
     few = grown_capacity(start, below, item_bytes, go)

@@ -21,7 +21,7 @@ def heap_goal(live: float, gogc: int = 100) -> float:
 
 
 class HeapPages:
-    """Tracks the resident size of Go's heap across the steps of a `GoModel`."""
+    """Tracks the resident size of Go's heap across calls of `GoModel.step`."""
 
     __slots__ = (
         "_churn",
@@ -124,9 +124,11 @@ class HeapPages:
     def _fresh(self, live: Band, dropped: Band, burst: Band, now: Band) -> Band:
         """Estimate the heap's peak size since the last forced collection.
 
-        The heap grows with the allocations, up to the heap goal. `now` is the bytes
-        allocated since the previous call of `step`. The low estimate assumes that a
-        collection ended just before those allocations.
+        The heap grows with the allocations, up to the heap goal.
+
+        Args:
+            now: bytes allocated since the previous call of `step`. The low estimate
+                counts only these bytes, as if a collection had ended just before them.
         """
         low, likely, high = fitted.LOADED_SHARE
         churn = self._churn
@@ -151,7 +153,7 @@ class HeapPages:
         )
 
     def _left(self, live: Band, kept: float, idle_s: float) -> Band:
-        """Estimate how much of the heap's earlier peak is resident after a GC."""
+        """Estimate how much of the earlier peak heap stays resident after a GC."""
         peak = self._peak
         if self._keeps_freed:
             return peak

@@ -56,7 +56,7 @@ class KeyArray:
 
 
 class History:
-    """Sizes of Go's containers that depend on earlier counts of the process."""
+    """Tracks the sizes of etcd's slices, maps and buffers that depend on past load."""
 
     __slots__ = (
         "_arrays",
@@ -164,11 +164,12 @@ class History:
         return is_compacted
 
     def _see_batches(self, counts: Counts, is_compacted: bool, rested_s: float) -> None:
-        """Update the backend's buffers, which retain the largest batch's contents.
+        """Update the estimate of stale data in the backend's buffers.
 
-        A commit without puts frees the retained key-value pairs. After it, `counts`
-        still describes the last commit that had puts, so this method ignores `counts`
-        until the next write.
+        The buffers retain the key-value pairs of the largest batch so far. A commit
+        without puts frees those pairs. `counts` does not show this, because it still
+        describes the last commit that had puts. So once the pairs are freed, this
+        method ignores `counts` until the next write.
         """
         is_written = counts.current_revision != self._revision
         self._revision = counts.current_revision

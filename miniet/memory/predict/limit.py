@@ -96,8 +96,9 @@ class Term(StrEnum):
     PINNED = "pinned"
     """Files on tmpfs and locked pages."""
     PEAK = "peak"
-    """Bytes added to all other terms, so that the limit also covers the observed peak
-    RSS and the fixes that the doctor advises."""
+    """Bytes by which the limit exceeds the sum of the other terms. The limit is raised
+    to cover the observed peak RSS, and the memory needed to carry out the doctor's
+    advice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,7 +108,7 @@ class Observed:
     other_bytes: int
     """Live heap and stacks, without the raft log."""
     entry_bytes: int
-    """Memory to expect for each entry of a full raft log."""
+    """Expected heap bytes per raft entry once the log has reached its full length."""
     data_bytes: int
     """Size of the database pages that hold the live keys."""
     spike_bytes: int = 0
@@ -121,8 +122,9 @@ class Observed:
     fills_log: bool = True
     """Whether to assume that writes continue until the raft log is full."""
     advised_flags: Mapping[str, int] | None = None
-    """The raft log flags to recommend, as from `advise_flags`. The caller sets this if
-    it knows more than the counts show; with None, they are computed from the counts."""
+    """The raft log flags to recommend, in the format that `advise_flags` returns. If
+    None, they are computed from the counts. A caller that knows more about the member
+    than the counts show can set them instead."""
     batch_bytes: int = 0
     """Bytes that defragmentation copies per batch. Used if larger than the estimate
     from the counts."""
@@ -147,8 +149,9 @@ class Saving:
     flags: Mapping[str, int]
     """Flag values by flag name, without the leading dashes."""
     saved_bytes: int
-    """Bytes by which these flags lower the memory limit. It is 0 if the limit is
-    determined by the observed peak RSS, or by the fixes that the doctor advises."""
+    """Bytes by which these flags lower the memory limit. It is 0 if something else sets
+    the limit: the observed peak RSS, or the memory needed to carry out the doctor's
+    advice."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,16 +172,20 @@ class MemoryLimit:
     file_bytes: int
     """Additional page cache that would keep the backend's whole file in memory."""
     longest_log: Need | None
-    """Peak live memory under load once the raft log reaches its full length, assuming
-    that later entries are as large as the current ones. `limit_bytes` covers this peak
-    only if the limit is based on measurements (`Observed`). None if the log has already
-    reached its full length, or has too few entries to predict their size."""
+    """Peak live memory under load once the raft log reaches its full length. The
+    estimate assumes that later entries are as large as the current ones. None if the
+    log is already at its full length, or has too few entries to predict their size.
+
+    `limit_bytes` covers this peak only if `memory_limit` was given measurements
+    (`observed`).
+    """
     paging_saved_bytes: int = 0
-    """Bytes by which paginated lists would lower the limit. Always 0, because the
-    saving depends on the clients' page size."""
+    """Bytes by which paginated lists would lower the limit. This saving is not
+    estimated and is always 0, because it depends on the clients' page size."""
     compacting_saved_bytes: int = 0
-    """Bytes by which a compaction would lower the limit. Always 0, because a
-    defragmentation may begin before a compaction has finished."""
+    """Bytes by which a compaction would lower the limit. Always 0: a defragmentation
+    may begin before the compaction has finished, so the limit must still cover the
+    uncompacted data."""
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
     """Components whose size is unknown. If there are any, the limit is a lower
@@ -191,7 +198,11 @@ class MemoryLimit:
 
     @property
     def lacks_write_rate(self) -> bool:
-        """Whether the limit omits sending a snapshot, and so is a lower bound."""
+        """Whether the member has peers, but the write rate is unknown.
+
+        The limit then omits the memory for sending a snapshot, and is only a lower
+        bound.
+        """
         sends = any(need.situation is Situation.SNAPSHOT_SEND for need in self.needs)
         return self.has_peers and not sends
 
@@ -208,7 +219,7 @@ class MemoryLimit:
 
 
 def is_learnt(entry_count: int, size_bytes: int) -> bool:
-    """Return whether there are enough raft entries to predict later entries' size."""
+    """Return whether the raft log is large enough to predict future entry sizes."""
     return entry_count >= LEARNT_ENTRIES or size_bytes >= LEARNT_BYTES
 
 
@@ -293,7 +304,11 @@ class _Member:
 
     @cached_property
     def has_full_log(self) -> bool:
-        """Whether the raft log has reached its full length, or is assumed to."""
+        """Whether the limit must cover a raft log at its maximum length.
+
+        It must if the log has already reached that length, or if writes are assumed to
+        continue until it does.
+        """
         counts = self.counts
         fills = self.observed is not None and self.observed.fills_log
         fills &= is_learnt(counts.raft_entry_count, counts.raft_payload_bytes)
@@ -332,8 +347,9 @@ class _Member:
             Situation.LISTING: self.load + listing_clients * self._listing_bytes(),
         }
         if self.peer_count and self.write_rate:
-            # A log that was never truncated has every entry that a follower lacks, so
-            # no snapshot is sent.
+            # Count the snapshot transfer only for a full log. A log that was never
+            # truncated still has every entry that a follower lacks, so the leader sends
+            # no snapshot.
             withheld = self.has_full_log * self.replication.withheld_bytes(self.length)
             sizes[Situation.SNAPSHOT_SEND] = self.load + _KEPT_SHARE * withheld
         if self.observed and self.observed.spike_bytes:
@@ -394,8 +410,8 @@ class _Member:
             **self._beside_go,
             Term.PEAK: limit - modelled,
         }
-        # Omit zero terms, except `PEAK`. It is zero in only some readings, and the JSON
-        # must have the same keys in all of them.
+        # Omit terms that are zero, except `PEAK`. That term varies with the observed
+        # RSS, and the JSON must have the same keys each time the member is examined.
         return {term: n for term, n in terms.items() if n or term is Term.PEAK}
 
     @property
@@ -419,7 +435,10 @@ class _Member:
         return rounded_limit(max(go_bytes + sum(self._beside_go.values()), peak))
 
     def _live(self, entries: int) -> int:
-        """Return the bytes of live heap, stacks and runtime tables for a log length."""
+        """Return the live bytes of a member whose raft log has `entries` entries.
+
+        They include the live heap, the stacks and the Go runtime's tables.
+        """
         if self.observed:
             live = self.observed.other_bytes + entries * self.observed.entry_bytes
             return round(live * (1 + fitted.RUNTIME_SHARE))

@@ -24,7 +24,8 @@ SLOT_BYTES = 48
 """Size of one slot in the backend's buffers: two slice headers, for key and value."""
 BUFFER_SLOTS_MIN = 512
 BUCKET_COUNT = 2
-"""The buckets `key` and `meta`, which have a read and a write buffer each."""
+"""Number of buffered backend buckets: `key` and `meta`. Each has a read buffer and a
+write buffer."""
 REVISION_BYTES = 16
 GENERATION_BYTES = 48
 KEY_INDEX_BYTES = 64
@@ -70,9 +71,9 @@ def empty_heap(profile: Profile, peer_count: int) -> int:
 def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the raft log: the data of its entries, and the array that holds them.
 
-    The likely value assumes that all entries have the mean size. If their sizes differ,
-    Go's size classes add up to a seventh to the payload, and less than a page per
-    entry.
+    The likely value assumes that all entries have the mean size. The high value allows
+    for mixed sizes, which Go rounds up to its size classes. That rounding adds at most
+    a seventh of the payload, and less than a page per entry.
     """
     count = counts.raft_entry_count
     if not count:
@@ -95,9 +96,9 @@ def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
 def key_index(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the treeIndex: keys, keyIndexes, generations, revisions and the B-tree.
 
-    Every key is assumed to be average. For a key that still exists, compaction only
-    re-slices the revision array, so the array keeps its size until it must grow
-    (`KeyArray`).
+    Every key is assumed to have the mean length and number of revisions. Compaction
+    does not shrink the revision array of a key that still exists, because it only
+    re-slices the array. The array is replaced only when it must grow (see `KeyArray`).
     """
     keys = counts.index_key_count
     if not keys:
@@ -181,8 +182,9 @@ def leases(counts: Counts, profile: Profile) -> Band:
 def watchers(counts: Counts, profile: Profile) -> Band:
     """Predict watch streams with their channels, watchers, and unsent events.
 
-    A release with `shares_history` keeps all the history that it has read for slow
-    watchers. This is known from its source and an operator's report, not measured.
+    Some releases (`Release.shares_history`) keep in memory all the history that they
+    have read for slow watchers. That behavior is known from etcd's source and an
+    operator's report; it was not measured.
     """
     go = profile.go
     channel = channel_bytes(profile.release.watch_channel_slots, 48, go)
@@ -232,7 +234,10 @@ def requests(counts: Counts, profile: Profile) -> Band:
 
 
 def is_catching_up(counts: Counts) -> bool:
-    """Return whether watchers are catching up, judged by the events per response."""
+    """Return whether watchers are catching up on history.
+
+    They are assumed to be if their unsent responses average more than two events.
+    """
     return counts.pending_event_count > 2 * counts.pending_response_count
 
 

@@ -94,12 +94,12 @@ class MappedPages:
         )
 
     def _whole_file(self, size: int) -> Band:
-        """Return the size of the file, including the space after its last page.
+        """Estimate the file's length, given `size` bytes of pages.
 
-        The file grows in increments of `step_bytes`, which new pages then fill. If the
-        pages take less than one increment, the file has grown once, at the first
-        startup. If such a small file was defragmented, its length is a power of two
-        instead.
+        The file is longer than its pages, because it grows in increments of
+        `step_bytes`. A file with less than one increment of pages has grown only once,
+        at the first startup. If such a small file was defragmented, its length is a
+        power of two instead.
         """
         step = self._step_bytes
         if size <= FRESH_BYTES or not step:

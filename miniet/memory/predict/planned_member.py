@@ -35,9 +35,10 @@ FILE_BYTES_MIN = 5 * PAGE_BYTES
 
 
 class PlannedMember:
-    """Models a member without storing data; `counts()` predicts a real one's counts.
+    """Calculates the counts that a real member would have, without storing data.
 
-    Puts write the keys round-robin. All sizes are in bytes.
+    Call a method for each operation, then read `counts()`. Puts write the keys
+    round-robin. All sizes are in bytes.
     """
 
     def __init__(
@@ -404,10 +405,10 @@ def pair_bytes(payload_bytes: float) -> float:
 
 
 def payload_bytes(stored_bytes: float) -> float:
-    """Return the largest key plus value size that fits `stored_bytes` of the file.
+    """Return the key plus value size of a pair that takes `stored_bytes` on disk.
 
-    This is the inverse of `pair_bytes`. It allows 2 % more, because `stored_bytes` may
-    be a mean that is slightly too small.
+    This is the inverse of `pair_bytes`: it finds the largest size that fits. It first
+    adds 2 % to `stored_bytes`, which may be a mean that is slightly too small.
     """
     stored_bytes *= 1.02
     low, high = 0.0, stored_bytes

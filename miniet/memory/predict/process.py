@@ -71,12 +71,14 @@ def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
 
 
 def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) -> int:
-    """Estimate the bytes of `work` allocated after old log entries were truncated.
+    """Estimate the bytes allocated after the old raft log entries were truncated.
 
-    `work` is all bytes allocated between `before` and `counts` (see `churn`). Most
-    releases truncate the raft log at a snapshot, which drops all old entries together.
-    A release with `memory_snapshot_count` truncates often, so the old entries are gone
-    once the log starts after the last entry of `before`.
+    The old entries are those that the log held at `before`. Most releases drop them all
+    together, at a snapshot. A release with in-memory snapshots truncates often and
+    drops them gradually. There, they count as truncated once the last of them is gone.
+
+    Args:
+        work: all bytes allocated between `before` and `counts` (see `churn`).
     """
     new = counts.raft_last_index - before.raft_last_index
     if new <= 0 or counts.raft_first_index <= before.raft_first_index:
@@ -159,7 +161,8 @@ def heap_in_use(live: Band, heap: Band) -> Band:
 def _since_truncation(counts: Counts, rule: Truncation) -> int:
     """Return the number of entries since the last snapshot, on disk or in memory.
 
-    The counts show only snapshots on disk, so those in memory are derived from `rule`.
+    The counts show only snapshots on disk, so the last in-memory snapshot is derived
+    from `rule`.
     """
     on_disk, last = counts.raft_snapshot_index, counts.raft_last_index
     if not rule.memory_snapshot_count:
@@ -171,10 +174,11 @@ def _since_truncation(counts: Counts, rule: Truncation) -> int:
 def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
     """Estimate the memory of range responses that were built and sent.
 
-    A response takes twice its size, for the decoded values and their encoding. The band
-    is wide where the counts do not show whether reads were concurrent. That is the case
-    if the peak size of concurrent responses has not risen since `before`, and for
-    values that keys-only requests have read.
+    A response takes twice its size, for the decoded values and their encoding. The
+    total depends on how many reads were concurrent. The counts do not show this in two
+    cases, so the low and high estimates are then far apart. First, the peak size of
+    concurrent responses may not have risen since `before`. Second, keys-only requests
+    may have read values that appear in no response.
     """
     most = counts.response_in_flight_bytes_max
     gone = max(0, 2 * most - counts.response_in_flight_bytes)
@@ -188,7 +192,8 @@ def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
 def _catch_up(counts: Counts, before: Counts) -> Band:
     """Estimate the memory of history that was decoded for slow watchers.
 
-    etcd decodes all the remaining history to send its first 1,000 events.
+    To send a slow watcher its next 1,000 events, etcd decodes all the history that the
+    watcher has not received.
     """
     if not (is_catching_up(counts) or is_catching_up(before)):
         return NOTHING
@@ -196,10 +201,10 @@ def _catch_up(counts: Counts, before: Counts) -> Band:
 
 
 def _transaction(counts: Counts, before: Counts, profile: Profile) -> Band:
-    """Estimate the list of changes of a large transaction.
+    """Estimate the memory of the changes that a large transaction accumulates.
 
-    A commit with more operations than the batch limit must have been a single
-    transaction.
+    A large transaction is detected by its backend commit: a commit with more operations
+    than the batch limit must have been a single transaction.
     """
     count = counts.backend_last_commit_count
     if count <= fitted.BATCH_OPERATIONS or count == before.backend_last_commit_count:

@@ -76,7 +76,10 @@ def profile_of(version: str, *, go: str = "") -> Profile:
 
 
 def _unmeasured(release: Release) -> str:
-    """Return a note if no release with the same sizes and rules was measured."""
+    """Return a caveat for the user, or "" if an equivalent release was measured.
+
+    An equivalent release has the same struct sizes and memory behavior.
+    """
     measured = [release_of(name) for name in MEASURED]
     for other in measured:
         alike = replace(release, patch=other.patch, go=other.go)

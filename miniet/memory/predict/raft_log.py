@@ -19,11 +19,11 @@ from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release, Truncatio
 
 SNAPSHOT_COUNT = "snapshot-count"
 CATCH_UP = "snapshot-catchup-entries"
-"""The name of the catch-up flag in a capture. To set the flag, use the name in
-`Release.catch_up_flag`."""
+"""The key under which `Capture.flags` stores the number of catch-up entries. The name
+of the command-line flag depends on the release; see `Release.catch_up_flag`."""
 TARGET_BYTES = 32 * MIB
-"""Target size of a full raft log under the advised flags, if their minimums allow
-it."""
+"""The size that the advised flags aim to keep a full raft log under. The log can be
+larger, because the flags are never advised below their safe minimums."""
 SNAPSHOT_COUNT_MIN = 100
 """Lowest --snapshot-count to advise. Every raft snapshot forces a backend commit and an
 fsync."""
@@ -34,8 +34,8 @@ RESTART_READS_WAL = (
     "A restart loads up to --snapshot-count entries, however few the log keeps."
 )
 _USEFUL_SNAPSHOT_COUNT = 1_000
-"""A --snapshot-count below this saves little if the log keeps 5,000 catch-up entries
-anyway."""
+"""Lowest --snapshot-count to advise if the catch-up entries cannot be lowered. The log
+then keeps 5,000 entries anyway, so a lower value would save little."""
 _CATCH_UP_ALONE = 10
 _CATCH_UP_MIN = 100
 _CATCH_UP_MIN_LARGE = 1_000
@@ -89,8 +89,9 @@ class LogLength:
         if spare <= 0:
             text += " So no truncation shortens this log, whatever --snapshot-count is."
         else:
-            # If in-memory snapshots set the truncation interval, --snapshot-count
-            # matters only when it is below that interval.
+            # Some releases also truncate the log at frequent in-memory snapshots.
+            # There, --snapshot-count shortens the log only if it is below the interval
+            # of those snapshots.
             is_count = rule.interval == rule.due_on_disk(0)
             lower = "A lower --snapshot-count"
             if not is_count:
@@ -166,8 +167,10 @@ class Replication:
         if not self.has_peers or rate is None or not rate.entries_per_s:
             return 0
         paused = rate.entries_per_s * (self.transfer_s + SNAPSHOT_HOLD_S)
-        # A snapshot is sent only after a truncation. The transfer costs no memory if
-        # the leader may truncate again by the time the next truncation is due.
+        # Return 0 if the transfer delays no truncation. A follower needs a snapshot
+        # only after a truncation. If the follower's restart and the leader's pause in
+        # truncating both end before the next truncation is due, the log grows no longer
+        # than usual.
         if paused + rate.entries_per_s * self.restart_s < length.interval:
             return 0
         skipped = ceil(paused / length.interval) * length.interval
@@ -197,17 +200,20 @@ def advise_flags(
 def log_flags(
     length: LogLength, catch_up: int, entry_bytes: float, catch_up_flag: str
 ) -> dict[str, int]:
-    """Return lower flag values, by name, for a log that keeps `catch_up` entries.
+    """Return the flag values that shorten a log with `catch_up` catch-up entries.
 
-    A restart replays the WAL since the last snapshot on disk, however few entries the
-    log keeps. So --snapshot-count is always lowered together with the catch-up entries.
+    The result maps flag names to values, and omits a flag that is already low enough.
+    Lowering only the catch-up entries would not help a restart, which replays the WAL
+    since the last snapshot on disk. So --snapshot-count is lowered too.
     """
     every, affordable = length.release.memory_snapshot_count, _affordable(entry_bytes)
     least = _USEFUL_SNAPSHOT_COUNT
     if catch_up_flag:
         least = max(SNAPSHOT_COUNT_MIN, min(least, _round_down(catch_up // 5)))
-    # In releases that truncate at in-memory snapshots, --snapshot-count still bounds
-    # the entries that a restart replays.
+    # Choose a --snapshot-count that keeps the entries within `TARGET_BYTES`. If the
+    # release truncates at in-memory snapshots, the flag bounds only the entries that a
+    # restart replays. Otherwise the log holds that many entries plus the catch-up
+    # entries.
     count = max(least, _round_down(affordable if every else affordable - catch_up))
     flags = {}
     if count < length.snapshot_count:

@@ -28,8 +28,9 @@ CLIENT_COPIES = 2
 """The measured number of copies that etcd makes of a value to serve the client's put.
 They are part of `PUT_COPIES`. A follower that only replicates the put skips them."""
 HELD_COPIES = 6
-"""Copies of a value that survive a collection during its put: those in use, those in
-gRPC's buffer pool, and those made while the collector runs. Fitted."""
+"""Number of copies of a put's value that survive a garbage collection during that put.
+They are still in use, are in gRPC's buffer pool, or were made while the collector ran.
+Fitted to measurements."""
 ROUND_TRIP_S = 0.005
 """The fitted time that a put waits for its WAL sync. In a cluster, the put also waits
 for the followers' syncs."""
@@ -61,17 +62,18 @@ class Sample:
     allocated: float
     """The total bytes allocated so far; used as the time axis."""
     parts: dict[str, int]
-    """RSS by part: the `LIVE_PARTS`, `garbage`, `freed` (heap), `backend` (mapped
-    pages) and `idle` (the program and Go's runtime)."""
+    """RSS in bytes, by category. The keys are those of `LIVE_PARTS`, plus `garbage`,
+    `freed` (freed heap that is still resident), `backend` (mapped pages) and `idle`
+    (the executable and Go's runtime)."""
     goal: int
-    """Go's heap goal plus the program's size. The sum lines up with the memory graph,
-    which draws the heap on top of the program."""
+    """Go's heap goal plus the executable's size, in bytes. The executable is included
+    because the memory graph stacks the heap on top of it."""
     is_collection: bool
     """Whether a garbage collection begins at this sample."""
 
 
 def write_seconds(size: float, peer_count: int = 0) -> float:
-    """Return how long a client waits for a put of `size`."""
+    """Return the seconds that a client waits for a put of `size` bytes."""
     return ROUND_TRIP_S * (2 if peer_count else 1) + size / fitted.WRITE_BYTES_PER_S
 
 
@@ -138,16 +140,21 @@ class Simulation:
     def pause(self) -> None:
         """End a series of writes by committing the backend's batch.
 
-        The next series starts halfway through a batch interval.
+        The next write is assumed to arrive halfway between two periodic commits.
         """
         self._commit()
         self._batch_s = fitted.BATCH_S / 2
 
     def read(self, size: float, stored: float, count: int = 1) -> None:
-        """Read `size` of the backend's `stored` bytes, and encode a response.
+        """Simulate a range request, or a watcher that catches up.
 
-        This simulates a range, or a watcher that catches up. `count` is the number of
-        concurrent readers. Each drops its decoded values once it has encoded them.
+        Each reader decodes the values, encodes its response, and then drops the decoded
+        values.
+
+        Args:
+            size: bytes that each reader reads.
+            stored: total bytes in the backend.
+            count: number of concurrent readers.
         """
         self.file.read(count * size / stored)
         self._allocate(count * size, held=count * size)
@@ -237,7 +244,8 @@ class Simulation:
     def sample(self, *, is_collection: bool = False) -> Sample:
         """Append a sample of the current state to `samples`, and return it."""
         heap, live = self._heap, self._live
-        # Peer channels count as heap, but half of their memory never becomes resident.
+        # Compute the RSS outside the heap. Subtract half of the peers' channel memory,
+        # which is counted in the heap but never becomes resident.
         outside: float = self._profile.release.program_bytes
         outside -= self._peer_count * fitted.PEER_BYTES / 2
         parts = live | {
@@ -278,7 +286,7 @@ class Simulation:
             self._allocate((empty + STARTUP_BYTES) / PIECES)
 
     def _allocate(self, size: float, *, held: float = 0, pieces: int = PIECES) -> None:
-        """Allocate `size`, of which `held` stays live until the request ends."""
+        """Allocate `size` bytes; `held` of them stay live until the request ends."""
         for _ in range(pieces):
             self._allocated += size / pieces
             self._in_flight += held / pieces

@@ -124,7 +124,8 @@ class Workload:
                 except ValueError as error:
                     raise ValueError(f"{name}: {error}") from None
             elif isinstance(value, float) and value.is_integer() and value >= 1000:
-                # Accept 1e6, but not the ambiguous 1.000.
+                # Accept a whole float such as 1e6. Reject 1.000, which could mean one
+                # or one thousand.
                 document[name] = value = int(value)
             if type(value) is not kinds[name]:
                 raise ValueError(f"{name} must be {_NAMES[kinds[name]]}: {value!r}")

@@ -56,8 +56,8 @@ def workload_limit(
     held: Counter[str] = Counter()
     for counts in stages.values():
         held |= _upper_bounds(counts, profile, peer_count)
-    # Count only the raft entries of the lease grants here; `memory_limit` adds those of
-    # the puts.
+    # Set the raft log's size to only the entries that grant leases. `memory_limit` adds
+    # the entries of the puts itself.
     length = LogLength.of(release, flags)
     slot = release.entry_slot_bytes + release.entry_object_bytes
     grants = min(load.leases, max(length.longest, length.snapshot_count))
@@ -85,13 +85,16 @@ def workload_limit(
 
 
 def _upper_bounds(counts: Counts, profile: Profile, peer_count: int) -> Counter[str]:
-    """Return each component's bytes, as if every array and map had just doubled."""
+    """Return an upper bound on each component's bytes.
+
+    The bound assumes that every array and map has just doubled its capacity.
+    """
     bare = replace(
         counts,
         index_revision_count=counts.index_key_count,
         index_cut_revision_count=0,
         keyed_lease_count=0,
-        backend_in_use_bytes=0,  # any page can end up in the freelist
+        backend_in_use_bytes=0,  # worst case: all pages are on bbolt's freelist
     )
     bands = GoModel(profile, peer_count=peer_count).step(bare).components
     held = Counter({name: band.likely for name, band in bands.items()})
