@@ -48,9 +48,10 @@ class Web:
         )
 
         def rejects_names(path: str) -> bool:
-            """Return whether `path` rejects certificates with a common name.
+            """Return whether `path` rejects client certificates with a common name.
 
-            The gateway cannot pass a certificate's user on to the handlers.
+            With authentication enabled, the common name would identify the user. The
+            JSON gateway cannot pass that user on to the gRPC handlers.
             """
             return (
                 config.client_cert_auth

@@ -17,7 +17,7 @@ _Stored = TypeVar("_Stored")
 if TYPE_CHECKING:
 
     class _AcceptsText(Generic[_Stored]):
-        """Tells a type checker that a field accepts `str`, but never reads as `str`."""
+        """A type for fields that may be set to a `str`, but are read as `_Stored`."""
 
         def __get__(self, request: object, kind: object) -> _Stored: ...
         def __set__(self, request: object, value: _Stored | str) -> None: ...
@@ -150,7 +150,10 @@ def _source(name: str, value: object) -> str:
 
 @dataclass_transform()
 def _request(kind: type[_Class]) -> type[_Class]:
-    """Make a frozen dataclass. Under `@dataclass`, mypy would ignore `_AcceptsText`."""
+    """Turn a request class into a frozen dataclass.
+
+    This replaces a plain `@dataclass`, with which mypy would ignore `_AcceptsText`.
+    """
     return dataclass(frozen=True, repr=False)(kind)
 
 
@@ -440,9 +443,11 @@ class WatchAnswer:
 
 @dataclass(frozen=True)
 class ProgressAnswer:
-    """A watch progress response at `revision`, and an event at or below that revision.
+    """A watch progress response, with an event that must arrive before it.
 
-    `is_early` means that the progress response wrongly arrived before the event.
+    revision: the revision of the progress response.
+    event: an event at or below that revision.
+    is_early: whether the progress response wrongly arrived before the event.
     """
 
     revision: int

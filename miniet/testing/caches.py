@@ -229,14 +229,15 @@ class _Check:
     def _lose_first_changes(self) -> None:
         """Run each kind of outage with just one of the history's changes in it.
 
-        This is for a history that may only create keys. A creation cannot be repeated,
-        so each outage must leave changes for the later ones.
+        This is for a history that might never update or delete a key. The check cannot
+        repeat the creation of a key, so each outage must leave some creations for the
+        later outages.
         """
         outages = [self._cut_after_created, self._cut_in_backlog]
-        # The backlog outage needs an extra write. Run it second, so that it can repeat
-        # the first outage's put instead of using up a new key. Run it first if there
-        # already is a put to repeat, or if a repeated put could change a later txn's
-        # outcome.
+        # Order the two outages so that few of the history's writes are used up. The
+        # backlog outage needs one extra write. If it runs second, that write can repeat
+        # the put of the first outage. It runs first if there already is a put to
+        # repeat, or if repeating a put could change the outcome of a later txn.
         if self._changes_by_key or self._has_pending_comparison():
             outages.reverse()
         for outage in (*outages, self._compact_after_list, self._write_after_list):
@@ -261,15 +262,17 @@ class _Check:
         with self._compared():
             self._restore([old, *[put for put, _ in deletes[1:2]]])
         with self._reconnection(cannot_resume):
-            # Write nothing: an event could restore a key that the cache wrongly drops.
+            # Write nothing during this outage. If the cache wrongly drops a key when it
+            # reconnects, an event for that key would hide the bug.
             pass
         self._repeat(self._cut_in_backlog, old, new)
         self._repeat(self._cut_after_created, new, old)
         self._repeat(self._write_before_watch, old, new)
         self._repeat(self._write_after_list, new, old)
         self._repeat(self._compact_after_list, old, new)
-        # Compact each of these changes, so that the cache sees it only by listing: the
-        # return to `old`, a new value, a deleted key, and the deletion of all keys.
+        # Hide changes behind a compaction, so that the cache can learn of them only by
+        # listing the keys. The changes are, in order: the return to `old`, an update,
+        # the deletion of one key, and the deletion of all keys.
         self._repeat(self._compact_away, new, old)
         for old, new in (*updates[:1], *deletes[:1]):
             self._repeat(self._compact_away, old, new)
@@ -315,8 +318,9 @@ class _Check:
             if not is_watched(self._server):
                 write()
                 return
-        # A Watch without a start revision is never canceled as compacted. Such a client
-        # has to list whenever it reconnects, so write during a reconnection instead.
+        # The client is already watching again, so its Watch probably has no start
+        # revision and cannot be canceled as compacted. Such a client has to list the
+        # keys whenever it reconnects, so write during a reconnection instead.
         self._write_before_watch(write)
 
     def _compact_after_list(self, write: _Write) -> None:
@@ -338,8 +342,9 @@ class _Check:
     def _compact_writes(self, write: _Write) -> None:
         oldest, before = self._revision() + 2, self._data()
         write()
-        # Compaction keeps the events at the compact revision. Write a different key at
-        # that revision, so that the events of `write` are discarded.
+        # The events of `write` must be compacted, but a compaction keeps the events at
+        # the compact revision itself. So add a later revision that writes a different
+        # key, and compact there.
         self._add_revision(
             avoided={key for key, _ in before.items() ^ self._data().items()}
         )
@@ -378,7 +383,10 @@ class _Check:
                 self._write_and_compact()
 
     def _write_and_compact(self) -> None:
-        """Write, then compact away at least the first revision the client missed."""
+        """Write during an outage, then compact so that the client cannot resume.
+
+        The compaction discards at least the first revision that the client missed.
+        """
         oldest = self._revision() + 2
         newest = self._write(self._random.choice([0, 1, 2, 3, 5]), oldest)
         revision = self._random.choice([newest, self._random.randint(oldest, newest)])
@@ -438,8 +446,8 @@ class _Check:
     def _add_watched_revision(self, avoided: Collection[bytes] = ()) -> None:
         """Advance the revision with a write that the cache's watch receives.
 
-        If possible, put a key's current value again, or put a deleted key and delete it
-        again.
+        If possible, leave all values as they are: either put a key's current value
+        again, or put a deleted key and then delete it again.
         """
         stored = self._data()
         puts = [
@@ -460,7 +468,10 @@ class _Check:
             self._add(self._fillers[0])
 
     def _has_pending_comparison(self) -> bool:
-        """Return whether an added write could change the outcome of a later txn."""
+        """Return whether an unsent txn compares a key's version or revision.
+
+        A write that the check adds could change the outcome of such a txn.
+        """
         return any(map(_compares_revisions, self._writes))
 
     def _restore(self, changes: Iterable[_Change]) -> None:
@@ -518,7 +529,8 @@ class _Check:
 
     def _stored_puts(self) -> dict[bytes, Put]:
         """Return the put that gives each key its current value and lease."""
-        # Read inside a txn, because the user's test may count its cache's Range calls.
+        # Send the Range inside a txn, so that it does not count as a Range call. The
+        # user's test may be counting the Range calls of its cache.
         txn = cast(TxnAnswer, self._remote.send(Txn((), (Range(b"\0", b"\0"),))))
         pairs = cast(RangeAnswer, txn.answers[0]).pairs
         return {kv.key: Put(kv.key, kv.value or b"", kv.lease) for kv in pairs}
@@ -574,7 +586,10 @@ class _Check:
 
 
 def _may_only_create_keys(writes: History) -> bool:
-    """Return whether there are several writes, but no key is sure to get two values."""
+    """Return whether the history has several writes but might never update a key.
+
+    An update is certain only if two unconditional puts give one key different values.
+    """
     certain = {
         (put.key, put.value)
         for put in _distinct_puts(writes)
@@ -599,11 +614,12 @@ def _distinct_puts(writes: Iterable[Request]) -> list[Put]:
 
 
 def _fillers(history: History) -> list[Put]:
-    """Return extra puts for an outage, if the history has too few writes left.
+    """Return the puts to add to an outage when the history has too few writes left.
 
-    If the history has custom keys or values, only its own puts are reused. Otherwise,
-    the filler is a put of an unrelated key. The cache must then also cope with a
-    compaction of writes that it does not watch, such as another application's.
+    If the history has custom keys or values, these are the history's own puts.
+    Otherwise, the result is one put of an unrelated key. That put also tests that the
+    cache survives the compaction of writes that it does not watch, such as another
+    application's.
     """
     puts = _plain_puts(history)
     return [Put(UNUSED_KEY)] if has_default_data(puts) else puts

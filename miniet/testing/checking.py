@@ -114,7 +114,8 @@ def _of_node(node: ToyNode) -> _Subject:
 def _of_server(server: "Server") -> _Subject:
     from miniet.testing import remote  # only a server needs grpcio
 
-    # If one of these calls fails, the history's own requests show what is wrong.
+    # These two helpers ignore errors. If the server is broken, the history's own
+    # requests will fail and report it.
     def list_leases() -> set[int]:
         with suppress(ClientError):
             return set(server.client().leases())
@@ -127,9 +128,9 @@ def _of_server(server: "Server") -> _Subject:
 
     if not is_empty(server.client()):
         raise ValueError("check_history needs an empty server; call reset() first")
-    # Use optional attributes of the server or of a cluster's first member. They have
-    # defaults, so that a user's wrapper needs only `client`, `restart` and
-    # `is_running`.
+    # `controls` is a cluster's first member, or else the server itself. Its attributes
+    # are read with defaults, because `server` may be a user's wrapper that has only
+    # `client`, `restart` and `is_running`.
     controls = [*getattr(server, "members", ()), server][0]
     canceled_before = getattr(controls, "_canceled_total", 0)
     return _Subject(
@@ -196,7 +197,7 @@ class _Check:
             raise
 
     def _notes_on_silence(self, request: Request) -> list[str]:
-        """Name the known bug that keeps a watch waiting for its events, if any."""
+        """Return notes on a known bug that could explain a watch's timeout."""
         if not isinstance(request, Watch):
             return []
         model, played = self._interference.model, self._history[: self._position + 1]
@@ -208,7 +209,8 @@ class _Check:
         self._position = position + 1
         self._switch_outage()
         if self._after and self._position == len(self._history):
-            # After the last request, the callback may write or compact.
+            # The callback may write or compact now, because no request is left that
+            # this could disturb.
             self._after(position)
         elif self._after:
             with self._interference.read_only_code():
@@ -231,9 +233,10 @@ class _Check:
         return [LEASE_BYTES] * len(leases) + self._subject.auth_record_sizes()
 
     def _explained(self, found: Violation) -> Violation:
-        """Return the violation with the known bug that explains it, if any.
+        """Return the violation with `issue` set to the known bug behind it, if any.
 
-        Raise `ValueError` if user code, another client or an expired lease caused it.
+        Raise `ValueError` instead if the violation is not the server's fault, because
+        user code, another client or an expired lease caused it.
         """
         if found.property is Property.AVAILABILITY:
             return found
@@ -255,10 +258,11 @@ class _Check:
         return replace(found, issue=issue)
 
     def _issue_in_state(self, played: History, model: Model) -> KnownIssue | None:
-        """Return the known bug that explains the server's revision and key count.
+        """Return the known bug that explains a wrong revision or key count, if any.
 
-        Some of etcd's bugs change its data at a restart. `known_issue` cannot match
-        them in a wrong hash or watch, so send a range request and match its response.
+        Some etcd bugs change the stored data at a restart. `known_issue` recognizes
+        them in the response to a range, but not in a wrong hash or watch response. So
+        send a range request that counts all keys, and match its response.
         """
         count = Range(b"\0", b"\0", count_only=True)
         expected, actual = model.apply(count), self._subject.target.send(count)
@@ -268,7 +272,11 @@ class _Check:
 
 
 def _difference(found: Violation) -> str:
-    """Return a note that shows the wrong response, for an error that blames others."""
+    """Return a note that shows the first wrong line of a response.
+
+    The note is added to an error that suspects a cause other than the server, such as
+    user code or an expired lease.
+    """
     lines = zip_longest(found.expected, found.actual, fillvalue="nothing")
     expected, actual = next(pair for pair in lines if pair[0] != pair[1])
     return escape(

@@ -125,8 +125,8 @@ def _closest_line(request: Request, model: Model) -> tuple[str, str]:
     """
     text = line(request)
     if isinstance(request, Grant) and request.lease_id in model.leases:
-        # This grant fails because the ID is in use. etcdctl cannot choose the ID, so
-        # its grant would succeed.
+        # Print this grant as a comment. In the history it fails, because its ID is in
+        # use. As a command it would succeed, because etcdctl cannot choose the ID.
         return f"{_COMMENT}{request!r}", ""
     may_write = not all(isinstance(each, Range) for each in operations_of(request))
     if isinstance(request, Txn) and may_write and text.startswith(_COMMENT):
@@ -140,7 +140,8 @@ def _chosen_operations(txn: Txn, model: Model) -> Iterator[Operation]:
     for each in txn.success if model.txn(Txn(txn.compare)).succeeded else txn.failure:
         if isinstance(each, Txn):
             yield from _chosen_operations(each, model)
-        # Keep the read: a compacted or future revision would fail the txn.
+        # A read changes no key, but keep it: reading a compacted or future revision
+        # makes the whole txn fail.
         elif isinstance(each, Range):
             yield Range(each.key, each.range_end, revision=each.revision)
         else:
@@ -180,7 +181,11 @@ def line(request: Request) -> str:
 
 
 def _require_no_negative_argument(request: Request) -> None:
-    """Reject a number that would look like a flag, or break a variable's name."""
+    """Raise `_InexpressibleError` for a negative lease ID, TTL or compact revision.
+
+    In a command, the minus sign would look like a flag, or make the name of a shell
+    variable invalid.
+    """
     names = ["lease", "lease_id", "ttl_s", *["revision"] * isinstance(request, Compact)]
     for each in operations_of(request):
         if any(getattr(each, name, 0) < 0 for name in names):

@@ -78,8 +78,9 @@ def random_history(random: Random, steps: int, *, restarts: bool = True) -> Hist
         generator.step(random.randrange)
     ending: History = [RequestProgress(), Put(_IDLE_KEY, b"v"), ReadEvents()]
     generator.finish()
-    # A watcher at a compacted revision also blocks progress responses, so sometimes
-    # cancel the other watchers first.
+    # A server sends no progress response while any watcher of the stream is at a
+    # compacted revision. So sometimes cancel the open watchers before the final
+    # progress request.
     if random.randrange(6) == 0:
         generator.cancel_watchers()
     generator.extend(ending)
@@ -122,7 +123,10 @@ def has_default_data(puts: Sequence[Put]) -> bool:
 
 
 def is_large(request: Request) -> bool:
-    """Return whether a request has a large key or value for testing freed space."""
+    """Return whether a request has a key or value of exactly `SPACE_BYTES`.
+
+    Such requests test that a compaction frees space.
+    """
     return any(
         len(getattr(each, name, b"")) == SPACE_BYTES
         for each in operations_of(request)
@@ -131,16 +135,19 @@ def is_large(request: Request) -> bool:
 
 
 def has_last_event(model: Model, watch: Watch) -> bool:
-    """Return whether the watch's last event is newer than the compact revision.
+    """Return whether the watch has an event above the compact revision.
 
-    That event shows when the server has sent everything. Without it, a lost event would
-    look like a slow server.
+    The check needs such an event to know when the server has sent everything. Otherwise
+    it could not distinguish a lost event from a slow server.
     """
     return any(each.revision > model.compact_revision for each in model.wanted(watch))
 
 
 def endless_watchers(model: Model) -> list[Watch]:
-    """Return the open watchers whose last event a compaction may have discarded."""
+    """Return the open watchers whose last event is exactly at a compact revision.
+
+    The compaction may have discarded that event, so a check could wait for it forever.
+    """
     return [
         watch
         for watch in model.watchers.values()
@@ -167,9 +174,9 @@ def writes_a_key_twice(txn: Txn) -> bool:
 def _conflicts(first: Operation, second: Operation) -> bool:
     """Return whether two operations must not appear in the same txn branch.
 
-    etcd rejects a txn that writes a key twice, but its check overlooks open-ended
-    (`--from-key`) deletes. Such a delete still conflicts with a put that keeps the
-    value or lease of a deleted key.
+    etcd rejects a branch that writes a key twice, except if one of the writes is an
+    open-ended (`--from-key`) delete. Even that delete conflicts with a put that sets
+    `ignore_value` or `ignore_lease`, because such a put needs the key to exist.
     """
     return any(
         isinstance(put, Put)
@@ -255,7 +262,8 @@ class Generator:
             return
         for _ in range(put_count):
             self._add(self._new_put(longest[0].key if longest else self._keys[0]))
-        # A compaction at a key's second change, or later, discards its first change.
+        # Find the lowest revision at which a compaction discards something: the
+        # earliest revision that changes some key for the second time.
         first = min(each[1].revision for each in model.histories.values() if each[1:])
         if first > model.compact_revision:
             self._compact_at(self._pick(range(model.revision, first - 1, -1)))
@@ -283,7 +291,10 @@ class Generator:
         return options[self._choose(len(options))]
 
     def _varies(self) -> bool:
-        """Decide whether to set an optional field; False without `all_fields`."""
+        """Randomly decide whether to set an optional field of a request.
+
+        The result is always False if `all_fields` is off.
+        """
         return self._all_fields and self._pick(_SOMETIMES)
 
     def _add(self, request: Request) -> None:
@@ -520,10 +531,11 @@ class Generator:
         self._read_deleted(model.revision - 1)
 
     def _read_deleted(self, at: int) -> None:
-        """Compact at `at`, then read each key that has been deleted since.
+        """Compact at `at`, then read at that revision the keys that were deleted later.
 
         Each read filters on the key's exact create and mod revisions. A server may
-        filter by the revisions in its index, which an unfiltered read does not reveal.
+        evaluate these filters with the revisions in its index, so an unfiltered read
+        would not reveal a wrong revision there.
         """
         self._add(Compact(at))
         for pair in self._model.pairs(at, *self._everything):

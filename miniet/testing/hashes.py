@@ -9,11 +9,13 @@ from miniet.testing.model import Model
 def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
     """Return the expected HashKV response. Where releases differ, accept `actual`.
 
-    Releases before 3.5.10 reject a request at exactly the compact revision. Later
-    releases may return a hash that they cached during a compaction. Such a hash starts
-    at the revision of the preceding compaction. These releases search the cache before
-    they interpret revision 0 as the current revision. So after `Compact(0)`, a request
-    for revision 0 gets a hash of no records.
+    Releases differ for a request at exactly the revision of a compaction. Releases
+    before 3.5.10 reject it. Later releases may return the hash that they cached during
+    that compaction, which covers the revisions since the preceding compaction.
+
+    The later releases look in the cache before they interpret revision 0 as the current
+    revision. So after `Compact(0)`, a request for revision 0 gets the cached hash,
+    which covers no records.
     """
     if revision > model.revision:
         return Reason.FUTURE_REVISION

@@ -126,19 +126,22 @@ class Interference:
     def check_first_compaction(self, found: Violation) -> None:
         """Raise `ValueError` if something else has compacted at revision 0 or 1.
 
-        Such a compaction makes no ordinary read fail. So it goes unnoticed if it comes
-        from an earlier history, or from the `after` callback of `check_history`.
+        Such a compaction may come from an earlier history, or from the `after` callback
+        of `check_history`. It needs its own check, because it makes no ordinary read
+        fail.
         """
         request, compacted = found.history[-1], self.model.compact_revision
         is_rejected = found.actual == describe(Reason.COMPACTED)
         if compacted < 0 and (is_rejected or not isinstance(request, Compact)):
-            # Only inside a txn is revision -1 compared with the compact revision.
+            # Detect any compaction by reading at revision -1. The read must be inside a
+            # txn; outside one, a negative revision means the current revision.
             read = Range(UNUSED_KEY, revision=-1)
             if self._target.send(Txn(success=(read,))) is Reason.COMPACTED:
                 _reject_writer(_OVERCOMPACTED)
         elif compacted == 0 and isinstance(request, Compact | HashKV):
-            # No read distinguishes compact revision 0 from 1, so the wrong response to
-            # the Compact or HashKV is the only evidence.
+            # The history has compacted at revision 0, and no read can show whether the
+            # server has since compacted at 1. So look for signs of that in the wrong
+            # response to the Compact or HashKV.
             is_in_hash = found.actual[0].endswith("compact revision 1")
             if is_in_hash or (is_rejected and request.revision == 1):
                 _reject_writer(_OVERCOMPACTED)

@@ -35,8 +35,8 @@ from miniet.testing.responses import describe
 _LOST_VALUE_FATAL = "range failed to find revision pair"
 """What etcd logs when it exits because its index names a deleted record."""
 _CAUSES_MAX = 8
-"""How many requests or changes to try as the cause of a bug; the most recent ones are
-tried."""
+"""The most requests or changes to try as the cause of a bug. If there are more
+candidates, only the most recent ones are tried."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +105,8 @@ def _lacks_deletions(found: _Evidence) -> bool:
 def _skips_compacted_events(found: _Evidence) -> bool:
     """Return whether a watcher skipped compacted events without being canceled.
 
-    This applies only if the watcher's stream could have been full.
+    etcd has this bug only when the watch stream is full. So the history must stop
+    reading events, or open many identical watchers.
     """
     expected, actual = found.expected, found.actual
     if not any(
@@ -115,16 +116,18 @@ def _skips_compacted_events(found: _Evidence) -> bool:
         return False
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         is_continued = actual.events[: len(expected.events)] == expected.events
-        # The bug also applies if the watcher got further events first, and only a later
-        # compaction canceled it.
+        # The watcher should have been canceled as compacted, but it kept running. That
+        # matches the bug even if the watcher was canceled by a later compaction, after
+        # it had received further events.
         went_on = actual.events != expected.events or not actual.compact_revision
         if is_continued and expected.compact_revision and went_on:
             return True
     missing = found.missing()
     if not (missing and isinstance(actual, WatchAnswer)):
         return False
-    # With this bug, the watcher jumps ahead to another watcher's revision, so the
-    # skipped events need not all be compacted.
+    # The bug makes the watcher jump ahead to another watcher's revision, which can also
+    # skip events that are not compacted. So require only that the jump began below the
+    # compact revision.
     gap = missing[0].revision
     received = [each.revision + 1 for each, _ in actual.events if each.revision < gap]
     starts = [each.start_revision for each in found.model.watchers.values()]
@@ -188,10 +191,11 @@ def _has_replayed_txns(found: _Evidence) -> bool:
 
 
 def _replays(found: _Evidence) -> Iterator[History]:
-    """Yield variants of the history in which txns that had failed succeed.
+    """Yield copies of the history in which failed txns succeed instead.
 
-    This models a bug in which the last restart applies the writes of txns that failed
-    because of a read. Each variant removes the reads from one more such txn.
+    This models an etcd bug: a txn fails because of one of its reads, but the last
+    restart applies the txn's writes anyway. Each copy removes the reads from one more
+    failed txn.
     """
     *history, _ = found.history
     model, failed, replayed = Model(release=found.model.release), list[int](), []
@@ -228,8 +232,10 @@ def _lacks_values(found: _Evidence) -> bool:
         return expected.compact_revision == actual.compact_revision
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         return _without(lost, expected) == _without(lost, actual)
-    # A restart rebuilds the index from the remaining records. So check whether the
-    # model gives the same response without some of the lost changes.
+    # After a restart, the server behaves as if the lost changes had never happened,
+    # because it rebuilds its index from the remaining records. So remove each subset of
+    # the lost changes from the model, and see whether the model then gives the server's
+    # response.
     lost = sorted(lost, key=lambda change: change.revision)[-_CAUSES_MAX:]
     before = found.model_after(found.history[:-1])
     for some in (c for n in range(len(lost)) for c in combinations(lost, n + 1)):

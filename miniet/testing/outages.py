@@ -90,8 +90,9 @@ def compacted_before_watch(
         return holds.enter_context(server.holding_calls("Watch", times=1))
 
     def wait(cause: str) -> None:
-        # Wait for a held Watch or a synced watcher. A client that watches before it
-        # lists may already have a watcher, and then sends no further Watch.
+        # Wait until the client's Watch call is held, or the client has a synced
+        # watcher. The second case is for a client that starts its watch before it lists
+        # the keys: it may be watching already, and then sends no further Watch.
         _await_watch(lambda: _is_holding(held) or is_watched(server), cause, timeout_s)
 
     def hold_next() -> None:

@@ -221,9 +221,10 @@ def play(
 
 
 def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:
-    """Return whether a request follows a compaction and really tests its property.
+    """Return whether a compaction could affect the check of this response.
 
-    A rejected HashKV, for example, says nothing about hashes.
+    That needs an earlier compaction, and a response that tests the property `checked`.
+    For example, a rejected HashKV does not test hashes.
     """
     if model.compact_revision <= 1:
         return False

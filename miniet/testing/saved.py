@@ -24,16 +24,17 @@ FORMAT = "miniet-check-compaction/1"
 FILE_BYTES_MAX = 32 << 20
 HISTORIES_MAX = 100
 REQUESTS_MAX = 1000
-"""The most requests in one history.
+"""The most requests that a history in a replay file may have.
 
-Each watcher, txn comparison and txn operation counts as a request. Puts count toward
-`PUTS_MAX` instead.
+Each watcher, txn comparison and txn operation counts as a request. Puts do not count
+here; `PUTS_MAX` limits them.
 """
 PUTS_MAX = 4000
 NESTING_MAX = 8
 WATCHED_BYTES_MAX = 256 << 20
 _TTL_S_MIN = 600
-"""The model has no clock, so a lease must outlast its history."""
+"""The shortest lease TTL that a replay file may use. A lease must not expire while its
+history is played, because the model would not predict the expiry."""
 _KINDS = {kind.__name__: kind for kind in (*get_args(Request), Compare)}
 
 

@@ -59,7 +59,8 @@ TOO_FEW = f"fewer than {EXERCISES_MIN} histories exercised it"
 DEFAULT_S = 45.0
 """The minimum duration of a search that has no count or time limit."""
 HISTORIES_MAX = 300
-"""After this many histories, a search stops waiting for unexercised properties."""
+"""A search without a count or time limit may stop after this many histories, even if
+some property has been exercised fewer than `EXERCISES_MIN` times."""
 REPLAYS = 10
 """How many times a saved history is played by default, since its bug may be a race."""
 SHRINK_GRACE_S = 10.0
@@ -97,10 +98,11 @@ class Finding:
 
     @property
     def reported(self) -> Violation:
-        """The violation to report.
+        """The violation, attributed to the property that most likely caused it.
 
-        If a minimal history still needs a restart or a defragmentation to get a wrong
-        response, the violation is attributed to that operation's property.
+        If a fully shrunk history with a wrong response still contains a restart or a
+        defragmentation, the failure depends on that operation. The violation is then
+        reported under the operation's property.
         """
         kinds = {type(request) for request in self.violation.history}
         is_of_response = self.violation.property not in _NOT_OF_RESPONSES
@@ -112,7 +114,10 @@ class Finding:
 
 
 def _histories(seed: int) -> Iterator[History]:
-    """Yield the histories of a search. miniet's own tests play the first ones, too."""
+    """Yield the endless sequence of histories that `seed` determines.
+
+    miniet's own tests also play the first histories of this sequence.
+    """
     random = Random(seed)
     for index in itertools.count():
         if (index + 1) % _WIDE_EVERY == _WIDE_FIRST:
@@ -201,7 +206,7 @@ class Search:
             return None
 
     def is_emulated(self, issue: KnownIssue | None) -> bool:
-        """Return whether miniet has this bug on purpose."""
+        """Return whether the server is miniet and emulates this etcd bug."""
         return self.is_miniet and issue is LOST_DELETION
 
     def is_accepted(self, issue: KnownIssue | None) -> bool:
@@ -210,13 +215,21 @@ class Search:
 
     @property
     def properties(self) -> list[Property]:
-        """The properties to report: all, or in a replay only the ones it reached."""
+        """The properties to report.
+
+        A search reports all properties. A replay reports only those that it tried to
+        check.
+        """
         reached = self.checks.keys() | self.unsupported.keys() | self.undecided.keys()
         return [each for each in Property if self.seed is not None or each in reached]
 
     @property
     def lacking(self) -> list[Property]:
-        """The properties that need more histories for a verdict; none in a replay."""
+        """The properties that fewer than `EXERCISES_MIN` histories exercised.
+
+        Unsupported and inconclusive properties are left out. The list is empty when
+        saved histories are replayed.
+        """
         settled = self.unsupported.keys() | self.undecided.keys()
         open_ones = (p for p in Property if self.seed is not None and p not in settled)
         return [each for each in open_ones if self.exercises[each] < EXERCISES_MIN]
@@ -261,9 +274,10 @@ class Search:
     def run(self, seed: int, count: int | None, limit_s: float | None) -> None:
         """Play histories generated from `seed` until `count` or `limit_s` is reached.
 
-        Without either limit, the search runs for `DEFAULT_S`, and then continues until
-        it has a verdict. It collects failures for a while before shrinking, so that it
-        can start from the shortest failure of each kind.
+        Without either limit, the search runs for at least `DEFAULT_S`. It then stops
+        once it has a failure, has exercised every property often enough, or has played
+        `HISTORIES_MAX` histories. It collects failures for a while before shrinking, so
+        that it can start from the shortest failure of each kind.
 
         Args:
             limit_s: seconds since this object was created.
@@ -328,13 +342,14 @@ class Search:
             self.replay_count += 1
 
     def _replay_once(self, number: int, history: History) -> Violation | None:
-        """Return the violation that fails the check, if any."""
+        """Play a saved history; return a violation that is not accepted, or None."""
         try:
             found = self._check(history)
         except InvalidRequestError as error:
             raise CommandError(f"cannot replay history {number}: {error}") from None
-        # Prefer the last violation, which is the reason the history was saved. An
-        # earlier violation may be a known bug.
+        # Report a violation that the user has not accepted, if there is one. Prefer the
+        # latest, because the history was saved for its last request. An earlier
+        # violation may be a known bug.
         found.sort(key=lambda each: (self.is_accepted(each.issue), -len(each.history)))
         if found and self.is_accepted(found[0].issue):
             self._note(found[0])
@@ -353,8 +368,9 @@ class Search:
             if isinstance(error, InvalidRequestError) and self.seed is None:
                 raise
             if isinstance(error, StricterServerError) or is_wide(history):
-                # Ignore the error: server flags may limit txns, or slow down a large
-                # compaction.
+                # Ignore the error, since it need not be a bug. The server may be
+                # stricter about txns than etcd, or its flags may limit txns or slow
+                # down a large compaction.
                 pass
             elif isinstance(error, InvalidRequestError) and is_large(error.request):
                 self._skip(Property.SPACE, str(error), MeasureSpace)

@@ -27,7 +27,8 @@ _FORBIDDEN = re.compile(
     r"|(listen|advertise|initial-advertise|discovery|auto-compaction)(-[\w-]+)?"
     r"|initial-cluster(-state)?)(=|$)"
 )
-"""Flags that could reach real data or another cluster, or compact without a request."""
+"""Flags that a server's command must not contain. They could make the server use real
+data, contact another cluster, or compact automatically."""
 _ENDPOINT = re.compile(r"\w+://.*|[^/]*:\d+(,.*)?")
 
 
@@ -101,7 +102,8 @@ class ServerProcess:
 
     def start(self) -> None:
         """Start the server and wait until it has a leader, or raise `CommandError`."""
-        # The group also holds the children of a wrapper script.
+        # Use a process group, so that cleanup also kills the server if the command is a
+        # wrapper script.
         group = ProcessGroup()
         self._running.callback(group.close)
         try:

@@ -248,14 +248,16 @@ def _without_races(history: History) -> Iterator[History]:
     physical = [*map(_physical, history)]
     yield physical
     if physical != history and isinstance(history[-1], HashKV):
-        # The server caches a finished compaction's hash. A put forces a new hash.
+        # Once a compaction has finished, the server may respond to HashKV with a hash
+        # that it cached. Add a put, so that the server computes a new hash.
         yield [*physical[:-1], Put(b"z", b"v"), HashKV()]
 
 
 def _with_late_watchers(history: History) -> History:
     """Move each `OpenWatcher` to just before the next request that uses the stream.
 
-    This helps to reproduce a failure with etcdctl, whose writes are slow.
+    Each watcher keeps its start revision. Opening it late helps to reproduce a failure
+    with etcdctl, whose writes are slow.
     """
     model, waiting, moved = Model(), list[Request](), list[Request]()
     for request in history:

@@ -58,8 +58,9 @@ def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
     replaced = set[tuple[bytes, int]]()
     for change, previous in reversed([*events]):
         if (place := (change.key, change.revision)) in final:
-            # Keep at most the key's last change in the txn. If a watch filter removed
-            # that change, drop the earlier one too.
+            # A txn changed this key twice at a compact revision, so only the second
+            # change is guaranteed. Drop the first change, even if a watch filter has
+            # removed the second.
             if place in replaced or change.is_deletion != final[place].is_deletion:
                 continue
             replaced.add(place)
@@ -73,8 +74,9 @@ class _Watcher:
 
     too_old: the start revision if it was already compacted, otherwise 0. The server
         may then only cancel the watcher as compacted.
-    synced_from: the start revision if it was in the future. It is 0 if the watcher had
-        to catch up, or may have to after a snapshot from the leader.
+    synced_from: the start revision of a watcher that was synced from the start, because
+        that revision was still in the future. It is 0 if the watcher had to catch up,
+        or if a snapshot from the leader could force it to.
     is_canceling: the client has canceled the watcher, and awaits no more events.
     ending: a description of the response that ended the watcher.
     progress: each progress response's revision, and how many events preceded it.
@@ -136,8 +138,8 @@ class _Watcher:
 class Watchers:
     """Sends a history's watch stream requests, after `model` has applied them.
 
-    has_crossed: whether events were checked for a watcher whose start revision had been
-        compacted by then.
+    has_crossed: whether the events of some watcher were checked after a compaction had
+        passed its start revision.
     has_progress: whether a progress response was checked after a compaction.
     """
 
@@ -244,9 +246,10 @@ class Watchers:
         elif response.watch_id in self._watchers:
             self._watchers[response.watch_id].take(response)
         elif response.watch_id == _WHOLE_STREAM and self._asked:
-            # A server may drop progress requests, so this could respond to any pending
-            # request. Apply it only to the watchers that were open at the oldest one,
-            # because it covers those in any case.
+            # A server may drop progress requests, so it is unknown which pending
+            # request this response belongs to. Apply the response only to the watchers
+            # that were open at the oldest pending request. It is valid for those
+            # watchers in every case.
             for watcher in self._asked.popleft():
                 watcher.take_progress(response.header.revision)
         return response
@@ -300,8 +303,9 @@ class Watchers:
             for each, previous in due
         ]
         notice = watcher.compact_revision
-        # A release that drops the deletions at the compact revision may also cancel a
-        # watcher at exactly that revision.
+        # `oldest` is the lowest compact revision that may cancel this watcher. Normally
+        # that is one above the revision that the watcher needs next. On a release that
+        # drops the deletions at the compact revision, it is the needed revision itself.
         oldest = needed + model.release.keeps_deletes_at_compaction
         if notice and (notice < oldest or notice not in model.compactions):
             notice = model.compact_revision if needed < model.compact_revision else 0
@@ -310,8 +314,9 @@ class Watchers:
         if watcher.synced_from and not any(
             watcher.synced_from <= each.revision <= notice for each, _ in due
         ):
-            # Expect no cancellation: a synced watcher cannot fall behind unless it has
-            # events up to the compact revision.
+            # Expect no cancellation. This watcher started in sync, and has no events at
+            # or below the compact revision, so it cannot have fallen behind the
+            # compaction.
             notice = 0
         if notice or (watcher.is_canceling and not watcher.compact_revision):
             due = [each for each in due if each[0].revision < needed]

@@ -26,8 +26,8 @@ etcd deletes 1,000 records per batch, and miniet compacts 2,048 index keys per s
 _DELETED = 8
 """How many keys to delete.
 
-The number is small, so that batches usually end on a live key. Only a live key can
-reveal that the server loses the value at the end of a batch.
+A faulty server may lose the last record of a compaction batch, which shows only if that
+record's key is live. Deleting few keys makes most batches end on a live key.
 """
 _ALL = b"k", b"l"
 _LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))

@@ -4,9 +4,9 @@
                                          └────► anything else ─────► HTTP/1.1
 
 etcd also serves both protocols on one port and tells them apart in the same way (its
-`cmux`). A connection counts toward the limit from the moment it is accepted. Otherwise,
-clients that never send a TLS hello could use up the file descriptors that the member
-needs.
+`cmux`). A connection counts toward the connection limit from the moment it is accepted.
+Otherwise, clients that never send a TLS hello could use up the file descriptors that
+the member needs.
 """
 
 import asyncio
@@ -233,8 +233,9 @@ class PortProtocol(asyncio.Protocol):
 class _Listener:
     """A listening socket.
 
-    asyncio's own server is not used, because it does the TLS handshake before the
-    connection can be counted.
+    This replaces asyncio's own server, which finishes the TLS handshake before it
+    reports a connection. A connection must count toward the connection limit as soon as
+    it is accepted.
     """
 
     def __init__(self, listener: socket.socket, tls: Tls | None) -> None:
@@ -325,7 +326,11 @@ class Port:
             listener.start(choice)
 
     async def stop(self, grace_s: float) -> None:
-        """Reject new calls, end endless ones, and give others `grace_s` seconds."""
+        """Stop listening, and give open calls `grace_s` seconds to finish.
+
+        New calls are rejected. Calls that could run forever, such as watches, end
+        immediately.
+        """
         for listener in self._listeners:
             listener.close()
         self._listeners.clear()

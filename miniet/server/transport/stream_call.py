@@ -112,7 +112,11 @@ class StreamCall(OpenCall):
     # ---- sending
 
     def _pump(self) -> None:
-        """Send results of the source until it has none or the client is too slow."""
+        """Send the results of the function that was given to `send_from`.
+
+        Stop when the function has no more results, or when more than
+        `_PENDING_BYTES_MAX` are waiting for the client.
+        """
         try:
             while self._source is not None and not self._is_behind():
                 results = self._source()
@@ -120,7 +124,8 @@ class StreamCall(OpenCall):
                     _wake(self._has_sent)
                     return
                 self._send(results)
-                # Flush first, so that the loop stops only if the client is really slow.
+                # The backlog may only be output that is not yet flushed. Flush it now,
+                # so that the loop stops only if the client is not keeping up.
                 if self._is_behind():
                     self._client.flush()
         except Exception as error:

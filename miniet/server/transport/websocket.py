@@ -35,10 +35,13 @@ _library_logger.setLevel("WARNING")
 
 
 class WebSocketProtocol(asyncio.Protocol):
-    """Takes over a connection at its upgrade request; iterates over client messages.
+    """Serves a connection from its WebSocket upgrade request onward.
 
-    Memory: one message of up to `route.body_bytes_max`, and twice that in messages the
-    handler has not read; a client that sends more is disconnected.
+    Iterating over this object yields the client's messages.
+
+    Memory: one incoming message of up to `route.body_bytes_max`, plus twice that size
+    in messages that the handler has not read yet. A client that sends more is
+    disconnected.
     """
 
     def __init__(self, clients: Clients, route: Route, request: Request) -> None:

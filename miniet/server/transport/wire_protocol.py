@@ -26,9 +26,12 @@ from miniet.wire import (
 
 _PING: Final = b"keepaliv"
 _BACKLOG_EVENTS_MIN: Final = 256
-"""If one socket read yields at least this many events, skip the calls that the client
-both started and reset in that read. After a stall, thousands of such calls would delay
-those that clients still wait for."""
+"""The number of HTTP/2 events in one socket read that indicates a backlog.
+
+In a backlog, the server skips each call that the client both started and reset within
+that read. After a stall there can be thousands of such calls, which would delay the
+calls that clients still wait for.
+"""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -186,7 +189,10 @@ class ClientProtocol(asyncio.Protocol):
         self.flush_soon()
 
     def end_streams(self) -> None:
-        """End all streaming and endless calls; the client may begin new ones."""
+        """End all streaming calls, and all calls that could wait forever.
+
+        The client may begin new calls.
+        """
         for call in list(self._calls.values()):
             if call.is_endless or isinstance(call, StreamCall):
                 call.stop()
@@ -202,7 +208,10 @@ class ClientProtocol(asyncio.Protocol):
         self._context.call_metrics.let_go(self._held.pop(stream_id))
 
     def _check_held(self) -> None:
-        """Stop counting a large response as in flight if the client reset its call."""
+        """Stop counting the large responses that are no longer waiting to be sent.
+
+        This covers a response that was discarded because the client reset its call.
+        """
         for stream_id in list(self._held):
             if not self.connection.pending_bytes(stream_id):
                 self._let_go(stream_id)
@@ -268,10 +277,10 @@ class ClientProtocol(asyncio.Protocol):
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
         self.flush()
-        # After a download (a large response or a finite stream), leave it to the client
-        # to close, which it does once it has read everything. Until then it sends
-        # acknowledgements, and a proxy that could not forward them would drop the
-        # remaining data.
+        # If shutdown interrupted a download (a large response or a finite stream), let
+        # the client close the connection once it has read everything. The client sends
+        # acknowledgements while it reads. If the server closed first, a proxy could not
+        # forward them, and would drop the rest of the download.
         if self._transport.is_closing() or (
             self._is_downloading and not self.call_count
         ):

@@ -20,9 +20,12 @@ from miniet.server.transport.wire_protocol import ClientProtocol, ServerContext
 from miniet.wire import Limits
 
 _LARGEST_REQUESTS_MAX: Final = 256
-"""How many maximum-size requests a connection may hold in memory; half of them may be
-incomplete. Go's client interleaves the frames of its calls, so its concurrent large
-requests are all incomplete at the same time."""
+"""How many maximum-size requests a connection may hold in memory.
+
+Up to half of these requests may be only partly received. That allowance is for Go's
+client, which interleaves the frames of concurrent calls, so that all its large requests
+are partly received at the same time.
+"""
 
 
 class WireServer:

@@ -24,7 +24,7 @@ _OPTIONAL = {
 class NodeReading:
     """The toy node at the end of a stage.
 
-    heap_bytes: the four structures on the heap, as tracemalloc measures them.
+    heap_bytes: the raft log, index, leases and watchers, as tracemalloc measures them.
     estimate_bytes: the estimate of the same structures in etcd.
     traced_peak_bytes: the highest rise of Python's heap above the stage's start.
     file_bytes: the backend's size.
@@ -138,8 +138,10 @@ def _cells(stage: Stage) -> _Row:
             ("resident", "node"): _cell(node.resident_bytes),
         }
     start, peak = etcd.start_rss_bytes, etcd.peak_rss_bytes
-    # etcd can reuse resident pages, so the memory it needed is between the rise in RSS
-    # and the whole peak. Compare the node with the nearest value in that range.
+    # Estimate the memory that etcd needed, to compare it with the node's peak. It is at
+    # least the rise in RSS. It can be as much as the peak RSS, because etcd can reuse
+    # pages that were already resident. Use the value in that range that is nearest to
+    # the node's peak.
     needed = None
     if start is not None and peak is not None:
         needed = min(max(node.traced_peak_bytes, peak - start), peak)

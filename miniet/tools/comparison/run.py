@@ -130,8 +130,9 @@ def _restoring_tracemalloc() -> Iterator[bool]:
         yield was_tracing
     finally:
         if was_tracing:
-            # Only an allocation can raise tracemalloc's peak. This one's pages are
-            # never touched, so it adds nothing to RSS.
+            # Restore the caller's peak. tracemalloc has no setter for it, so briefly
+            # allocate enough to reach it. The allocated pages are never touched, so RSS
+            # does not grow.
             bytes(max(0, peak_bytes - tracemalloc.get_traced_memory()[0]))
         else:
             tracemalloc.stop()

@@ -25,8 +25,8 @@ CATCHUP_ENTRIES = PUTS  # the log keeps this many entries when it is truncated
 @dataclass
 class Step:
     text: str
-    # Only labeled steps appear in the summary table. Each load has two: one uses
-    # memory, and one frees it.
+    # Only labeled steps appear in the summary table. Each workload labels two steps:
+    # one that uses memory, and one that frees it.
     label: str = ""
 
 
@@ -141,7 +141,8 @@ def range_response(etcd: Server) -> Iterator[Step]:
         yield Step("Read both responses: they are freed", "reading them")
 
 
-# Each structure's name, its load, and the row of the trace that shows it.
+# For each structure: its name, the workload that grows and frees it, and the name under
+# which the memory trace reports its size.
 STRUCTURES = [
     ("raft log", raft_log, "raft log"),
     ("backend", backend, "backend size"),
@@ -202,5 +203,6 @@ def table(results: list[Result]) -> str:
 
 if __name__ == "__main__":
     restart_interpreted()  # tracemalloc cannot see into a compiled installation
-    # Omit `trace_only_marks` to also record peak sizes and usage by key, more slowly.
+    # Call `measure()` without `trace_only_marks` to also record peak sizes and memory
+    # usage by key. That is slower.
     print(table(measure(trace_only_marks)))  # noqa: T201

@@ -1,10 +1,13 @@
-"""Limit the tracing of a server in a child process to what the demo shows."""
+"""Speed up a child server's memory tracing by recording only what the demo needs."""
 
 from miniet.embedded.controls import Controls
 
 
 def use_one_frame(etcd: Controls) -> None:
-    """Record one stack frame per allocation; enough in a server-only process."""
+    """Make tracemalloc record only one stack frame per allocation.
+
+    That is enough for a process that runs nothing but the server.
+    """
     etcd._link().call("use_one_frame")
 
 

@@ -127,7 +127,8 @@ def _defragment(sandbox: Sandbox, fields: Fields) -> str:
     if fields.text("member"):
         (one := _member(sandbox, fields, "running")).client().defragment()
         return f"defragment {one.name}"
-    # Include `leader`, because reading it raises an error without a quorum.
+    # The leader is among the running members anyway. Reading `sandbox.leader` makes the
+    # action fail if there is no quorum.
     for member in {sandbox.leader, *sandbox.running()}:
         member.client().defragment()
     return "defragment"

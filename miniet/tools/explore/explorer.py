@@ -202,7 +202,9 @@ class Explorer:
             # even a rejected request may have changed the raft log.
             if self.sandbox.paused_at == paused_at:
                 self._refresh(_REJECTED)
-            else:  # A paused put was rejected; its entry is already in the log.
+            # The server rejected a paused put when it resumed. Its entry was logged
+            # earlier, so `_refresh` would add no history row.
+            else:
                 self._record(_REJECTED, None)
             raise
         is_harmless = self._lesson.allows(fields.text("action"))
@@ -211,8 +213,8 @@ class Explorer:
     def _run(self, fields: Fields) -> str:
         summary = actions.run(self.sandbox, fields)
         if fields.text("action") in ("put", "delete", "lease"):
-            # Forget the clients of earlier step-by-step puts, or the page would seem to
-            # show them as the clients of this write.
+            # Stop showing the clients of earlier step-by-step puts. On the page, they
+            # would look like the clients of this write.
             self.sandbox.put_clients.clear()
         return summary
 

@@ -14,7 +14,8 @@ from miniet.tools.explore.projection import Settings, project
 from miniet.tools.explore.sandbox import CATCHUP_ENTRIES, SNAPSHOT_COUNT
 
 _READERS = (("watch", "stall", "resume", "close"), ("slow-range", "read"))
-"""The actions of the read-only clients: watchers, then slow range readers."""
+"""The names of the read-only actions, in two groups: those that control watchers, and
+those that control slow range requests."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +30,8 @@ class Step:
     focus: str
     """The part of the page that the text is about.
 
-    It is the name of a box in the diagram, `table` or `controls`. If `settings` is set,
-    it can also be `graph` or `heap`, the two views of that workload.
+    The value is `table`, `controls`, or the name of a box in the diagram. A step with
+    `settings` can also use `graph` or `heap`, the two views of its simulated workload.
     """
     boxes: str = ""
     """The diagram's boxes to show from this step on; empty for no change. See

@@ -109,15 +109,16 @@ class MemberViewer:
         peers = statistics.network.peers
         received = sum(each.snapshots_received_total for each in peers)
         rss = self._model.step(statistics, inspection)
-        # The member's statistics do not determine how much of etcd's backend would be
-        # resident. So send it the simulated size, to report in its captures.
+        # Send the member the simulated resident size of etcd's backend, so that its
+        # memory captures report the same size as the page. The member cannot derive
+        # this size from its own statistics.
         mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
         self._member._link().call("note_simulated", mapped_bytes)
         size = replace(backend.size, etcd_bytes=mapped_bytes)
         files = {"written_bytes": statistics.wal.tail_bytes}
         if self._view and not all(each.is_committed for each in backend.records):
-            # Keep the earlier file sizes: the simulation has committed the write, but
-            # the member has not.
+            # The simulation has already committed the latest write, but the member has
+            # not. Keep showing the earlier `db` file sizes until the member commits.
             files = {**self._view.etcd_files, **files}
         else:
             listed, reported = rss.db_bytes

@@ -105,7 +105,7 @@ class Moment:
     """The result of `describe_traced` for each member that has been measured."""
 
     def describe(self, name: str) -> dict[str, Any]:
-        """Return the drawing of one member as JSON values."""
+        """Return what the page needs to draw one member, as JSON values."""
         scene, member = self.scene, self.scene.members[name]
         before = self.before.members[name] if self.before else None
         return {
@@ -147,7 +147,8 @@ class Moment:
             "watchers": found.watchers.size.miniet_bytes if found.watchers else 0,
             "server": member.response_bytes,
         }
-        # A member that is not running has no heap; these sizes came from its files.
+        # Report zero heap for a member that is not running. The sizes above then
+        # describe the contents of its files, not memory.
         if member.rss is None:
             heap = dict.fromkeys(heap, 0)
         file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
@@ -176,11 +177,12 @@ def describe_history(moments: Iterable[Moment], name: str) -> list[dict[str, Any
 
 
 def describe_traced(now: Lines, empty: Lines | None) -> dict[str, Any]:
-    """Return each component's traced bytes, and the lines that have grown most.
+    """Return each component's traced bytes, and the source lines that grew most.
 
     Args:
-        empty: the lines of the member before it had data. They are subtracted, because
-            they would hide the lines of a small structure.
+        empty: the bytes per source line before the member had any data. They are
+            subtracted, so that startup allocations do not hide the growth of a small
+            structure.
     """
     listed = {}
     for component, lines in now.items():

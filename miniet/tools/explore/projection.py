@@ -1,13 +1,16 @@
-"""The large graph: etcd's simulated RSS under a workload that is too large to run.
+"""Simulates and graphs etcd's RSS under a workload that is too large to run.
 
-One client overwrites one key, and then compacts and defragments, as in `make demo`. The
-graph that the sliders control ends with a restart, because a memory limit must also
-cover that.
+One client overwrites one key, and then compacts and defragments, as in `make demo`.
+Each put takes 5 ms, plus 8 ms per MiB.
 
-Each put takes 5 ms, plus 8 ms per MiB. The printed command has a larger quota if the
-workload needs one. Lowering the catch-up slider also lowers `--snapshot-count`, so that
-a restart loads fewer entries. The verdict also covers a restart just before a snapshot,
-and calls a result close if it is within a factor of 1.25 of the limit.
+If the user sets the workload with the page's sliders, the graph ends with a restart,
+because a memory limit must also leave room for a restart. Lowering the catch-up slider
+also lowers `--snapshot-count`, so that a restart loads fewer entries.
+
+The page also shows the matching etcd command, with a larger backend quota if the
+workload needs one. It reports whether etcd would be OOM-killed, including by a restart
+just before a snapshot, which is the worst case. It warns if the needed memory is within
+a factor of 1.25 of the memory limit.
 """
 
 from collections.abc import Iterator, Mapping
@@ -30,9 +33,10 @@ from miniet.tools.explore.rss import SPREAD, graph_points, rss_range
 
 _GIB: Final = 1024 * MIB
 _SLICES: Final = 150
-"""The number of slices in a graph.
+"""Roughly how many slices `_thinned` divides a graph's samples into.
 
-Each slice keeps only a few points, however many garbage collections it has.
+Each slice keeps only a few points, so that many garbage collections do not make the
+graph's data large.
 """
 _QUOTA_SHARE: Final = 1.25
 """The quota as a multiple of the simulated file size, in case a real file grows
@@ -286,11 +290,12 @@ def _killed(settings: Settings, rows: list[list[dict[str, Any]]], needed: int) -
 
 
 def _survived(limit: int, needed: int, at_worst: int) -> str:
-    """Describe how close the member comes to its memory limit.
+    """Describe how close a member that is not OOM-killed comes to its memory limit.
 
     Args:
-        needed: the peak of unreclaimable memory in the graph.
-        at_worst: that peak for a restart at the worst moment; 0 without a restart.
+        needed: the peak of unreclaimable memory in the graph, in bytes.
+        at_worst: the same peak for a restart just before a snapshot, which is the worst
+            case; 0 if the graph has no restart.
     """
     most = max(needed, at_worst)
     about = f"about {rough_size(most)}"
@@ -299,7 +304,8 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
         return f"Without the reclaimable mapped pages, it needs {about}{also}."
     if at_worst > limit:
         return f"Not killed here, but a restart just before a snapshot needs {about}."
-    # Only the worst-case restart, which the graph omits, comes close.
+    # The graph stays well below the limit, but the worst-case restart, which is not
+    # drawn, comes close to it.
     if SPREAD * most > limit >= SPREAD * needed:
         return f"Not killed, but it is close: a restart can need {about}."
     if SPREAD * most > limit:

@@ -81,7 +81,7 @@ class RangeReader:
         self._client.range(request.key, count_only=True)
 
     def wait(self) -> None:
-        """Return once the server holds the response."""
+        """Wait until the server has built the response, without reading it."""
         self._client.wait_for_range()
 
     def finish(self) -> int:

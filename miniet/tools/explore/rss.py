@@ -27,7 +27,7 @@ class Rss:
     samples: tuple[Sample, ...]
     """The samples in order; the last one is the current state."""
     mapped_range: tuple[int, int]
-    """The lower and upper bound of the `backend` part of RSS, in bytes."""
+    """The lower and upper bound of the backend file's resident pages, in bytes."""
     db_bytes: tuple[int, int]
     """The backend's file size, as `ls` and as `etcdctl endpoint status` would report
     it."""
@@ -151,10 +151,11 @@ class RssModel:
         simulation.pause()
 
     def _read(self, counts: Counts, new: dict[str, int], held: dict[str, int]) -> None:
-        """Replay the new reads: ranges, or a watcher's read of the history.
+        """Replay the new reads: range requests, or a watcher's read of old events.
 
-        No range is larger than the largest response so far. Ranges whose responses are
-        still unread are replayed as concurrent.
+        Only the total of the bytes read is known. Split it into ranges that are no
+        larger than the largest response so far. Ranges whose responses the client has
+        not read yet are replayed as concurrent.
         """
         total, count, rounds = new["read_bytes"], 1, 1
         if new["ranges"]:
@@ -169,9 +170,10 @@ class RssModel:
             self._approach(held, number / rounds)
 
     def _approach(self, held: dict[str, int], share: float) -> None:
-        """Interpolate each structure's size between its previous value and `held`.
+        """Move the simulated size of each structure toward its size in `held`.
 
-        `share` is 0 for the previous size, and 1 for the size in `held`.
+        `share` is the fraction of the way: 0 keeps the previous size, and 1 gives the
+        size in `held`.
         """
         self._simulation.hold(
             {

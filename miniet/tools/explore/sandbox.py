@@ -43,14 +43,16 @@ _NAME: Final = "default"
 _HOLDS: Final = ("wal", "apply", "commit")
 _POLL_S = 0.004
 _QUIET_S_MAX = 1.0
-"""The longest wait for activity to stop; short, as another client may never stop."""
+"""The longest wait for the members to become idle. It is short, because an outside
+client may keep them busy forever."""
 _EFFECT_S_MAX = 20.0
 """The longest wait for a commit or replication.
 
 Both always complete, but can be slow on a busy machine.
 """
 _ELECTION_TIMEOUT_MS = 4_000
-"""Long, so that a leader stalled by a busy machine keeps its role in a lesson."""
+"""The election timeout. It is long, so that a busy machine does not cause a leader
+change in the middle of a lesson."""
 
 
 class Sandbox:
@@ -339,7 +341,7 @@ class Sandbox:
 
 
 def _wait_for_commit(member: Server | Member) -> None:
-    """Wait until the backend commits its open transaction; ignore later ones."""
+    """Wait for the backend's next commit, if it has uncommitted writes now."""
     before = member.statistics().backend
     if before.uncommitted_operation_count:
         wait_until(

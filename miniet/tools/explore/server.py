@@ -34,9 +34,10 @@ _PARTS = {
     "freed-heap": "freed",
     "runtime": "idle",
 }
-"""The page's names for the parts of RSS that have no box in the diagram.
+"""The parts of RSS that have no box in the diagram.
 
-Each key is the entry of `COLOURS` that gives the part its colour.
+Each key names a colour in `COLOURS`. Its value is the page's name for the part that is
+drawn in that colour.
 """
 
 

@@ -19,7 +19,7 @@ def bar_charts(
 
 
 def cost_charts(title: str, rows: Sequence[tuple[str, Cost]]) -> list[Chart]:
-    """Return a chart with each named cost, measured and predicted."""
+    """Return a bar chart of the measured and predicted bytes of each row."""
     if not rows:
         return []
     costs = [cost for _, cost in rows]

@@ -12,8 +12,8 @@ from miniet.tools.lab.tables import TOO_SMALL, Cell
 MEASURED_BYTES_MIN = 700_000
 """The smallest growth that can be measured from a real etcd's live heap.
 
-The live heap has 100 to 300 kB of noise. Either the measurement or the prediction must
-reach this size.
+The live heap has 100 to 300 kB of noise. A measurement is discarded if both it and the
+prediction are below this size.
 """
 
 
@@ -100,8 +100,8 @@ def cost_of(
     parts = {part for component in components for part in COUNTERPARTS[component]}
     predicted = _growth(*(_predicted(stage, parts) for stage in ends))
     if predicted is not None and predicted < 0:
-        # Drop a negative prediction. The model uses mean sizes, which other clients'
-        # data can skew.
+        # Treat a negative predicted growth as unknown. The prediction uses mean sizes,
+        # which other clients' data can skew.
         predicted = None
     if after.capture.go is None:
         return Cost(predicted, _growth(*(_traced(stage, components) for stage in ends)))

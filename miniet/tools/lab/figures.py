@@ -1,4 +1,4 @@
-"""Helpers that look up a variant's stages, counts and settings for verdicts."""
+"""Look up the measurements and server settings that a scenario has recorded."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -20,7 +20,10 @@ def by_setup(variants: Sequence[Variant]) -> dict[str, list[Variant]]:
 
 
 def leaders(variants: Sequence[Variant]) -> list[Variant]:
-    """Return each setup's leader, which received the load, named after the setup."""
+    """Return the leader's variant from each cluster, renamed to its setup's name.
+
+    The leader is the member that received the load.
+    """
     return [replace(each[0], name=setup) for setup, each in by_setup(variants).items()]
 
 
@@ -60,7 +63,7 @@ def snapshot_count(capture: Capture) -> int:
 def snapshot_period(capture: Capture) -> int:
     """Return how many entries are written between truncations of the raft log.
 
-    The entry that triggers a truncation is not counted.
+    The count excludes the entry that triggers the next truncation.
     """
     rule = release_of(capture.profile).truncation(snapshot_count(capture))
     return rule.interval - 1

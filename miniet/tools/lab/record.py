@@ -14,15 +14,16 @@ from miniet.tools.lab.figures import byte_limit
 from miniet.tools.lab.target import Server
 
 _ITEMS = 8
-"""The number of items of each structure that a stage lists."""
+"""The most items, such as keys or raft entries, that a stage's inspection lists for
+each structure."""
 
 
 class Record:
-    """Reads one member stage by stage.
+    """Takes the captures of one member, and collects them as stages.
 
     Args:
-        prefix: inspect only these keys, so that the report names no other clients'
-            keys.
+        prefix: inspect only the keys with this prefix, so that the report names no
+            other clients' keys.
     """
 
     def __init__(self, server: Server, prefix: bytes = b"") -> None:
@@ -47,7 +48,8 @@ class Record:
             label=label,
             collect=collect,
             new_peak=new_peak,
-            # The workload is known, so do not estimate key lengths or sample leases.
+            # Skip the sampling of keys and leases. It only gives estimates, and the
+            # scenario knows its own workload.
             samples=False,
         )
 

@@ -28,9 +28,10 @@ TXN_PUTS = 100
 """Puts per txn while loading; by default a server accepts up to 128."""
 _POINT_PERIOD_S = 0.5
 _TRACED_POINT_PERIOD_S = 3.0
-"""The timeline's period for a traced server, whose captures take seconds.
+"""Seconds between timeline captures of a server that runs under tracemalloc.
 
-Such a server forks for each capture, and the child reads every traced block.
+Each capture takes seconds, because the server forks and the child process reads every
+traced allocation.
 """
 _POINTS_MAX = 120
 
@@ -179,14 +180,14 @@ class Subject:
         return int(self.client.status().header.revision)
 
     def rest(self, revision: int) -> None:
-        """Empty etcd's backend buffers, so that small structures can be measured.
+        """Compact, so that etcd's backend buffers do not hide small structures.
 
-        The buffers keep references to the key-value pairs of the last batches, up to
-        10,000, until a commit without puts. A compaction causes such a commit.
+        The buffers keep up to 10,000 recently written key-value pairs alive. Only a
+        commit without puts releases them, and a compaction causes such a commit.
 
         Args:
-            revision: the revision to compact at. A revision from before the last
-                load discards almost nothing.
+            revision: the revision to compact at. To discard almost no history, pass a
+                revision from before the latest writes.
         """
         self._work("compacting", lambda: self.client.compact(revision))
 
@@ -226,8 +227,8 @@ class Subject:
         """
         capture = self._records[0].read(label, collect=collect, new_peak=new_peak)
         if new_peak:
-            # Keep this capture, since it is the only record of the peak before the
-            # reset.
+            # Add this capture to the timeline. The peak RSS has just been reset, so no
+            # later capture has the old peak.
             self._samples.append(capture)
         return capture
 
@@ -280,9 +281,10 @@ class Subject:
         return self.variants()[0]
 
     def variants(self) -> Sequence[Variant]:
-        """Return a variant for each member that was read; the first has a timeline.
+        """Return one variant for each member that has a captured stage.
 
-        A single member has the name of the setup.
+        Only the first member's variant has a timeline. Without other members, that
+        variant is named after the setup alone.
         """
         captures = [*self._samples, *(each.capture for each in self._timeline.points)]
         timeline = tuple(sorted(captures, key=lambda capture: capture.time_s))

@@ -108,7 +108,7 @@ class Target(Protocol):
     """Whether the lab starts its own server for every variant."""
 
     def refusal(self, setup: Setup) -> str:
-        """Return why the target does not support a setup; empty if it does."""
+        """Return why the target cannot run a setup, or "" if it can."""
 
     @renamed_arguments(profile="emulate")
     def start(

@@ -37,7 +37,7 @@ _VALUE = bytes(range(256)) * (VALUE_BYTES // 256)
 
 
 def need(scale: float) -> Need:
-    """Budget for the backend and its copy, and for the same data in the raft log."""
+    """Budget for the backend, its defragmented copy, and the raft log's data."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
         disk_bytes=round(0.3 * GIB + 0.6 * GIB * scale),
@@ -81,9 +81,10 @@ def _read(subject: Subject, keys: Sequence[bytes]) -> None:
 
 
 def _opened(subject: Subject) -> dict[str, int]:
-    """Return the `backend_opened_bytes` count, which etcd does not report.
+    """Return the backend's current size as the count `backend_opened_bytes`.
 
-    It is the backend's size when it was opened, so call this right afterwards.
+    That count is the backend's size when the server opened it, which etcd does not
+    report. So call this right after the server has started.
     """
     return {"backend_opened_bytes": subject.read().counts.backend_size_bytes}
 

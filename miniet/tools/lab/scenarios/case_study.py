@@ -162,7 +162,11 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _compared_stages(variants: Sequence[Variant]) -> dict[str, Counts]:
-    """Return the counts at the first variant's stages, and after the fix, if any."""
+    """Return the counts to compare, by label.
+
+    They come from the stages of the first variant, and from the end of a variant whose
+    flags freed the raft log, if there is one.
+    """
     stages = {
         name: counts_of(variants[0], name)
         for name in _COMPARED
@@ -294,9 +298,10 @@ def _profiles(capture: Capture) -> list[Profile]:
 
 
 def _fixed(variants: Sequence[Variant]) -> Capture | None:
-    """Return the last capture of the first variant whose flags freed the raft log.
+    """Return the final capture of a variant whose flags freed the raft log, or None.
 
-    Variants that use miniet's --max-raft-log-bytes do not count, since etcd lacks it.
+    Each variant is compared with `variants[0]`, and the earliest match is used.
+    Variants with miniet's --max-raft-log-bytes are skipped, since etcd lacks that flag.
     """
     ends = (stage_of(each, "defragmented").capture for each in variants)
     first = next(ends)
@@ -310,7 +315,10 @@ def _fix() -> str:
 
 
 def _caveats(variants: Sequence[Variant]) -> str:
-    """Describe the fix's cost and requirements, and any scaled flags of this run."""
+    """Describe the drawback of the advised flags, and the releases that have them.
+
+    Also note if this run did not show their effect, or scaled their values.
+    """
     text = (
         f"A follower more than {SMALL_CATCHUP} entries behind is then sent the whole "
         "backend. The second flag needs etcd 3.6; from 3.5.14, etcd 3.5 has it as "

@@ -61,7 +61,8 @@ def need(scale: float) -> Need:
 
 
 def run(lab: Lab) -> None:
-    # A small scale shrinks the values, so that the limit still selects few of the keys.
+    # A scale below 1 shrinks the values but keeps the number of keys, so that a range
+    # with `limit` still returns only a small share of the keys.
     keys = lab.scaled(KEYS, at_least=KEYS)
     value_bytes = min(VALUE_BYTES, lab.scaled(VALUE_BYTES))
     reply = keys * value_bytes
@@ -93,7 +94,12 @@ def _questions() -> Iterator[tuple[str, int, Mapping[str, Any]]]:
 
 
 def _known(reply: int, at_once: int = 0) -> dict[str, int]:
-    """Return the counts known from the workload, which etcd does not report."""
+    """Return the sizes that etcd does not report, computed from the workload.
+
+    Args:
+        reply: the size in bytes of a response with all keys.
+        at_once: the number of concurrent range requests; 0 for none.
+    """
     return {
         "raft_payload_bytes": reply,
         "range_response_bytes_max": reply if at_once else 0,
@@ -150,9 +156,10 @@ def explain(variants: Sequence[Variant]) -> Findings:
 
 
 def _response_bytes(variant: Variant) -> int:
-    """Return the size of a response with all keys, which equals the bytes put.
+    """Return the size of a response with all keys, in bytes.
 
-    An old etcd has no metric for the bytes put; then use the largest response's size.
+    This is the number of bytes that the workload has put. An old etcd has no metric for
+    that, so fall back to the size of the largest response.
     """
     before, loaded = captures_of(variant)[0].counts, counts_of(variant, _LOADED)
     written = loaded.put_bytes_total - before.put_bytes_total
@@ -181,7 +188,7 @@ def _whole(count: int) -> str:
 
 
 def _base(variant: Variant) -> Stage:
-    """Return the stage that peaks are compared with."""
+    """Return the stage whose memory is the baseline for the ranges' peaks."""
     return stage_of(variant, _BEFORE if has_stage(variant, _BEFORE) else _LOADED)
 
 

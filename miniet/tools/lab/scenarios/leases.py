@@ -32,7 +32,7 @@ _KEY_LENGTH = 24
 
 
 def need(scale: float) -> Need:
-    """Budget a few KiB per key and lease in a traced server."""
+    """Budget a few KiB per key and lease, for a server under tracemalloc."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.4 * GIB * scale),
         disk_bytes=round(0.2 * GIB + 0.1 * GIB * scale),

@@ -54,9 +54,10 @@ _KEY = "foo"
 _ABSENCES = (("short absence", "back"), ("long absence", "back again"))
 """Stage names for each outage: at its end, and after the follower has caught up."""
 _HELD, _RELEASED = "snapshot sent", "hold over"
-"""Stage names after further writes: right after the catch-up, and after the hold.
+"""The names of two stages, each of which follows further writes.
 
-The hold is the time after a snapshot transfer in which the leader does not truncate.
+`_HELD` is right after the follower's catch-up, when a leader that has sent a snapshot
+postpones truncating its log. `_RELEASED` is after the leader has truncated again.
 """
 
 
@@ -161,16 +162,17 @@ def _own_peak_bytes(capture: Capture) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class _Hold:
-    """The leader's and follower's memory after writes that follow a snapshot transfer.
+    """The memory of the leader and the follower while the leader postpones truncation.
 
-    The leader postpones truncating its log during these writes.
+    A leader does not truncate its raft log for a while after it has sent a snapshot.
+    The sizes are measured after further writes during that time.
     """
 
     setup: str
     what: str
-    """The measured quantity: `raft log`, or `live heap` for a real etcd.
+    """What the sizes measure: `raft log` for miniet, or `live heap` for a real etcd.
 
-    etcd does not report that it postpones truncation, so its log's size is unknown.
+    The size of etcd's raft log is unknown while etcd postpones truncation.
     """
     leader_bytes: int
     follower_bytes: int
@@ -215,7 +217,10 @@ def _returns(leader: Variant, follower: Variant) -> Iterator[_Return]:
 
 
 def _hold(setup: str, leader: Variant, follower: Variant) -> Iterator[_Hold]:
-    """Yield a `_Hold` if a snapshot was sent and its effect was measured."""
+    """Yield the members' memory while the leader postponed truncating its log.
+
+    Yield nothing if the leader sent no snapshot, or if the sizes were not measured.
+    """
     if not any(each.needs_database for each in _returns(leader, follower)):
         return
     kept, usual = _held_bytes(leader, _HELD), _held_bytes(follower, _HELD)

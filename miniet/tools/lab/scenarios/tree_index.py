@@ -39,7 +39,7 @@ slot holds the last revision.
 MORE, ONE_MORE = f"{FREE_SLOTS} more", f"{FREE_SLOTS + 1} more"
 
 _VALUE = b"8 bytes."
-_KEYS_MIN = 100  # The puts per txn: with fewer keys, one would occur twice in a txn.
+_KEYS_MIN = 100  # At least the number of puts per txn, so that no txn puts a key twice.
 
 
 def need(scale: float) -> Need:
@@ -90,8 +90,9 @@ def _write_history(lab: Lab, subject: Subject) -> None:
     subject.compact()
     cut = REVISIONS - 1
     subject.stage("compacted", collect=True, known=known.held(1, cut=cut))
-    # `subject.rest` needs a revision to compact at. These two puts provide one for each
-    # call, and compacting at either drops only one old revision.
+    # Each of the two `subject.rest` calls below needs its own revision to compact at.
+    # Create those revisions now, so that each compaction discards only one old
+    # revision.
     rests = [subject.client.put(key, _VALUE) for key in keys[:2]]
     _put(subject, keys, FREE_SLOTS)
     subject.rest(rests[0])
@@ -104,8 +105,8 @@ def _write_history(lab: Lab, subject: Subject) -> None:
     last = subject.stage("compacted again", collect=True, known=known.held(1, cut=cut))
     if lab.is_own_server:
         subject.restart()
-        # A real etcd does not report its log's payload, but a restart does not change
-        # it.
+        # Reuse the raft log's payload size from before the restart, which does not
+        # change it. A real etcd does not report this size.
         log = {"raft_payload_bytes": last.counts.raft_payload_bytes}
         subject.stage("restarted", collect=True, known=known.held(1) | log)
 
@@ -133,7 +134,10 @@ class _Known:
         return known
 
     def deleted(self) -> dict[str, int]:
-        """Return counts for deleted keys: a tombstone and an empty generation each."""
+        """Return the index counts after every key was put once and then deleted.
+
+        Each deletion adds a tombstone and an empty generation.
+        """
         return self._index(2, 2)
 
     def _index(self, generations: int, revisions: int) -> dict[str, int]:

@@ -44,8 +44,8 @@ EVENT_BYTES = 1024
 EVENT_KEYS = 100
 HISTORY_EVENTS = 1_000
 PASSES_S = 4.0
-"""Seconds to let the server queue past events for a new watcher that does not read.
-etcd sends `HISTORY_EVENTS` events every 100 ms."""
+"""Seconds to wait while the server queues past events for a new watcher whose client
+does not read. etcd queues `HISTORY_EVENTS` of them every 100 ms."""
 DOCUMENTED = {"connection": 17_000, "watch stream": 18_000, "watcher": 350}
 """Bytes per item according to etcd's documentation."""
 
@@ -205,8 +205,8 @@ def _idle_costs(idle: Variant) -> Iterator[Cost]:
         if fits[1] and fits[1].worst > _MISFIT_MAX:
             yield Cost(predicted, None, server, is_too_small=True).per(count)
             continue
-        # The fit estimates all three costs together, so a small one is mostly noise,
-        # even if tracemalloc measured the totals.
+        # Discard a small measured cost even if tracemalloc gave exact totals. The fit
+        # estimates all three costs together, so a small cost is mostly noise.
         yield Cost(predicted, measured, server).without_noise().per(count)
 
 

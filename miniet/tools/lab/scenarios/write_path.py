@@ -71,8 +71,9 @@ def run(lab: Lab) -> None:
         known = {"index_key_bytes": sum(map(len, keys))}
         held = subject.stage("put many", known=known, collect=True).counts
         subject.client.delete(keys[0], keys[-1] + b"\0")
-        # A real etcd's metrics count this as one deletion, but it leaves a tombstone
-        # for each key. So supply the index counts.
+        # Supply the index counts, because they cannot be derived from a real etcd's
+        # metrics here. The metrics count the range deletion once, although it leaves a
+        # tombstone for each key.
         known |= {
             "index_key_count": held.index_key_count,
             "index_generation_count": held.index_generation_count + puts,
@@ -97,8 +98,8 @@ def explain(variants: Sequence[Variant]) -> Findings:
     title = f"Heap bytes retained per put, averaged over {counted(puts, 'put')}"
     method = method_of([per_put[_WHOLE]])
     if per_put[_WHOLE].server == "etcd":
-        # For etcd, only the whole heap is measured, so show only predictions for the
-        # components.
+        # On a real etcd, only the whole heap can be measured. So show only the
+        # prediction for each component.
         for name in per_put.keys() - {_WHOLE}:
             per_put[name] = Cost(per_put[name].predicted, server="etcd")
         if per_put[_WHOLE].measured is not None:
