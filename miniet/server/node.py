@@ -255,7 +255,8 @@ class MemberServer:
             await self.stop()
             await self.start()
         finally:
-            # The restart failed before a new member took over the old one's files.
+            # If `_restarting` is still set, the restart failed before a new member took
+            # over the old member's files. Delete those files.
             if self._restarting is not None:
                 self._restarting.discard()
             self._restarting = None
@@ -333,7 +334,7 @@ class MemberServer:
         await self._driver.wait_serving()
         if self._seed is not None and self._restarting is None:
             # The initial data from `seed` is not in the raft log. Truncate the log, so
-            # that new members get a snapshot instead.
+            # that members that join later receive that data in a snapshot.
             await self._driver.wait_idle()
             self._member.engine.truncate_log()
 

@@ -81,9 +81,9 @@ class ClusterMember(PeerAnswers):
         self._received = ReceivedDatabases(backend, is_durable=is_durable)
         self._own_id = self._engine.config.member.member_id
         self.first_peers: Mapping[int, tuple[str, ...]] = {}
-        """Peer URLs, by member ID, that a new member dials until it has applied its own
-        addition. The leader sends over these streams, even if it cannot dial the new
-        member."""
+        """Peer URLs, by member ID, that a new member dials until it has applied the
+        entry that adds it to the cluster. The leader sends messages over the resulting
+        streams, even if the leader cannot dial the new member."""
         # `Membership.changes_total` when the network's member list was last updated.
         self._told_changes = -1
         self._was_primary = self._is_stopped = False
@@ -224,7 +224,8 @@ class ClusterMember(PeerAnswers):
         }
 
     def _send_snapshot(self, request: Message) -> None:
-        # The driver stops after this object does, so it may still request a snapshot.
+        # During shutdown, this object stops before the driver, so the driver may still
+        # request a snapshot.
         if self._is_stopped:
             return
         message = self._engine.snapshot_for(request)

@@ -57,8 +57,8 @@ _GATHER_S_MAX = 0.01
 _LARGE_BYTES: Final = 64 * 1024
 
 # After a disconnect, many watchers resume within a short time. If more than this many
-# are unsynced, the catch-up waits for the rest, so that they share one pass over the
-# history.
+# watchers are unsynced, wait briefly for further ones, so that all of them catch up in
+# one pass over the history.
 _BURST_WATCHERS_MIN: Final = 8
 _BURST_POLL_S: Final = 0.002
 _BURST_S_MAX: Final = 0.25
@@ -108,8 +108,8 @@ class Driver:
         self._pauses_begun = self._pauses_ended = 0
         self._unsynced = asyncio.Event()
         self.may_catch_up = asyncio.Event()
-        """Always set, except by tests that keep events from reaching unsynced
-        watchers."""
+        """Lets tests stop unsynced watchers from catching up, by clearing this event.
+        Outside tests, it is always set."""
         self.may_catch_up.set()
         self._idle = asyncio.Event()  # set when the engine stops applying
         self._pacer = Pacer()
@@ -118,9 +118,9 @@ class Driver:
         self._exclusive: list[tuple[Steps[None], asyncio.Future[None]]] = []
         self._is_stopped = False
         self._watch_pass_due = False
-        # Counts of all proposals, of pending ones, and of those that completed in this
-        # event loop iteration. A completed proposal counts as pending until the
-        # iteration ends.
+        # Proposal counts, used to decide whether to batch requests: all proposals so
+        # far, those still pending, and those completed in this event loop iteration. A
+        # completed proposal stays in the pending count until the iteration ends.
         self._proposed_total = self._unanswered_count = self._settled_count = 0
         # The value of `_proposed_total` when the last raft loop iteration began.
         self._gathered_total = 0
@@ -262,8 +262,8 @@ class Driver:
 
     def _settle_proposal(self, future: "asyncio.Future[Any]", outcome: object) -> None:
         if not self._settled_count:
-            # The client may send its next request as soon as it has this response. So
-            # this request counts as pending until the next event loop iteration.
+            # Count this request as pending until the next event loop iteration, because
+            # its client may send another request as soon as it has the response.
             self._loop.call_soon(self._count_answered)
         self._settled_count += 1
         settle(future, outcome)
@@ -279,7 +279,7 @@ class Driver:
     def call(
         self, request: Callable[[Callable[[Any], None]], None]
     ) -> "asyncio.Future[Any]":
-        """Call `request` with a callback; return a future for the callback's result."""
+        """Call a callback-based engine method, and return its result as a future."""
         future = self._loop.create_future()
         request(partial(settle, future))
         self._work.set()
@@ -345,7 +345,10 @@ class Driver:
         await done
 
     async def wait_idle(self) -> None:
-        """Wait until no entry is partly applied; this holds until the next `await`."""
+        """Wait until no entry is partly applied.
+
+        That remains true until the caller's next `await`.
+        """
         while self.engine.is_applying:
             if self._is_stopped:
                 raise StoppedError
@@ -353,10 +356,11 @@ class Driver:
             await self._idle.wait()
 
     async def wait_applied(self) -> None:
-        """Wait until all currently committed entries are applied, then `wait_idle`.
+        """Wait until the entries committed so far are applied.
 
-        While this member applies a long entry, a faster follower may already
-        acknowledge later entries.
+        On return, no entry is partly applied, as after `wait_idle`. The wait is needed
+        because a faster follower may acknowledge later entries to its clients while
+        this member is still applying a slow one.
         """
         index = self.engine.committed_index
         await self.wait_idle()
@@ -377,11 +381,11 @@ class Driver:
             await sleep(_APPLIED_POLL_S)
 
     async def wait_compaction_batch(self) -> None:
-        """Wait until the compactions accepted so far finish, or pause between batches.
+        """Wait until the pending compactions finish or reach their next pause.
 
-        etcd locks its backend for a whole compaction batch, so a defragmentation or a
-        backup must wait for the current batch. They do not wait for the pause between
-        batches, or for compactions that are accepted later.
+        A defragmentation or a backup calls this to wait as it would in etcd, which
+        locks its backend for a whole compaction batch. The wait does not include the
+        pause between two batches, or compactions that are accepted after this call.
         """
         store = self.engine.store
         revision, pauses = store.compact_revision, self._pauses_ended
@@ -422,7 +426,8 @@ class Driver:
     # ---- turns
 
     async def _turns(self) -> None:
-        # Maintenance and committed entries alternate, so that neither starves.
+        # Alternate between maintenance (`run_exclusive`) and applying committed
+        # entries, so that neither starves.
         entries_are_next = False
         while True:
             await self._work.wait()
@@ -455,9 +460,10 @@ class Driver:
             self._compaction.set()
 
     async def _step_apply(self) -> bool:
-        """Yield to other tasks, then run one apply step; True if it was the last."""
+        """Yield to other tasks, then apply one step; return True if none remain."""
         await pause()
-        # Never defer loading the store: the watch streams are waiting for it.
+        # Writes may wait for the watch streams. Loading the store must not, because the
+        # streams are themselves waiting for the load.
         if not self.engine.store.is_loading and self.watch_turns.defers_write():
             return False
         self._apply_steps_total += 1
@@ -475,9 +481,9 @@ class Driver:
     async def _gather(self) -> None:
         """Delay the next turn briefly to batch requests, if several clients wait.
 
-        A turn is one iteration of the raft loop. Do not delay it if nothing was
-        proposed since the last one: the clients are then waiting for responses, which
-        this turn may produce.
+        A turn is one iteration of the raft loop. There is no delay if nothing was
+        proposed since the last turn. The clients are then waiting for responses, which
+        the next turn may produce.
         """
         seen = self._proposed_total
         is_alone = self._unanswered_count < 2 or seen == self._gathered_total
@@ -504,9 +510,10 @@ class Driver:
             await self._write_and_apply(ready)
         if link is not None:
             if not leads:
-                # A follower sends only now, because its messages acknowledge state that
-                # must be durable first. Committed membership changes have also been
-                # applied by now, so it cannot vote for a removed member.
+                # A follower sends only after the WAL write, because its messages
+                # acknowledge state that must be durable. Committed membership changes
+                # have also been applied at this point, so the follower cannot vote for
+                # a removed member.
                 link.send(ready.messages)
             engine.persisted(ready)
             link.end_turn()
@@ -533,14 +540,15 @@ class Driver:
         log.append(ready.hard_state, ready.entries)
         checkpoint()
         if not (ready.must_sync and log.is_durable):
-            # No fsync is needed. A change of only the commit index can wait for the
-            # next one.
+            # No fsync is needed. If only the commit index changed, the next fsync
+            # persists it.
             engine.begin_apply(ready)
         elif (
             self._unanswered_count < 2
             and log.last_sync_s < _SYNC_HERE_S_MAX
             and not _overlaps(ready)
-            # An fsync on the event loop would delay a leader's outgoing messages.
+            # A leader with peers never syncs on the event loop, because that would
+            # delay its outgoing messages.
             and not (self.link is not None and engine.is_leader)
         ):
             log.flush(True)
@@ -549,16 +557,16 @@ class Driver:
             # The thread mostly waits for the disk, and does not hold the GIL meanwhile.
             durable = self._loop.run_in_executor(self._executor, log.flush, True)
             if _overlaps(ready):
-                # Wait for the fsync, because an entry must be durable before it is
-                # applied. One `Ready` both writes and applies the same entry only at
-                # the first startup.
+                # An entry must be durable before it is applied, so wait for the fsync.
+                # This case, in which a `Ready` both writes and applies an entry, occurs
+                # only at the first startup.
                 await durable
                 engine.begin_apply(ready)
             else:
                 if self.link is not None and engine.is_leader:
-                    # Send the messages first, because applying blocks the event loop.
-                    # That takes two iterations: one to write them to their streams, and
-                    # one to send them.
+                    # Let the raft messages go out first, because applying blocks the
+                    # event loop. Sending takes two loop iterations: one to write the
+                    # messages to their streams, and one to transmit them.
                     await sleep(0)
                     await sleep(0)
                 engine.begin_apply(ready)
@@ -576,8 +584,9 @@ class Driver:
                 self._executor, self._log.save_snapshot, snapshot
             )
         except OSError as error:
-            # The log keeps the entries that the snapshot would have released. The next
-            # attempt follows after a full snapshot interval. etcd would exit here.
+            # Keep running, although etcd would exit here. The log keeps the entries
+            # that the snapshot would have released. The next attempt follows after a
+            # full snapshot interval.
             logger.error(
                 "cannot save raft snapshot index=%d error=%s", snapshot.index, error
             )
@@ -626,23 +635,24 @@ class Driver:
             revision = watch.current_revision
             if await self.read(lambda _: watch.unsynced_steps(), pacer):
                 self._unsynced.set()
-            # Writes ran during this catch-up pass and were slowed down by it, so delay
-            # the catch-up of new watchers.
+            # If writes ran during this catch-up pass, the pass slowed them down.
+            # Protect further writes by delaying the catch-up of new watchers.
             if watch.current_revision != revision:
                 due_s = self._loop.time() + _WATCH_PERIOD_S
 
     async def _delay_new_watchers(self, until_s: float) -> None:
-        """Sleep until `until_s` if the oldest unsynced watcher has made no progress.
+        """Sleep until `until_s` if the oldest unsynced watcher is still new.
 
-        This keeps a client that reconnects endlessly from starving writes. In etcd,
-        every new unsynced watcher waits for the next periodic sync.
+        A watcher is new until it advances past its start revision. The delay keeps a
+        client that reconnects endlessly from starving writes. In etcd, every new
+        unsynced watcher waits for the next periodic sync.
         """
         oldest = next(iter(self.engine.watch.places.unsynced), None)
         if oldest is not None and oldest.min_revision == oldest.start_revision:
             await sleep(until_s - self._loop.time())
 
     async def _wait_for_streams(self) -> None:
-        """Let backlogged watch streams drain, but only until an apply step runs."""
+        """Wait until the watch streams catch up on sending, or a write progresses."""
         seen = self._apply_steps_total
         while self.watch_turns.is_behind and seen == self._apply_steps_total:
             await pause()
@@ -669,7 +679,7 @@ class Driver:
             await self._compaction.wait()
             self._compaction.clear()
             if not self.engine.store.compaction_pending:
-                # The wake-up was for the previous compaction, which has finished since.
+                # The event was set for a compaction that has already finished.
                 continue
             begun_s = monotonic()
             while await self._compact_batch():

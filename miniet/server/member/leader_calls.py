@@ -90,9 +90,9 @@ class LeaderCalls:
     async def renew_here(self, lease_id: int) -> int:
         """Renew a lease as the leader of a cluster.
 
-        Any later leader is elected after the quorum confirms this one, and so after the
-        request arrived. A new leader resets every lease to its full TTL, so the renewal
-        is not lost.
+        A leader change cannot lose the renewal. This method waits until a quorum
+        confirms the leadership, so any successor is elected after the request arrived.
+        A successor resets every lease to its full TTL.
 
         Raises:
             NotPrimaryError: this member is not, or is no longer, the leader.
@@ -107,9 +107,10 @@ class LeaderCalls:
             or lease is not engine.lessor.lookup(lease_id)
             or engine.is_revoke_queued(lease_id)
         ):
-            # A faster follower may already have acknowledged the grant or the
-            # revocation, so apply the committed entries first. Renewals of other leases
-            # skip this wait, because they could expire during it.
+            # This lease is unknown, was replaced, or is being revoked. A faster
+            # follower may already have acknowledged its grant or revocation, so apply
+            # the committed entries and renew again. Other leases skip this wait,
+            # because they could expire during it.
             await self._driver.wait_applied()
             return await self._renew_locally(lease_id)
         return ttl_s
@@ -217,8 +218,8 @@ class LeaderCalls:
         ):
             raise _AskAgain
         fetching = self.network.fetch(leader_id, "POST", path, body, headers)
-        # Run the request in its own task: its timeouts need one, and gRPC handlers do
-        # not run in a task.
+        # Run the request in its own task. `asyncio.timeout` works only inside a task,
+        # and gRPC handlers do not run in one.
         task = asyncio.get_running_loop().create_task(fetching)
         try:
             # Poll for a leader change. Waiting on a hung leader would leave no time to

@@ -55,7 +55,7 @@ class Observed(Protocol):
     """The part of a member that `MemoryReader` needs."""
 
     def statistics(self) -> ServerStatistics:
-        """Return the current counts; called on the event loop."""
+        """Return the member's current statistics; called on the event loop."""
         ...
 
 
@@ -104,7 +104,7 @@ class MemoryGauges:
 
 
 class MemoryReader:
-    """Takes captures of one member, one at a time.
+    """Takes memory captures (point-in-time measurements) of one member, one at a time.
 
     Args:
         config: the settings of the server.
@@ -189,7 +189,7 @@ class MemoryReader:
         )
 
     async def past(self) -> Past:
-        """Return the facts about past activity that predicting etcd's memory needs."""
+        """Return facts about past activity that are needed to predict etcd's memory."""
         statistics = self._member.statistics()
         unread = await self._unread() if statistics.watch.victim_count else (0, 0)
         return Past(
@@ -200,9 +200,9 @@ class MemoryReader:
         )
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Record a simulation's estimate of the resident bytes of etcd's database file.
+        """Record a simulated value for the resident size of etcd's database file.
 
-        The estimate is valid until the next read or write.
+        The value is valid until the next read or write of this member's data.
         """
         self._simulated = {_file_history(self._member.statistics()): mapped_bytes}
 
@@ -212,7 +212,8 @@ class MemoryReader:
         """Turn tracing on or off; do nothing if it is already in that state.
 
         Args:
-            frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
+            frame_count: stack frames to record per allocation; 0 means
+                `tracing.FRAME_COUNT`.
             holder: see `TracingSwitch.set`.
         Raises:
             CallError: more than `FRAME_COUNT_MAX` frames, or miniet runs compiled.
@@ -258,7 +259,8 @@ class MemoryReader:
 
         etcd would have read these events into memory by now, but miniet has not.
         """
-        # The first import takes too long for the event loop.
+        # Import on a thread, because the first import would block the event loop too
+        # long.
         await in_thread(
             partial(import_module, "miniet.memory.inspection.live_watchers")
         )

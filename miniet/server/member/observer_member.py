@@ -23,9 +23,9 @@ logger = get_logger(__name__)
 OBSERVER_PATHS: Final = ("/raft", "/version")
 """Path prefixes that an observer's peer port serves.
 
-`/members/hashkv` must not be among them: a leader that receives a different hash raises
-the CORRUPT alarm, whereas it skips a member that returns none. Without `/version`, a
-leader cannot determine the cluster version.
+`/version` is needed so that the leader can determine the cluster version.
+`/members/hashkv` must stay excluded, because a hash that differs from the leader's
+would raise the CORRUPT alarm. The leader skips a member that returns no hash.
 """
 
 _RESPONSES: Final = frozenset(

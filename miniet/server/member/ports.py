@@ -88,7 +88,7 @@ class Network(Protocol):
 
 
 class Link(Protocol):
-    """The cluster work that the driver delegates to `ClusterMember`."""
+    """The driver's interface to the other members; `ClusterMember` implements it."""
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send raft messages."""

@@ -22,7 +22,7 @@ from miniet.server.rpc.workers import in_thread
 
 
 class ReceivedDatabases:
-    """Received files that may replace the backend's file, by snapshot index.
+    """Snapshot databases from a leader that may replace the backend, by raft index.
 
     Args:
         is_durable: whether the files must survive a power failure.
@@ -55,7 +55,7 @@ class ReceivedDatabases:
         self._indexes.add(index)
 
     async def install(self, index: int) -> None:
-        """Switch the backend to a received file; open backups finish on the old."""
+        """Switch the backend to a received file; running backups keep the old file."""
         self._backend.replace(_path(self._backend.path, index))
 
     def drop_up_to(self, applied_index: int) -> None:
@@ -75,8 +75,9 @@ def _convert(path: Path, index: int, *, sync: bool) -> None:
             original.unlink()
     with closing(open_tree_file(path)) as file:
         stored = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
-    # etcd 3.4 does not advance its consistent index for membership changes, and startup
-    # rejects a backend that is older than the raft snapshot.
+    # Raise the consistent index to the snapshot's index, because startup rejects a
+    # backend that is older than the raft snapshot. A database from etcd 3.4 can lag
+    # behind, since 3.4 does not advance that index for membership changes.
     if int.from_bytes(stored, "big") < index:
         with closing(Backend(path, quota_bytes=0, durable=sync)) as backend:
             backend.open()
@@ -87,8 +88,9 @@ def _convert(path: Path, index: int, *, sync: bool) -> None:
 def finish_install(backend: Path, snapshot_index: int) -> None:
     """At startup, finish a snapshot installation that a crash interrupted.
 
-    The log has all entries after the snapshot at `snapshot_index`. Databases of other
-    snapshots were never used, and are removed.
+    The raft log continues from the snapshot at `snapshot_index`, so that snapshot's
+    database, if still present, becomes the backend. Databases of other snapshots were
+    never used, and are removed.
     """
     received = _path(backend, snapshot_index)
     if received.exists():

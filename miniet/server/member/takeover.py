@@ -101,9 +101,9 @@ def _present_members(
 
     A member whose addition is in the log but not applied yet is left out.
 
-    A member that is missing from the bucket is read from the raft snapshot, because
-    `etcdctl snapshot restore` of 3.4 writes the new members only there, and leaves the
-    old cluster's members in the backend.
+    A member that is missing from the bucket is read from the raft snapshot. This
+    happens after etcd 3.4's `etcdctl snapshot restore`, which writes the new members
+    only to the raft snapshot and leaves the old cluster's members in the bucket.
 
     Raises:
         DataError: the raft snapshot cannot be read.

@@ -129,7 +129,10 @@ class JwtTokens:
         return Identity(user, int(signed_at))
 
     def forget_user(self, user: str) -> None:
-        """Do nothing: key-value requests reject tokens from before an auth change."""
+        """Do nothing: a JWT cannot be revoked.
+
+        Key-value requests still reject tokens issued before a change to users or roles.
+        """
 
     def clear(self) -> None:
         """Do nothing: no tokens are stored."""

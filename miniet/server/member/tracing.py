@@ -34,19 +34,19 @@ _users: "set[TracingSwitch]" = set()
 class TracingSwitch:
     """Turns tracemalloc on and off for one server.
 
-    Tracing covers the whole process. It stays on until no server and no running memory
-    trace needs it, or until it is explicitly switched off. If another server or
-    Python's option `-X tracemalloc` has already switched it on, this server has no
-    baseline.
+    Tracing covers the whole process. It stays on as long as any server or running
+    memory trace needs it, unless it is explicitly switched off.
 
-    baseline: memory of the process when this server switched tracing on, else None.
+    baseline: memory of the process when this server switched tracing on. None if this
+        server did not switch it on, for example because another server or Python's
+        option `-X tracemalloc` did so first.
     untraced_bytes: see `Traced.untraced_bytes`.
     """
 
     def __init__(self) -> None:
         self.baseline: ProcessMemory | None = None
-        # If tracing is already on when the server starts, none of its memory is
-        # untraced.
+        # If tracing is already on when the server starts, tracemalloc sees all of the
+        # server's memory.
         self.untraced_bytes: Mapping[Component, int] | None = (
             {} if is_tracing() else None
         )
@@ -63,14 +63,16 @@ class TracingSwitch:
         """Turn tracing on or off. This may take a second.
 
         Args:
-            frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
+            frame_count: stack frames to record per allocation; 0 means
+                `tracing.FRAME_COUNT`.
             path: the backend's file, for the baseline.
-            held_bytes: the bytes that each component holds now; None before they exist.
-            holder: the memory trace on whose behalf tracing is switched. None means an
-                explicit request; with `on=False`, that stops tracing even if memory
-                traces still need it.
+            held_bytes: the bytes that each component holds now; None if the components
+                do not exist yet.
+            holder: the memory trace that needs tracing, or no longer needs it. None
+                means an explicit request. An explicit `on=False` stops tracing even if
+                memory traces still need it.
         Raises:
-            CompiledError: miniet runs compiled, which cannot be traced.
+            CompiledError: miniet runs as compiled code, which cannot be traced.
         """
         with _switching:
             if not on:

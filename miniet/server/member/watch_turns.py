@@ -1,11 +1,13 @@
 """`WatchTurns`: shares the event loop among watch streams, writes and everything else.
 
 etcd sends on each stream concurrently, so only a slow client fills a stream's queue.
-miniet has one thread, and a response can also wait because the server is busy. So the
-streams take turns, and writes wait briefly while the server is behind on sending
-(`is_behind`). Writes then continue, even if watchers become victims, because one client
-must not block the writes of other clients. A stream whose client cannot accept more
-data delays nothing.
+miniet has one thread, so a queue can also fill because the server is busy. To limit
+that, the streams take turns, and writes wait while the server is behind on sending
+(`is_behind`).
+
+That wait is brief, because one client must not block the writes of other clients. After
+it, writes continue even if a queue overflows and its watchers become victims (blocked
+watchers). Writes never wait for a stream whose client cannot accept more data.
 """
 
 import asyncio
@@ -23,8 +25,8 @@ _STEPS_PER_ITERATION: Final = 2
 # sending budget if each has little to send.
 _WAKE_COUNT_MAX: Final = 256
 # Writes wait at most this many event loop iterations for the watch streams to catch up.
-# The count resets only once the streams have caught up: if it reset for each apply
-# step, a long write would be several times slower.
+# The limit applies until the streams have caught up, not to each step of a write. A
+# limit per step would make a long write several times slower.
 _DEFERRALS_MAX: Final = 3
 
 
@@ -43,16 +45,19 @@ class WatchTurns:
 
     @property
     def is_behind(self) -> bool:
-        """Whether a stream's queue is half full although its client has room."""
+        """Whether the server, not a slow client, has let a stream's queue half fill."""
         return any(stream.outbox.is_half_full for stream in self.sendable)
 
     def defers_write(self) -> bool:
-        """Return whether the next apply step must wait one more loop iteration."""
+        """Return whether to delay applying writes by one more event loop iteration."""
         self._deferral_count = self._deferral_count + 1 if self.is_behind else 0
         return 0 < self._deferral_count <= _DEFERRALS_MAX
 
     def admit(self, stream: WatchStream, wake: Callable[[], None]) -> bool:
-        """Return whether a stream may send now; if not, call `wake` when it may."""
+        """Return whether a stream may send now.
+
+        If it may not, `wake` is called later, when the stream should try again.
+        """
         self._reset_soon()
         deferred = self._deferred
         is_next = not deferred or stream in deferred or stream is self._sending
@@ -64,7 +69,12 @@ class WatchTurns:
         return False
 
     def spend(self, items: int) -> None:
-        """Deduct `items` (see `miniet.common.steps`) from this iteration's budget."""
+        """Deduct work from this event loop iteration's sending budget.
+
+        Args:
+            items: the work done, in the unit of `miniet.common.steps` (about one
+                event).
+        """
         self._spent_items += items
 
     def forget(self, stream: WatchStream) -> None:

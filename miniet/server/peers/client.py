@@ -113,8 +113,9 @@ class Exchange(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        # A miniet peer rejects a certificate's name by closing without a TLS alert, so
-        # a close before the first byte may be a rejection.
+        # With TLS, a close before the first response byte may mean that our certificate
+        # was rejected. A miniet peer that rejects the certificate's name closes without
+        # a TLS alert.
         self._may_be_rejected = transport.get_extra_info("sslcontext") is not None
 
     def connection_lost(self, error: Exception | None) -> None:

@@ -30,8 +30,8 @@ class Context:
     def step(self, message: Message, stream_of: int | None = None) -> None:
         """Pass a message to raft.
 
-        If the same peer's stream contradicts the log twice, this member has lost
-        entries, and it stops as etcd does.
+        If two messages on one peer's streams contradict this member's log, this member
+        has lost entries. It then stops, as etcd does.
 
         Args:
             stream_of: ID of the peer whose stream carried the message. None for a POST,
@@ -67,7 +67,7 @@ class Context:
 
 
 class Urls:
-    """A member's peer URLs; its connections share one URL until that fails."""
+    """One peer's URLs. All connections to it use the same URL until that URL fails."""
 
     def __init__(self, urls: tuple[str, ...]) -> None:
         self.all = urls

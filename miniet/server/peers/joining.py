@@ -24,7 +24,7 @@ class ExistingCluster:
 
 @dataclass(slots=True, frozen=True)
 class MemberVersions:
-    """A member's server and cluster versions; `not_decided` becomes an empty string."""
+    """A member's server and cluster versions; empty where it reports `not_decided`."""
 
     server: str
     cluster: str

@@ -134,7 +134,8 @@ class PeerNetwork:
                 logger.debug(
                     "dropped a message: send queue is full peer=%x", message.to
                 )
-                # Defer the report, because raft may be in the middle of a driver turn.
+                # Defer the report, because raft may be in the middle of an iteration of
+                # the raft loop.
                 report = self._context.member.report_unreachable
                 asyncio.get_running_loop().call_soon(report, message.to)
 

@@ -206,7 +206,10 @@ class PeerPages:
         )
 
     def _meet(self, request: Request) -> None:
-        """Record an unknown sender's URLs; the local member list may be stale."""
+        """Record an unknown sender's URLs, so that this member can respond to it.
+
+        The sender may be a member that is not in the local member list yet.
+        """
         sender = parse_id(request.headers.get("x-server-from", ""))
         urls = tuple(filter(None, request.headers.get("x-peerurls", "").split(",")))
         if sender and urls and not self._roster.is_known(sender):

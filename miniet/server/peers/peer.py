@@ -49,8 +49,9 @@ class Peer:
         self._tasks: list[asyncio.Task[None]] = []
         self._round_trip_s: float | None = None
         self._failures_total = 0
-        # Bytes of closed streams, received posts and databases. Open streams and sent
-        # posts have their own counters.
+        # Bytes of closed outgoing streams, received POST messages, and snapshot
+        # databases. The other streams and the sent POST messages have their own
+        # counters.
         self._sent_bytes = self._received_bytes = 0
         self._snapshots_sent_total = self._snapshots_failed_total = 0
         self._snapshots_received_total = 0

@@ -32,7 +32,7 @@ def admit(calls: Mapping[str, MethodCalls], engine: Engine) -> None:
     """Wrap the handlers of etcd's methods with the learner and leader checks."""
     for path, each in calls.items():
         method = each.method
-        if path.startswith(_OWN_PREFIX):  # a member reports its memory in any state
+        if path.startswith(_OWN_PREFIX):  # miniet's memory service is always served
             continue
         if isinstance(method, UnaryMethod):
             each.method = replace(method, handler=_unary(method, engine))
@@ -94,7 +94,7 @@ async def _while_led(handling: Awaitable[None], engine: Engine, path: str) -> No
             serving.cancel()
             await asyncio.wait([serving])
     if serving.cancelled():
-        # grpc-go's health service reports a cancellation instead of the missing leader.
+        # As in grpc-go, a health watch ends as canceled, not with "no leader".
         if path == _HEALTH_WATCH:
             raise CallError(Code.CANCELED, "Stream has ended.")
         raise NoLeaderError

@@ -206,8 +206,9 @@ class Durations:
         try:
             histogram = self.applies_s[type(request), is_done]
         except KeyError:
-            # Auth requests are keyed by kind, so they always miss the lookup above.
-            # Handling them here spares other requests the `isinstance` check.
+            # Auth requests are stored under their kind, not their type, so they always
+            # reach this branch. Testing for them here keeps the `isinstance` call off
+            # the path of all other requests.
             kind = request.kind if isinstance(request, AuthRequest) else type(request)
             new = Histogram("etcd_server_apply_duration_seconds", "", REQUEST_BOUNDS_S)
             histogram = self.applies_s.setdefault((kind, is_done), new)
@@ -222,8 +223,8 @@ def _handling() -> Histogram:
 class CallCounters:
     """The call counters of one gRPC method.
 
-    `kind` is `unary`, `server_stream` or `bidi_stream`. `MethodCalls` updates the plain
-    fields. The number of open calls is `started` minus the sum of `handled`.
+    `kind` is `unary`, `server_stream` or `bidi_stream`. `MethodCalls` updates the
+    counters directly. The number of open calls is `started` minus the sum of `handled`.
     """
 
     __slots__ = (
@@ -318,7 +319,7 @@ class CallMetrics:
     runs."""
 
     def arrive(self, size_bytes: int) -> None:
-        """Let a memory trace sample memory before new data from a client is parsed."""
+        """Let a memory trace take a sample before new client data is parsed."""
         self.arriving_bytes = size_bytes
         checkpoint()
         self.arriving_bytes = 0

@@ -96,8 +96,9 @@ STATUSES: Mapping[type[RequestError], Status] = MappingProxyType(
         engine.NoSpaceError: _row(
             Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"
         ),
-        # etcd returns the client-side form of this error to gRPC, so clients get the
-        # code Unknown. The same applies to NotEnoughStartedMembersError.
+        # Clients get the code Unknown, because etcd passes gRPC the error value meant
+        # for its client library, which gRPC does not recognize. The same applies to
+        # NotEnoughStartedMembersError.
         engine.TooManyRequestsError: _row(Code.UNKNOWN, "too many requests"),
         lease.LeaseNotFoundError: _row(Code.NOT_FOUND, "requested lease not found"),
         lease.LeaseExistsError: _row(Code.FAILED_PRECONDITION, "lease already exists"),

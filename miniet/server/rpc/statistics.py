@@ -29,16 +29,18 @@ class RequestStatistics:
 
 @dataclass(slots=True, frozen=True, kw_only=True)
 class PeerStatistics:
-    """One other member; totals are since it was added.
+    """Connection statistics for one peer; totals count from when it was added.
 
-    active_since_s: monotonic time; None: not connected.
+    active_since_s: monotonic time at which the peer connected; None if not connected.
     lost_total: number of disconnections.
     queued_count: messages that wait to be sent.
-    sent_bytes_total, received_bytes_total: messages, link heartbeats and databases.
+    sent_bytes_total, received_bytes_total: bytes of messages, link heartbeats and
+        snapshot databases.
     failures_total: messages that were not sent.
-    round_trip_s: of the last probe; None: no response.
-    snapshots_sent_total, snapshots_failed_total: successful and failed transfers to it.
-    snapshots_received_total: snapshots received from it.
+    round_trip_s: round-trip time of the last probe; None if there was no response.
+    snapshots_sent_total, snapshots_failed_total: successful and failed snapshot
+        transfers to the peer.
+    snapshots_received_total: snapshots received from the peer.
     """
 
     member_id: int

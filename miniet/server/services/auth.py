@@ -119,7 +119,8 @@ class AuthService(Service):
                 return rpc_pb2.AuthenticateResponse(
                     header=self._header(result.revision), token=result.value
                 )
-            # Retry, because the password may have changed after it was checked.
+            # The auth revision changed, so the password that was checked may be
+            # outdated. Check it again.
 
     async def user_add(
         self, call: Call, request: rpc_pb2.AuthUserAddRequest

@@ -29,8 +29,9 @@ from miniet.server.services.convert import (
 from miniet.server.services.large_responses import is_large, response_steps
 from miniet.server.services.service import Service
 
-# Larger txns are decoded on a thread, so that other clients are served meanwhile. A
-# nested txn of 2 MiB can have a million empty comparisons, which take 3 seconds.
+# Txns of at least this size are decoded on a thread, so that other clients are served
+# meanwhile. A nested txn of 2 MiB can have a million empty comparisons, which take 3
+# seconds to decode.
 _LARGE_TXN_BYTES: Final = 64 * 1024
 
 
@@ -80,7 +81,7 @@ class KvService(Service):
     def _unless_encoded(
         self, encode: Callable[[bytes, Any], bytes]
     ) -> Callable[[Any], bytes]:
-        """Return an encoder that leaves the bytes from `_encode_large` unchanged."""
+        """Wrap `encode` so that results that are already encoded pass unchanged."""
         small = self._with_header(encode)
         return lambda result: result if isinstance(result, bytes) else small(result)
 
@@ -138,8 +139,9 @@ class KvService(Service):
 
     async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
         """Compare, then run one of two branches; a read-only txn skips the raft log."""
-        # Serialize again instead of logging the client's bytes, because Go and Python
-        # parse a repeated `oneof` differently.
+        # Propose the re-serialized request, not the client's bytes. If a `oneof` field
+        # occurs twice in those bytes, Go and Python members would parse them
+        # differently.
         body = request.SerializeToString()
         if len(body) < _LARGE_TXN_BYTES:
             record = txn_request(request)
@@ -170,10 +172,10 @@ class KvService(Service):
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
         """Check a txn's permissions before proposing it, so members cannot disagree.
 
-        Otherwise some members could deny the txn while others apply it. Older releases
-        skip some permission checks when they apply a txn; see `engine.authorization`.
-        Up to 3.6, an etcd member also skips the range operations of a txn that another
-        member proposed.
+        Without this check, some members could deny the txn while others apply it. There
+        are two causes. Older releases skip some permission checks when they apply a
+        txn; see `engine.authorization`. Up to 3.6, an etcd member also skips the range
+        operations of a txn that another member proposed.
         """
         check = self._engine.authorization.check_operation
         if self._release.authorizes_txn_put_options:
@@ -198,7 +200,10 @@ class KvService(Service):
 
 
 def _drop_excess(request: rpc_pb2.TxnRequest, count_max: int) -> None:
-    """Shorten overlong lists before decoding; `check_txn` still rejects them."""
+    """Truncate a txn's overlong lists of operations, to limit the decoding work.
+
+    Each such list stays one item over the limit, so `check_txn` still rejects the txn.
+    """
     for parts in (request.compare, request.success, request.failure):
         del parts[count_max + 1 :]
     for operation in (*request.success, *request.failure):

@@ -28,8 +28,8 @@ def _items(result: OpResult) -> int:
     if isinstance(result, TxnResult):
         return sum(map(_items, result.responses))
     if isinstance(result, RangeResult) and result.has_views:
-        # Report no work, so that the result is encoded without yielding: its memory
-        # views are valid only until then.
+        # Report no work, so that the result is encoded without yielding to the event
+        # loop. A yield could invalidate the result's views of the backend's memory.
         return 0
     pairs = result.kvs if isinstance(result, RangeResult) else result.prev_kvs
     count = len(pairs)

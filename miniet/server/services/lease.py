@@ -3,13 +3,16 @@
 A leader can be replaced without knowing it, for example while its disk hangs. So the
 response to a renewal or a `LeaseTimeToLive`, including "not found", waits until a
 quorum has confirmed the leader; see `engine.leader_checks`. A single voter needs no
-confirmation. Followers forward these requests over up to 64 reused connections, and
-retry them when the leader changes. A former leader does the same, even while its disk
-still hangs.
+confirmation.
+
+Followers forward these two requests to the leader over up to 64 reused connections, and
+retry them when the leader changes. A former leader also forwards them, even while its
+disk still hangs.
 
 If a lease is unknown or its revocation is committed, its renewal also waits until the
-queued entries are applied. That delays later responses on the same stream. As in etcd,
-`LeaseLeases` reads the local state of the member that receives the request.
+queued entries are applied. That delays later responses on the same stream.
+
+As in etcd, `LeaseLeases` reads the local state of the member that receives the request.
 """
 
 from collections.abc import Callable
@@ -119,7 +122,8 @@ class LeaseService(Service):
         if not keys:
             return head
         if is_guarded:
-            # Check the leader's keys, which this member may not have applied yet.
+            # Check read permission on the keys that the leader returned. This member's
+            # own list of the lease's keys may be out of date.
             access, identity = self._engine.access, self._callers.check_user(call)
             if not access.is_root(identity):
                 await self._driver.run(_check_steps(access.check_read, identity, keys))

@@ -177,7 +177,8 @@ class MaintenanceService(Service):
         return rpc_pb2.DefragmentResponse()
 
     async def _defragment_when_free(self) -> None:
-        await self._defragmenting.acquire()  # only one of the waiting requests polls
+        # Take a lock, so that only one waiting request at a time polls the backend.
+        await self._defragmenting.acquire()
         try:
             while not await self._try_defragment():
                 await sleep(_BUSY_PAUSE_S)
@@ -186,7 +187,8 @@ class MaintenanceService(Service):
 
     async def _try_defragment(self) -> bool:
         """Defragment; return False if a snapshot or hash still reads the file."""
-        # Another member may have acknowledged a compaction that is still queued here.
+        # Apply the committed entries first. They may include a compaction that another
+        # member has already acknowledged to the client.
         await self._driver.wait_caught_up()
         await self._driver.wait_compaction_batch()
         begun_s = monotonic()

@@ -55,8 +55,8 @@ class Service:
     ) -> Result:
         """Run a read in steps, checking permissions against the state it reads.
 
-        Installing a leader's snapshot delays or restarts a read, and may revoke the
-        caller's permission.
+        The check runs each time the read begins. Installing a leader's snapshot delays
+        or restarts a read, and the snapshot may revoke the caller's permission.
         """
 
         def begin_checked(view: ReadTxn) -> Steps[Result]:

@@ -34,8 +34,9 @@ class WatchSource:
         self._encoder = encoder
         self._call = call
         self._wake = call.wake
-        # Whether the last `take` returned nothing, so the client can accept more.
-        # Otherwise, the transport calls `take` again as soon as the client has room.
+        # Whether the client can accept more data, which is known once `take` has
+        # returned nothing. After a `take` that returned messages, the transport calls
+        # `take` again as soon as the client has room.
         self._has_room = False
         # A large response that is being encoded; nothing else is sent meanwhile.
         self._preparing: asyncio.Task[list[bytes]] | None = None
@@ -86,7 +87,8 @@ class WatchSource:
 
     def _on_prepared(self, task: "asyncio.Task[list[bytes]]") -> None:
         if not task.cancelled():
-            task.exception()  # the stream may end before it asks for the result
+            # Retrieve any exception, or asyncio logs it if the stream ends first.
+            task.exception()
             self._wake()
 
 

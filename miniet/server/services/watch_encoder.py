@@ -10,13 +10,14 @@ from miniet.server.services.large_responses import watch_response_steps
 from miniet.watch import EventBatch, WatchResponse, WatchStream
 from miniet.watch.outbox import Queued, QueuedEvents
 
-# Bytes encoded per `take`. This is small because a slow client costs less memory while
-# its responses stay in the outbox, where they share events and previous values are not
-# yet read. It also fits into one HTTP/2 frame.
+# `take` stops after encoding this many bytes. The limit is small to save memory for
+# slow clients. Responses that stay in the stream's queue share their events, and their
+# previous values are not read yet. This size also fits into one HTTP/2 frame.
 _TAKE_BYTES: Final = 12 * 1024
 
-# Work charged for one socket write and for reading one previous value, in the items
-# that `miniet.common.steps` counts (one item is about one key or event).
+# Work charged for one socket write (`_WRITE_ITEMS`) and for reading an event's previous
+# value (`_PREV_KV_ITEMS`). The unit is that of `miniet.common.steps`: about the work
+# for one key or event.
 _WRITE_ITEMS: Final = 8
 _PREV_KV_ITEMS: Final = 4
 
@@ -27,10 +28,11 @@ class WatchEncoder:
     def __init__(self, engine: Engine, headers: convert.Headers) -> None:
         self._engine = engine
         self._headers = headers
-        # Two caches, both cleared in the next event loop iteration because no statistic
-        # accounts for their memory. `_events` maps (event batch, `prev_kv` option) to
-        # the events and their encoding. `_messages` holds whole messages, which can be
-        # shared because most clients use the same few watch IDs.
+        # Caches that let watchers share encodings. `_events` maps (event batch,
+        # `prev_kv` option) to the events and their encoding. `_messages` holds whole
+        # messages, which are often identical because most clients use the same few
+        # watch IDs. No statistic accounts for the memory of these caches, so they are
+        # cleared in the next event loop iteration.
         self._events: dict[tuple[EventBatch, bool], tuple[list[bytes], bytes]] = {}
         self._messages: dict[QueuedEvents, bytes] = {}
         # Work done by the current `take`, in `miniet.common.steps` items.
@@ -39,9 +41,9 @@ class WatchEncoder:
     def take(self, stream: WatchStream, call: object = None) -> tuple[list[bytes], int]:
         """Dequeue and encode the oldest responses; return them and the work done.
 
-        Work is counted in `miniet.common.steps` items. Encoding stops before a response
-        that cannot be encoded without yielding to the event loop; use `take_steps` for
-        that one.
+        The unit of work is that of `miniet.common.steps`: about one event. Encoding
+        stops before a response that cannot be encoded without yielding to the event
+        loop; use `take_steps` for that one.
         """
         messages: list[bytes] = []
         count = size_bytes = 0

@@ -152,9 +152,9 @@ def _check_conflict(variable: str, name: str, names_on_line: Sequence[str]) -> N
 def _check_advertised(config: Config, values: Mapping[Flag, Any]) -> None:
     """Require `--advertise-client-urls` if `--listen-client-urls` is set.
 
-    `Config` does not check this, because a program that sets listen_client_urls wants
-    clients to use those URLs. A user who sets the flag, however, often forgets that
-    clients may need another host name.
+    A user who sets the listen flag often forgets that clients may need another host
+    name. The check is not in `Config`, because a Python program that sets
+    `listen_client_urls` wants clients to use those same URLs.
     """
     listens = FLAG_OF_NAME["listen-client-urls"] in values
     if listens and config.advertise_client_urls is None:
@@ -188,7 +188,11 @@ def _read_file(
 
 
 def _set(values: dict[Flag, Any], name: str, written: str, value: object) -> list[str]:
-    """Store the value of a supported flag, or check another flag; return warnings."""
+    """Store a flag's value, or only check it if the flag has no `Config` field.
+
+    Returns:
+        Warnings for the user.
+    """
     if name not in FLAG_OF_NAME:
         return OTHER_FLAGS[name].check(written, value)
     values[FLAG_OF_NAME[name]] = value

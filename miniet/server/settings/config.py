@@ -31,8 +31,9 @@ _REQUEST_BYTES_MIN = 16
 
 _GRPC_KEEPALIVE_S = (7200.0, 20.0)
 _GRPC_PING_INTERVAL_MIN_S = 300.0
-"""grpc-go's defaults for the keepalive (interval, timeout) and for the minimum time
-between client pings. etcd uses them if the corresponding flag is not positive."""
+"""grpc-go's defaults, which etcd uses if the corresponding flag is not positive.
+`_GRPC_KEEPALIVE_S` is the (interval, timeout) of the server's pings.
+`_GRPC_PING_INTERVAL_MIN_S` is the minimum time between a client's pings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +92,8 @@ class Config(Settings):
     def _resolve_deprecated(self) -> None:
         """Warn about the deprecated `profile` and `transport`, and apply `profile`.
 
-        Both are then marked `Implied`, so that copies of this config do not warn again.
+        Both settings are then marked as not set by the user (`Implied`), so that copies
+        of this config do not warn again.
         """
         if not isinstance(self.profile, Implied):
             warn("the profile setting", "use emulate")
@@ -458,7 +460,7 @@ _FIELD_OF_GATE = {
     "LeaseCheckpoint": "enable_lease_checkpoint",
     "LeaseCheckpointPersist": "enable_lease_checkpoint_persist",
 }
-"""Feature gates that are flags up to 3.6, with the fields of these flags."""
+"""The `Config` field for each feature gate that is also a flag up to etcd 3.6."""
 
 _ZERO_IS_DEFAULT = frozenset(
     (
@@ -480,7 +482,7 @@ def _normalized(kind: Kind, value: object) -> object:
         value = value.split(",") if isinstance(value, str) else value
         return tuple(value) if isinstance(value, list) else value
     if kind is TEXT and isinstance(value, list | tuple):
-        with suppress(TypeError):  # the caller's check reports it
+        with suppress(TypeError):  # the caller reports the wrong type
             return ",".join(map(os.fspath, value))
     return value
 
@@ -507,7 +509,7 @@ def _is_https(url: str) -> bool:
 
 
 def _resolved(urls: tuple[str, ...]) -> list[str]:
-    """Make URLs comparable; unlike etcd, without asking a name server."""
+    """Normalize URLs for comparison; unlike etcd, make no DNS lookups."""
     return sorted(url.replace("//localhost:", "//127.0.0.1:") for url in urls)
 
 

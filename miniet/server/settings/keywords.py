@@ -34,7 +34,10 @@ def with_settings(config: Config, settings: Mapping[str, Any]) -> Config:
 
 
 def has_default_address(config: Config) -> bool:
-    """Return whether no client URL was set; an explicit port 2379 counts as set."""
+    """Return whether the client URLs were left unset.
+
+    Return False if a URL was set explicitly, even one with the default port 2379.
+    """
     is_default = config.listen_client_urls is _DEFAULTS["listen_client_urls"]
     return is_default and config.advertise_client_urls is None
 

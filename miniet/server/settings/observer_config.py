@@ -10,7 +10,7 @@ class ObserverConfig(Config):
     """Makes a server join as an `ObserverMember`, without a client port."""
 
     def __post_init__(self) -> None:
-        # Validation requires a client URL, which every other server has.
+        # `Config` requires a client URL, so set a placeholder until it has validated.
         object.__setattr__(self, "listen_client_urls", ("http://127.0.0.1:0",))
         super().__post_init__()
         for name in ("listen_client_urls", "advertise_client_urls"):

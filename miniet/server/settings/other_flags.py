@@ -28,7 +28,8 @@ class OtherFlag:
 
     nothing: the value that turns the feature off; None: every value is accepted.
     reason: why miniet does not support other values.
-    is_diagnostic: clients do not depend on the flag, so a warning is enough.
+    is_diagnostic: True if clients do not depend on the flag. An unsupported value then
+        causes a warning instead of an error.
     """
 
     kind: Kind

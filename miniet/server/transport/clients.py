@@ -13,7 +13,8 @@ from miniet.wire.token_bucket import TokenBucket
 logger = get_logger(__name__)
 
 LOG_LINES_BURST: Final = 20
-"""Closed connections that a port logs in a burst; it then logs one per second."""
+"""Most log lines about closed connections that a port writes in a burst. After the
+burst, the port writes one line per second."""
 _ENDING_S_MAX: Final = 0.1
 """Time for a cancelled stream to send its status."""
 
@@ -75,8 +76,8 @@ class Clients:
         self.is_refusing = False
         """Whether `admit` rejects every connection."""
         self.defer: Callable[[Callable[[], None]], None] | None = None
-        """If set, new connections are not served immediately. This hook receives a
-        function that starts serving each one."""
+        """If set, new connections are not served immediately. For each connection, this
+        hook receives a function to call when serving should start."""
         self.has_admitted = False
         """Whether any client has connected."""
         self._count_max = count_max

@@ -55,9 +55,10 @@ class _Lingering(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._protocol.connection_lost(error)
-        # Send a FIN, since a client may wait for the end of the stream. Skip this for
-        # TLS, which has already signaled the end: after `_end_input`, a shutdown would
-        # turn any input into a reset.
+        # Send a FIN, because a client may be waiting for the end of the stream. TLS has
+        # already signaled the end, so it needs no FIN. Also, `_end_input` has shut down
+        # a TLS socket for reading. If it were shut down for writing too, any input
+        # would cause a TCP reset.
         if not self.is_secure:
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_WR)
@@ -87,10 +88,11 @@ class _Lingering(asyncio.Protocol):
 
 
 def _end_input(transport: asyncio.Transport) -> None:
-    """Once the TLS layer's write buffer is empty, give it the EOF that it waits for.
+    """Finish a TLS shutdown without waiting for the client's EOF.
 
-    The TLS layer then closes the underlying transport, which still sends its own
-    buffer.
+    Once the TLS layer's write buffer is empty, shut down the socket for reading. The
+    TLS layer sees that as an EOF and closes the underlying transport, which still sends
+    its own buffered data.
     """
     connection = transport.get_extra_info("socket")
     if connection is None:  # closed meanwhile

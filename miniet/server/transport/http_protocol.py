@@ -39,8 +39,8 @@ from miniet.server.transport.http_requests import (
 logger = get_logger(__name__)
 
 REQUEST_S_MAX = 30.0
-"""Time for a partly received request to complete, or to deliver another
-`PROGRESS_BYTES`."""
+"""Seconds within which a client must finish a request that it has begun, or else send
+another `PROGRESS_BYTES` of it."""
 PROGRESS_BYTES: Final = 16 * 1024
 _COPIED_BYTES_MAX: Final = 1 << 20
 """A longer body is written separately from its head, to avoid copying it."""
@@ -68,7 +68,8 @@ class HttpProtocol(asyncio.Protocol):
         self._answering: asyncio.Task[None] | None = None
         # Whether the current response may never finish, as for a watch.
         self._is_endless = False
-        # Response on shutdown; see `Route.stopped`.
+        # The response to send if shutdown ends the current request; see
+        # `Route.stopped`.
         self._stopped: Response | None = None
         self._is_ending = False  # whether the server cancelled the handler
         self._needs_client = False  # whether the client's EOF cancels the handler
@@ -115,8 +116,8 @@ class HttpProtocol(asyncio.Protocol):
         elif not self._needs_client:
             self._transport.pause_reading()
         elif self._reader.unparsed_bytes > _WAITING_BYTES_MAX:
-            # Abort instead of pausing. While paused, the server would not notice a
-            # disconnect, and would keep the connection and its watchers.
+            # Abort instead of pausing reading. A server that is not reading would miss
+            # the client's disconnect, and would keep the connection and its watchers.
             self._abort_for("the client sent too much during a streamed response")
 
     def eof_received(self) -> bool:
@@ -128,8 +129,8 @@ class HttpProtocol(asyncio.Protocol):
             except BadRequestError as error:
                 self._refuse(error.status)
         elif not self._needs_client and self._reader.arriving is None:
-            # Close after this response. No other request is waiting: if one were,
-            # reading would be paused and this EOF would not have been seen.
+            # Close after this response. That loses no request: a further request would
+            # have paused reading, and then this EOF would not have been read.
             self._is_last = True
             return True
         self.close()
@@ -184,9 +185,10 @@ class HttpProtocol(asyncio.Protocol):
             self._reader.arriving.read_on = self._resume_body
             self._read_body()
         elif not self._is_endless and (self._is_secure or self._reader.has_more):
-            # Pause now if more data has already arrived. Otherwise pausing waits until
-            # some does, because it costs two system calls. With TLS, always pause now,
-            # because reading the client's EOF would close both directions.
+            # Stop reading until the response is written. Pausing costs two system
+            # calls, so without TLS it is done only once more data has arrived, here or
+            # in `data_received`. With TLS, always pause, because reading the client's
+            # EOF would also close the connection for writing.
             self._transport.pause_reading()
 
     def _need_client(self) -> None:
@@ -235,7 +237,8 @@ class HttpProtocol(asyncio.Protocol):
             error = answering.exception()
             if error is None:
                 return
-            # uvloop raises if its transport was closed from outside.
+            # Log the error only if the connection is still open. uvloop also raises
+            # when its transport was closed by other code.
             if not self._transport.is_closing():
                 self._abort_for("failed to send an HTTP response", error)
         self._answering = None
@@ -358,7 +361,12 @@ class HttpProtocol(asyncio.Protocol):
         self._write(b"%x\r\n%b\r\n" % (len(data), data) if takes_chunks else data)
 
     def _head(self, response: Response, framing: str = "") -> bytes:
-        """Make the status line and the headers; `framing` is a whole line, or empty."""
+        """Encode the status line and the headers of a response.
+
+        Args:
+            framing: the whole header line that tells the client where the body ends, or
+                an empty string.
+        """
         first = _first_lines(response.status, response.content_type)
         rest = _other_lines(int(time()), self._headers, response.headers)
         closing = "Connection: close\r\n" if self._is_last else ""
@@ -395,7 +403,8 @@ class HttpProtocol(asyncio.Protocol):
         if self._deadline_s is None:
             return
         if self._loop.time() < self._deadline_s:
-            # Wake up in time for a shorter deadline that may be set meanwhile.
+            # `_set_deadline` does not reschedule a running timer. Limit the delay, so
+            # that the timer is not late if an earlier deadline is set meanwhile.
             due_s = min(self._deadline_s, self._loop.time() + REQUEST_S_MAX)
             self._timer = self._loop.call_at(due_s, self._check_deadline)
         else:

@@ -56,8 +56,8 @@ class RequestReader:
     peer: the client's address, which is copied into each request.
     wants_continue: the client waits for a `100 Continue` before it sends the body.
 
-    Memory: the unparsed bytes, the unfinished request, and the other requests that were
-    parsed from the same piece.
+    Memory: the unparsed bytes, the unfinished request, and the pipelined requests that
+    were parsed from the same `_PIECE_BYTES` of input.
     """
 
     def __init__(self, routes: Routes) -> None:
@@ -71,8 +71,9 @@ class RequestReader:
         self._ready: deque[ReceivedRequest] = deque()
         self._error: BadRequestError | None = None
         self._is_over = False  # if set, further input is ignored
-        # Bytes received since the last request or body data. They belong to the request
-        # line, headers or trailers, which the parser buffers until they are complete.
+        # Bytes received since the end of the last request, or since the last body data.
+        # These bytes belong to a request line, headers or trailers, which the parser
+        # buffers until they are complete.
         self._header_bytes = 0
         self.on_message_begin()
         self._is_begun = False

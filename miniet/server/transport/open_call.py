@@ -83,7 +83,8 @@ TRANSITIONS: Final = MappingProxyType(
     }
 )
 """(state, event) -> next state; an unlisted combination leaves the state unchanged."""
-# A global is faster than an enum member, and every call reads it; see `unary_call`.
+# Every call uses this value, and a global is faster to read than an enum member; see
+# `unary_call`.
 _HANDLER_ENDED: Final = CallEvent.HANDLER_ENDED
 
 
@@ -206,10 +207,11 @@ class OpenCall:
         raise NotImplementedError
 
     def abandon(self, status: int | None = None) -> None:
-        """End a call because the client disconnected or reset it.
+        """End a call that the client abandoned, or that the connection rejected.
 
-        If `status` is given, the connection has instead rejected one of the call's
-        messages, and sent that status.
+        Args:
+            status: the gRPC code that the connection has already sent, to reject one of
+                the call's messages. None if the client disconnected or reset the call.
         """
         if self._change(CallEvent.CLIENT_LEFT):
             self._code = Code.CANCELED if status is None else Code(status)
