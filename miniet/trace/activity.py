@@ -108,8 +108,8 @@ class Activity:
     def on_counts(self, counts: Counts) -> None:
         """Record a sample's counts.
 
-        If the number of watchers or their queued bytes rose sharply, record again which
-        keys they watch.
+        If the number of watchers or the size of their queued events rose sharply, also
+        update the record of which keys are watched.
         """
         self._responses.on_counts(counts)
         self._note_defragmentation(counts)
@@ -125,9 +125,10 @@ class Activity:
                 usage.unread.add(name, size_bytes)
 
     def _note_defragmentation(self, counts: Counts) -> None:
-        """Record what a defragmentation would cost etcd, one sample after it ran.
+        """Record what the last defragmentation would cost etcd.
 
-        The sample at the defragmentation still has the counts of the old file.
+        This needs the counts of the new file. The sample taken at the defragmentation
+        still describes the old file, so use the next sample.
         """
         if self._has_new_file:
             burst = defragmentation(counts)

@@ -34,8 +34,8 @@ _WAIT_S_MAX = 60.0
 """Maximum time that a measurement waits for committed entries to be applied and for a
 compaction to finish."""
 _STALL_S_MAX = 2.0
-"""Maximum time that a measurement waits if the member applies no entries meanwhile, or
-if the `with` block has raised an exception."""
+"""A shorter limit than `_WAIT_S_MAX` for two cases: the member has stopped applying
+entries, or the `with` block has raised an exception."""
 _POLL_S = 0.005
 
 
@@ -49,8 +49,9 @@ class Holds(Protocol):
 
 async def import_ahead(has_clients: bool) -> None:
     """Import the modules that a traced block may need, ideally before tracing."""
-    # Skip this if tracemalloc records long tracebacks. They make imports very slow, and
-    # `owner_of` can recognize an import's allocations from them anyway.
+    # Import nothing if tracemalloc is recording long tracebacks, which make imports
+    # very slow. With long tracebacks, `owner_of` can recognize the allocations of a
+    # later import anyway.
     if tracemalloc.is_tracing() and tracemalloc.get_traceback_limit() > FRAME_COUNT:
         return
     modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
@@ -186,10 +187,11 @@ class Block:
         )
 
     def mark(self, label: str) -> dict[str, int]:
-        """Measure the server and label the sample; return the sizes by name.
+        """Take a measured sample with this label; return its sizes in bytes.
 
-        A caller on another thread first waits for pending work to finish. A caller on
-        the server's thread cannot wait.
+        If called from another thread, first wait for the server's pending work to
+        finish. On the server's own thread, waiting is impossible, so measure
+        immediately.
         """
         if not self._sampler.is_own_thread:
             work = self.settle_and_mark(label)
@@ -207,8 +209,11 @@ class Block:
     async def settle(self, moment: str, wait_s_max: float = _WAIT_S_MAX) -> None:
         """Wait for the member's pending work, unless a test has paused it.
 
-        This proposes no raft entry. If the wait fails, `moment` is recorded, so that
-        the report can warn about it.
+        This proposes no raft entry.
+
+        Args:
+            moment: the name of the upcoming measurement. If the wait fails, the report
+                warns about that measurement.
         """
         self._check_running()
         try:
@@ -266,11 +271,11 @@ class Block:
 
 
 def _collect_garbage() -> None:
-    """Collect garbage, so that unreferenced objects count for no component.
+    """Collect garbage, so that no component is charged for unreferenced objects.
 
-    A collection empties Python's free lists, but not asyncio's, which keeps the
-    iterators of 255 awaited futures. Reusing those iterators here attributes them to
-    this function.
+    A collection empties Python's free lists, but not asyncio's free list of 255 future
+    iterators. So first reuse all of those iterators. tracemalloc then attributes them
+    to this function instead of to a component.
     """
     future = asyncio.get_running_loop().create_future()
     iterators = [iter(future) for _ in range(255)]

@@ -52,7 +52,8 @@ class Cause:
     """Bytes that this cause accounts for in each component, by the component's
     label."""
     is_notable: bool = False
-    """Whether the summary reports this cause even if another component grew more."""
+    """Whether the summary always reports this cause. Other causes appear only if they
+    explain a large growth."""
 
 
 class Causes:
@@ -75,7 +76,7 @@ class Causes:
         return [*filter(None, causes)]
 
     def by_level(self) -> dict[str, Cause]:
-        """Return the causes for the peak numbers of objects, such as leases."""
+        """Return the causes that describe peak watchers, leases and connections."""
         return {
             "watcher": self._watchers(),
             "lease": self._leases(),
@@ -131,7 +132,7 @@ class Causes:
         if not (reads and self._is_large(loaded_bytes := reads[0].loaded_bytes)):
             return None
         if self._new("event_bytes") > 4 * len(reads) * loaded_bytes:
-            return None  # the backlog of queued events is a much larger cause
+            return None  # `_backlog` reports a much larger cause: queued events
         count, kind, names = _describe(reads)
         remedy = "Each watcher gets its own copy of the events that it has missed."
         if kind == FROM_OLD_REVISION:
@@ -147,7 +148,7 @@ class Causes:
         """Describe the gRPC method with the most open streams or waiting calls."""
         counts = {method: self._new(method) for method in OPEN_CALLS.values()}
         if counts["Watch"] <= 2 * self._new("watchers"):
-            del counts["Watch"]  # the cause for watchers already covers their streams
+            del counts["Watch"]  # `_watchers` already reports these streams
         method = max(counts, key=counts.__getitem__)
         if (count := counts[method]) < 2:
             return None
@@ -169,8 +170,8 @@ class Causes:
     def _backlog(self) -> Cause:
         size_bytes, usage = self._new("event_bytes"), self._usage
         names = _names(usage.unread.amounts())
-        # Even a watcher that keeps up has the events of a few revisions queued, so a
-        # backlog must be several times the largest response.
+        # Report a backlog only if it is several times the largest watch response. Even
+        # a watcher that keeps up has the events of a few revisions queued.
         largest_bytes = max((read.sent_bytes for read in usage.events.reads), default=0)
         count = self._rise("held_event_count", "held_event_bytes")
         rows = _sizes(held_event_count=count, held_event_bytes=size_bytes)
@@ -199,7 +200,7 @@ class Causes:
         return f"{self._unstored()} {text}".strip()
 
     def _unstored(self) -> str:
-        """Return a sentence if much of the raft log never reached the store, or ""."""
+        """Return a sentence on raft entries that stored nothing; "" if few did so."""
         usage, count = self._usage, self._usage.keyless_count
         if _sizes(raft_entry_count=count)[_RAFT] > usage.written.total:
             return f"{count:,} raft entries had no key, like lease grants and logins."
@@ -251,7 +252,8 @@ class Causes:
         remedy = f"{_remaining(left)}. {_REMEDIES[Component.LEASE]}"
         return Cause(
             text + (remedy if left else "; all have expired or were revoked."),
-            {_LEASES: self._result.rises[_LEASES]},  # only leases use this component
+            # Leases explain all growth of this component.
+            {_LEASES: self._result.rises[_LEASES]},
             count >= _MANY,
         )
 
@@ -273,9 +275,11 @@ class Causes:
         return self._result.level_rise(level)
 
     def _rise(self, count: str, record: str = "") -> int:
-        """Return how far the `Counts` field `count` had grown when `record` peaked.
+        """Return a `Counts` field's growth from the start to a peak.
 
-        `record` names another field; by default, it is `count` itself.
+        Args:
+            count: the name of the field.
+            record: the name of the field whose peak is meant; `count` by default.
         """
         counts = self._usage.records[record or count]
         return int(max(getattr(counts, count) - getattr(self._start, count), 0))

@@ -19,16 +19,16 @@ from miniet.trace.samples import FILE, IN_USE
 
 _BEHIND_BYTES = 512 * KIB
 _STEP_ITEMS = 256
-"""Deleting or scanning this many keys between two checkpoints creates large temporary
-lists, so it triggers a sample."""
+"""Take a sample if this many keys were deleted or scanned since the last checkpoint,
+because that work creates large temporary lists."""
 _RECORD_SHARE = 0.02
 _RECORD_STEPS = {
     **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
     **dict.fromkeys(("event_bytes", "response_bytes"), 32 * KIB),
     **dict.fromkeys(("connections", "watchers", "leases"), 32),
 }
-"""The gauges that trigger a sample when they reach a new maximum. Each maps to the
-least amount by which it must rise before it triggers another."""
+"""The gauges that trigger a sample when they reach a new maximum. Each value is the
+minimum rise of that gauge between two such samples."""
 
 
 class Counters:
@@ -62,8 +62,8 @@ class Counters:
         self.first = self._levels = self._read_levels()
         self.highest = dict(self._levels)
         self._due = {name: self.first[name] for name in _RECORD_STEPS}
-        # Three flags: a watcher is behind; a backup is in progress; sending a snapshot
-        # delays log truncation.
+        # The last polled values of three conditions: a watcher is behind; a backup is
+        # in progress; log truncation is waiting for a snapshot to be sent.
         self._states = False, False, False
         self._changes = Counter[str]()
         self._grown_bytes = Counter[str]()
@@ -83,8 +83,8 @@ class Counters:
         scanned_count = self._member.backend.batch_tx.scanned_count
         self._is_scanning = scanned_count - self._scanned_count >= _STEP_ITEMS
         self._live_count, self._scanned_count = live_count, scanned_count
-        # Skip the checkpoints after each operation of a txn. The checkpoint after the
-        # whole txn is enough.
+        # In the middle of a txn, do not read the remaining counters after each
+        # operation. Reading them once after the whole txn is enough.
         if self._engine.store.is_writing and traffic == self._traffic:
             self.is_idle = False
             return self._is_deleting
@@ -147,7 +147,7 @@ class Counters:
         return self._engine.watch.undelivered.events_total
 
     def holders(self) -> list[Component]:
-        """Return the components that may hold much more than `Counts` shows now.
+        """Return the components that may now use far more than `Counts` implies.
 
         The most likely component comes first.
         """
@@ -169,7 +169,7 @@ class Counters:
         return read_mapped_bytes(f"{path} (deleted)")
 
     def add_effect(self, mark: marks.Mark) -> None:
-        """Record in `mark` the bytes that its events freed or held, if known."""
+        """Record in `mark` how its server event affected memory, if that is known."""
         entries, payload_bytes, revisions, file_bytes = map(
             sub, self._freed(), self._freed_before
         )
@@ -201,8 +201,9 @@ class Counters:
     def _follow_compaction(self) -> None:
         """Add up the backend bytes that the running compaction has deleted.
 
-        There is a checkpoint just before and after each batch of deletes, so the change
-        in the bucket's size between the two is due to the compaction.
+        This runs just before and just after each batch of the compaction's deletes. So
+        the key bucket's change in size between those two calls is due to the
+        compaction.
         """
         size_bytes = self._member.backend.bucket_bytes(KEY_BUCKET) or 0
         deleted = self._engine.store.compaction_deleted_total
@@ -245,7 +246,10 @@ class Counters:
         return self._open_counts
 
     def _read_events(self) -> dict[str, int]:
-        """Return each event's total, in the order in which a sample lists its marks."""
+        """Return how often each server event has occurred.
+
+        The order of the keys determines the order of a sample's marks.
+        """
         engine, lessor, changes = self._engine, self._engine.lessor, self._changes
         return {
             marks.BEHIND: changes.get(marks.BEHIND, 0),
@@ -280,8 +284,8 @@ class Counters:
         if is_log_held:
             grown_bytes = levels["log_bytes"] - last["log_bytes"]
             self._grown_bytes[marks.LOG_HELD] += max(grown_bytes, 0)
-        # When events move from a watcher's queue to its connection, tracemalloc's total
-        # does not change, so request a sample explicitly.
+        # Request a sample when many events have moved from watchers' queues to their
+        # connections. That move changes two components, but not tracemalloc's total.
         has_moved = last["event_bytes"] - levels["event_bytes"] >= _BEHIND_BYTES // 2
         is_due = has_moved or levels["file_bytes"] < last["file_bytes"]
         for name, level in levels.items():

@@ -21,7 +21,7 @@ class TraceEnd:
     def read_traced(self) -> Traced:
         """Measure the heap, and keep tracemalloc's raw traces in compact form.
 
-        The caller puts the result into the capture `sizes`.
+        The caller must store the result in `sizes.traced`.
         """
         traced, traces = tracing.read_sizes()
         self._traces = stacks.interned(traces)

@@ -19,8 +19,8 @@ BY_VALUE = "value-sorted range"
 """The only kind of read for which miniet, like etcd, loads more data than it sends."""
 OPEN_STREAMS = "open streams"
 _CALL_BYTES, _PAIR_BYTES = 8192, 200
-"""Bytes in etcd per call, for its stack and stream, and per decoded key-value pair,
-excluding its data."""
+"""etcd's overhead in bytes. `_CALL_BYTES` is for the stack and stream of one call.
+`_PAIR_BYTES` is for one decoded key-value pair, excluding its key and value."""
 _WARM_UP_BYTES = 4 * MIB
 _PUT_BUFFERS = 30
 """Large puts add buffers of about this many times the value size to etcd's memory.
@@ -51,7 +51,8 @@ class Read:
         if self.kind == "watcher":
             response_bytes = round(_FAN_OUT_SHARE * response_bytes)
         copies = 1 + _JSON_COPIES * self.is_json
-        # A single value is encoded immediately, so its decoded copy is short-lived.
+        # Do not count the decoded value of a single-key range. etcd encodes the
+        # response immediately, so the decoded copy is short-lived.
         decoded_bytes = (
             0 if self.kind == "range" and self.pair_count == 1 else self.loaded_bytes
         )
@@ -83,18 +84,22 @@ def heap_growth(release: str, before: Counts, after: Counts) -> dict[GoComponent
 
 
 def buffer_bytes(put_bytes: int, put_squares: int) -> int:
-    """Return the bytes by which etcd grows for warm-up and buffers of large puts.
+    """Estimate etcd's growth in bytes from warming up and from buffering large puts.
 
-    `Counts` shows neither. `put_bytes` and `put_squares` are the fields of `Usage`.
+    The model in `heap_growth` covers neither, because `Counts` does not show them.
+
+    Args:
+        put_bytes, put_squares: the `Usage` fields of the same names.
     """
     typical_bytes = put_squares // max(put_bytes, 1)
     return _WARM_UP_BYTES + min(_PUT_BUFFERS * typical_bytes, 2 * put_bytes)
 
 
 def defragmentation(counts: Counts) -> Burst:
-    """Return etcd's memory for the defragmentation that wrote the current file.
+    """Estimate etcd's memory spike for the last defragmentation.
 
-    This is the copied pages plus the new file, which bbolt maps beside the old one.
+    The spike is the copied pages plus the new file, which bbolt maps beside the old
+    one. `counts` must describe the new file.
     """
     copied_bytes = defragmentation_copies(counts).likely
     return Burst(counts, heap_bytes=copied_bytes + counts.backend_opened_bytes)
@@ -108,12 +113,13 @@ def peak_growth(
     mapped_bytes: int,
     stream_count: int = 0,
 ) -> tuple[int, str]:
-    """Return etcd's highest RSS growth since `start`, over `moments` and `bursts`.
+    """Estimate etcd's highest RSS growth since the counts `start`.
 
     Args:
+        moments: the counts at other times when the RSS may have peaked.
+        bursts: short spikes in etcd's heap, by name; each may also be the peak.
         mapped_bytes: the growth of the backend's resident pages on miniet.
         stream_count: the peak number of new gRPC streams that are not watch streams.
-
     Returns:
         The growth in bytes, and the cause of most of it: a burst's name,
             `OPEN_STREAMS`, or "" if there is no main cause.
@@ -125,7 +131,7 @@ def peak_growth(
     each_bytes = GARBAGE_FACTOR * HTTP_STREAM_BYTES[is_new] + stack_bytes
     peaks = []
     for name, burst in (*(("", Burst(c)) for c in moments), *bursts.items()):
-        # The bursts already include the responses in flight.
+        # Do not count the responses in flight twice: `bursts` already includes them.
         counts = replace(burst.counts, response_in_flight_bytes=0)
         growth = heap_growth(release, start, counts)
         growth[GoComponent.REQUESTS] = max(

@@ -60,8 +60,8 @@ class EtcdReads:
     def history_bytes(self, first: int, last: int) -> int:
         """Estimate the bytes of all records from revision `first` to `last`.
 
-        Returns 0 if `first` is within the range of the previous estimate, which already
-        covers it, or if the store is smaller than `_NOTICED_BYTES`.
+        Returns 0 in two cases: the previous estimate already covered revision `first`,
+        or the store is too small to matter (below `_NOTICED_BYTES`).
         """
         if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
             return 0

@@ -21,7 +21,7 @@ class KeyCount:
         return self.points[-1][1]
 
     def add(self, time_s: float, count: int) -> None:
-        """Record the count after any change, such as the expiry of a lease."""
+        """Record the net change in live keys at `time_s`, if it has a new value."""
         if count != self.final:
             self.points.append((time_s, count))
             if len(self.points) > _POINTS_MAX:

@@ -34,14 +34,15 @@ _ROW_SHARE = 0.1
 """A key or prefix qualifies for a table row if it has this fraction of the total of at
 least one column."""
 _MANY_SIBLINGS, _MEDIAN_FACTOR = 4, 3
-"""With at least `_MANY_SIBLINGS` siblings, a node stands out if it has `_MEDIAN_FACTOR`
-times their median."""
+"""The test for whether a node of the key tree is much larger than its siblings. In a
+group of at least `_MANY_SIBLINGS` siblings, the node needs `_MEDIAN_FACTOR` times the
+group's median."""
 _FEW_SIBLINGS_SHARE = 0.4
-"""With fewer than `_MANY_SIBLINGS` siblings, a node stands out if it has this fraction
-of their sum."""
+"""In a group of fewer than `_MANY_SIBLINGS` siblings, a node of the key tree counts as
+much larger than the others if it has this fraction of the group's total."""
 _ALL_KEYS: Name = b"", Kind.PREFIX
-"""The name of a request for the whole key space. Unlike other prefixes, its row does
-not include the amounts of the keys that it covers."""
+"""The `Name` for requests that cover the whole key space. Its table row counts only
+those requests, whereas the row of any other prefix also counts the keys under it."""
 
 
 @dataclass(slots=True)
@@ -50,7 +51,8 @@ class Cell:
 
     amounts: Amounts = field(default_factory=list)
     is_uncertain: bool = False
-    """Whether keys that were merged into a prefix may be counted in the wrong row."""
+    """Whether this cell's total may be wrong. Once keys are merged into a prefix, it
+    can be unknown which row their amounts belong to."""
 
     @property
     def total(self) -> int:
@@ -106,8 +108,8 @@ def choose_names(
         roots.add(_shared_prefix(root, [*scales, KEYS_MIN / _ROW_SHARE, inf]))
     names: list[Name] = []
     while len(names) < _ROWS_MAX:
-        # A prefix also gets a row if it has half of the keys that are in no row yet, so
-        # that a bulk load does not hide a small leak.
+        # Keep a bulk load from hiding a small leak: a prefix also gets a row if it has
+        # half of the keys that the rows chosen so far do not cover.
         keys_left = _sums(root.entries(), len(columns))[_KEYS]
         needed = max(min(_ROW_SHARE * key_count, keys_left / 2), KEYS_MIN)
         if not (name := _take(root, [*scales, needed / _ROW_SHARE, inf], roots)):
@@ -140,7 +142,10 @@ def covers(row: Name, name: Name) -> bool:
 
 
 def _shared_prefix(node: KeyTreeNode, scales: list[float]) -> Name:
-    """Return the longest prefix of all keys, ignoring outliers too small for a row."""
+    """Return the longest prefix that nearly all keys under `node` share.
+
+    Keys outside the prefix are ignored if together they are too small for a table row.
+    """
     parts = [_sums(child.entries(), len(scales)) for child in node.children]
     totals = [*map(sum, zip(*parts, strict=True))]
     for child, sums in zip(node.children, parts, strict=True):
@@ -150,9 +155,12 @@ def _shared_prefix(node: KeyTreeNode, scales: list[float]) -> Name:
 
 
 def _take(root: KeyTreeNode, scales: list[float], roots: set[Name]) -> Name | None:
-    """Choose the next row, remove its amounts from the tree, and return its name.
+    """Choose the next table row, remove it from the tree, and return its name.
 
-    A node's share of a column is its amount divided by that column's entry in `scales`.
+    Args:
+        scales: for each column, the amount that counts as 100%.
+        roots: the nodes whose children may get rows without being much larger than
+            their siblings.
     """
     path = [root]
     while child := _largest_child(path[-1], scales, roots):
@@ -173,8 +181,9 @@ def _largest_child(
     children = [child for child in node.children if child.entries()]
     siblings = [_sums(child.entries(), len(scales)) for child in children]
     shares = [max(map(truediv, sums, scales)) for sums in siblings]
-    # If all children of a root fit into the table, they need not be much larger than
-    # their siblings. A single row for the root would only repeat the totals.
+    # If all children of a root fit into the table, a child may get a row without being
+    # much larger than its siblings. The alternative, one row for the root, would only
+    # repeat the totals.
     all_fit = node.name in roots and len(children) <= _ROWS_MAX
     for n in sorted(range(len(children)), key=lambda n: -shares[n]):
         if shares[n] >= _ROW_SHARE and (all_fit or _stands_out(siblings[n], siblings)):
@@ -185,11 +194,13 @@ def _largest_child(
 def _stands_out(sums: list[float], siblings: list[list[float]]) -> bool:
     """Return whether a node's `sums` are much larger than those of its siblings.
 
-    The node can qualify by the bytes of all columns together, by its final number of
-    keys, or by its mean number of keys over time. Comparing a single column would favor
-    the most recently written sibling, such as a tenant that wrote after the last
-    compaction, or the newest items of a queue. For the same reason, the final number of
-    keys is ignored if most siblings have no keys left.
+    Any of three measures is enough: the bytes of all columns together, the final number
+    of keys, or the mean number of keys over time.
+
+    Two rules avoid favoring the most recently written sibling, such as a tenant that
+    wrote after the last compaction, or the newest items of a queue. The byte columns
+    are not compared one by one. And the final number of keys is ignored if most
+    siblings have no keys left.
     """
 
     def needed(amounts: list[float]) -> float:

@@ -18,8 +18,8 @@ COLUMNS = ("Writes", *SIZES, "Live keys", NEW_KEYS)
 _COSTS = "Written: to the raft log. Sent: to clients. Live and History: in the backend."
 _NET = "Net subtracts deleted older keys: at net 0, the new keys only replaced them."
 _WRITTEN_SHARE_MIN = 0.8
-"""If a row's `Written` is below this fraction of its stored bytes, some of its writes
-were counted in another row."""
+"""A row should have at least as many bytes `Written` as it stores. Below this fraction
+of the stored bytes, assume that some of its writes were counted in another row."""
 _LABEL_LENGTH = 64
 _CONTEXT_LENGTH = 12
 
@@ -108,13 +108,13 @@ def _sizes(cells: dict[str, Cell], stored: Stored) -> dict[str, str]:
     writes, written = cells["Writes"], cells["Written"]
     live, history = cells["Live"].total, cells["History"].total
     rough = {column for column in SIZES if cells[column].is_uncertain}
-    # Even a size of 0 is an estimate if the row has new keys, because the sample may
-    # have missed them.
+    # If the puts were sampled, mark `Live` as approximate. Do so even for a size of 0
+    # if the row has new keys, because the sample may have missed them.
     if stored.is_estimate and (live or cells["created"].total):
         rough.add("Live")
-    # Values from before the trace are sized by their backend records, which include
-    # metadata. So `History` is approximate if it has such values, even without
-    # sampling.
+    # Mark `History` as approximate if the puts were sampled, or if it includes values
+    # from before the trace. The sizes of those values come from their backend records,
+    # which include metadata.
     if history and (stored.is_estimate or stored.older_bytes):
         rough.add("History")
     figures = {"Writes": _count(writes.total, writes.is_uncertain)}
@@ -149,7 +149,10 @@ def signed_count(count: int) -> str:
 
 
 def labels(names: Sequence[Name]) -> dict[Name | None, str]:
-    """Return a label for each name and for None; shortened labels stay distinct."""
+    """Return the table label for each key or prefix, and for None (the rest).
+
+    A long label is shortened, unless that would make it equal to another label.
+    """
     texts = [*map(_text, names)]
     shortened = [_shorten(text, texts) for text in texts]
     found: dict[Name | None, str] = {}

@@ -34,7 +34,8 @@ class KeyTally:
     """Sums amounts by key. When full, it merges similar keys into their prefix."""
 
     def __init__(self) -> None:
-        # (amount, number of uses) by name, from before and from after the last merge.
+        # Both dicts map a key or prefix to (amount, number of uses). `_older` has the
+        # result of the last `_merge`, and `_recent` has what was added since.
         self._older: dict[Name, tuple[int, int]] = {}
         self._recent: dict[Name, tuple[int, int]] = {}
 
@@ -44,11 +45,11 @@ class KeyTally:
         return sum(amount for _, amount in self.amounts())
 
     def amounts(self) -> list[tuple[Name, int]]:
-        """Return (name, amount) pairs. A name can appear twice."""
+        """Return (key or prefix, amount) pairs; add up those with equal names."""
         return [(name, amount) for name, (amount, _) in self._items()]
 
     def counts(self) -> list[tuple[Name, int]]:
-        """Return (name, number of uses) pairs. A name can appear twice."""
+        """Return (key or prefix, uses) pairs; add up those with equal names."""
         return [(name, count) for name, (_, count) in self._items()]
 
     def add(self, name: Name, amount: int = 1, count: int = 1) -> None:
@@ -71,7 +72,8 @@ class KeyTally:
         weights = [[row[n] for row in rows] for n in (0, 1) for rows in (older, recent)]
         self._older, self._recent = {}, {}
         for group in similar_keys(keys, weights, _GROUP_COUNT):
-            # Keep the single key `/a` and the prefix `/a` as separate names.
+            # If all names in the group have the same bytes, such as the key `/a` and
+            # the prefix `/a`, do not merge them.
             is_one_key = keys[group[0]] == keys[group[-1]]
             for places in [[n] for n in group] if is_one_key else [group]:
                 name = common_name(names[places[0]], names[places[-1]])
@@ -87,11 +89,14 @@ def similar_keys(
 ) -> Iterator[Sequence[int]]:
     """Divide sorted keys into about `count` groups; yield each group's indexes.
 
-    Keys with a common prefix branch at the first byte in which they differ. Each branch
-    gets an equal number of groups, whatever its size, so a rare prefix stays separate
-    from a busy one. If there are more branches than groups left, as with IDs, the
-    branches share one group. Each of the `weights` has one number per key; a branch
-    with a large share of any of them always stays separate.
+    The keys are split recursively into *branches*, at the first byte in which they
+    differ. The `count` groups are divided equally among the branches, whatever their
+    sizes, so a rare prefix stays separate from a busy one. If there are more branches
+    than groups left, as with IDs, the branches share one group.
+
+    Args:
+        weights: lists with one number per key, such as its bytes. A branch with a large
+            share of any list's total always stays separate.
     """
     # Allocations are slow under tracemalloc, so sum slices instead of building prefix
     # sums.
@@ -119,8 +124,8 @@ def similar_keys(
             if light:
                 yield sorted(light)
             continue
-        # Assign groups to the smallest branch first. It needs at most one per key,
-        # which leaves more for the larger branches.
+        # Divide the `count` groups among the branches, smallest branch first. A branch
+        # needs at most one group per key, so a small one leaves more for the others.
         while parts:
             share = min(count // len(parts), len(parts[-1]))
             pending.append((parts.pop(), share))
@@ -159,13 +164,16 @@ def common_name(first: Name, last: Name) -> Name:
 def own_copy(key: bytes) -> bytes:
     """Copy a key, so that the trace does not keep the server's object alive.
 
-    That object would count toward one of the server's components.
+    Otherwise the trace itself would add to the memory that it reports for the server.
     """
     return b"".join((key, b""))
 
 
 def range_name(key: bytes, range_end: bytes = b"") -> Name:
-    """Return the `Name` of a key or range. All pages of a prefix get the same name."""
+    """Return the `Name` of a key or range.
+
+    All requests of a paginated read of one prefix get the same name.
+    """
     start = own_copy(key[:PREFIX_BYTES_MAX])
     if not range_end or range_end == key + b"\0":
         return start, Kind.KEY if len(key) <= PREFIX_BYTES_MAX else Kind.PREFIX

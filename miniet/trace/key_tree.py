@@ -36,8 +36,9 @@ _PARTIAL_ID = re.compile(
     )\Z"""
 )
 _TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
-"""Matches the distinct bytes that follow a prefix, if all are letters or control
-characters. Each of them then denotes a type of key, and does not begin an ID."""
+"""Recognizes a branching point where one byte gives the type of a key, instead of
+beginning an ID. It is matched against the distinct bytes that follow a prefix, which
+must all be letters or control characters."""
 
 Entry = tuple[Name, int, float]
 """(key or prefix, column index, amount)"""
@@ -58,7 +59,7 @@ class KeyTreeNode:
 
 @dataclass(frozen=True, slots=True)
 class _Fork:
-    """The offset at which keys with a shared prefix diverge, and the bytes at it."""
+    """A branching point: the offset where keys first differ, and their bytes there."""
 
     position: int = 0
     next_bytes: bytes = b""
@@ -112,7 +113,8 @@ def _tidy(prefix: bytes, parent: bytes, fork: _Fork, begins_id: bool) -> bytes:
         name = name[: utf_8_decode(name, "strict", False)[1]] or name
     shared_bytes = len(prefix) - fork.position
     if len(name) <= fork.position or name == b"/":
-        # Keep a whole ID, because it distinguishes these keys from their siblings.
+        # Trimming left nothing useful. Keep the untrimmed prefix if it ends in a whole
+        # ID, because that ID distinguishes these keys from their siblings.
         return prefix if shared_bytes >= _ID_BYTES and len(fork.next_bytes) > 1 else b""
     cut = max(map(name.rfind, SEPARATORS)) + 1
     word = name[max(cut, len(parent)) :]

@@ -83,8 +83,9 @@ def wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
         # textwrap counts characters, not columns, so add a filler after each wide
         # character.
         filled = "".join(char.ljust(cell_len(char), _FILLER) for char in text)
-        # Keep one column spare, because a line break can separate a wide character from
-        # its filler.
+        # If the text has wide characters, wrap one column earlier. A line can end
+        # between a wide character and its filler, and is then one column wider than
+        # textwrap assumes.
         width = _WIDTH - (filled != text)
         for line in wrap(filled, width, subsequent_indent="  ", break_on_hyphens=False):
             yield line.replace(_FILLER, "")
@@ -148,9 +149,10 @@ def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
 
 
 def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
-    """Return the line of mark symbols, in order and near their sparkline columns.
+    """Return the line below the sparklines that shows when each mark occurred.
 
-    Every symbol appears at least once. Repeats are left out if there is no room.
+    Each mark is a one-character symbol, near the column for its time. Every symbol
+    appears at least once. Repeats are left out if there is no room.
     """
     symbols = _symbols(marks)
     places = _places([point.time_s for point in points], _SHAPE_WIDTH)

@@ -28,9 +28,10 @@ _PEAK_STEP = 1.05
 
 
 class LoggedWrites:
-    """Tracks the writes in one member's raft log, as the log is truncated.
+    """Tracks which keys' writes are in one member's raft log.
 
-    at_peak: the result of `held` when the log was largest, just before a truncation.
+    at_peak: (key or prefix, bytes) for the writes in the log when it was largest, just
+        before a truncation.
     """
 
     def __init__(self, log: MemoryStorage) -> None:
@@ -38,8 +39,9 @@ class LoggedWrites:
         self._runs = deque[tuple[int, Name, int]]()  # (last raft index, name, bytes)
         self._held_bytes = self._peak_bytes = 0
         self.at_peak: list[tuple[Name, int]] = []
-        # The index of the entry that is being applied. Then the index, bytes and chosen
-        # key of the current run of consecutive writes.
+        # `_index` is the raft index of the entry being applied. The `_run_` fields
+        # describe the current group of consecutive writes: the raft index where it
+        # began, its bytes, and the key to which it is attributed.
         self._index = self._run_index = self._run_bytes = 0
         self._run_name: Name = b"", Kind.MERGED
         self._run_bytes_max = 0.0
@@ -60,7 +62,7 @@ class LoggedWrites:
             self._end_run()
 
     def held(self) -> list[tuple[Name, int]]:
-        """Return (name, bytes) for the writes that are still in the log."""
+        """Return (key or prefix, bytes) for the writes still in the raft log."""
         self._end_run()
         self._drop_truncated()
         return self._amounts()

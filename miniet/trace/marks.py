@@ -37,7 +37,8 @@ class Mark:
     is_own: bool = False
     count: int = 0
     changes: dict[str, int] = field(default_factory=dict)
-    """Bytes by which the events changed each row, if the server counts that effect."""
+    """Total effect of these events in bytes, by the label of the affected size, such as
+    "raft log". Empty if the server does not count the effect."""
     note: str = ""
 
     @property
@@ -48,8 +49,9 @@ class Mark:
     @property
     def title(self) -> str:
         """The mark's name, followed by its count if it occurred more than once."""
-        # `BEHIND` and `CAUGHT_UP` describe the combined backlog of all watchers. Omit
-        # their count, which is not a number of watchers.
+        # Omit the count for `BEHIND` and `CAUGHT_UP`, where it would read as a number
+        # of watchers. It only counts how often the combined backlog of all watchers
+        # built up or cleared.
         is_counted = self.is_own or self.name not in (BEHIND, CAUGHT_UP)
         return self.name + (f" x{self.count:,}" * (is_counted and self.count > 1))
 

@@ -25,9 +25,10 @@ _OTHER_NAMES = {
 
 @dataclass
 class Handle:
-    """Connects a `MemoryTrace` to its `Block`, which may be in another process.
+    """Connects a `MemoryTrace` to the `Block` that records the trace.
 
-    The callables are methods of the `Block`. They are None once the block has ended.
+    The `Block` runs in the server's process, which may be another process. The callable
+    fields are methods of the `Block`. They are None once the trace has ended.
     """
 
     start: TraceEnd

@@ -32,11 +32,13 @@ from miniet.trace.key_tally import (
 
 _PENDING_MAX = 2500
 _GROUP_COUNT, _GROUPS_MAX = 128, 512
-"""Grouping the pending keys, or merging groups, yields about `_GROUP_COUNT` groups. The
-next merge is due after `_GROUPS_MAX` more groups."""
+"""Limits on the number of `_Group`s. Grouping the pending keys yields about
+`_GROUP_COUNT` groups, and so does merging the existing groups. A merge runs each time
+`_GROUPS_MAX` groups have been added."""
 _LARGE_BYTES = 4 * KIB
-"""A key created by a put of at least this size is counted immediately, with its size. A
-merge can then keep a prefix of large values separate."""
+"""If a put of at least this size creates a key, the key gets a `_Group` immediately,
+which records the size. When groups are merged, the sizes keep a prefix with large
+values from being merged with others."""
 _BATCH_GROUP_COUNT = 16
 """When keys from before the trace are deleted together, they are counted under about
 this many prefixes."""
@@ -59,7 +61,8 @@ class _Group:
 
     live_count: int = 0
     large_bytes: int = 0
-    """Total size of the puts of at least `_LARGE_BYTES` that created these keys."""
+    """Total size of the puts that created these keys, counting only puts of at least
+    `_LARGE_BYTES`."""
     recent_count: int = 0
     """Number of keys created. It is halved each time that groups are merged, so that
     recent keys weigh more."""
@@ -154,15 +157,16 @@ class NewKeys:
     def finish(self) -> None:
         """Count the pending keys; call this before `counts` and `points`."""
         if self._prefix_lengths:
-            # Earlier keys were merged into prefixes, so merge the newest keys too.
-            # Otherwise a rare prefix would appear to grow only at the end.
+            # Merge the newest keys into prefixes, as the earlier keys were. Otherwise a
+            # rarely used prefix would be visible only among the newest keys, and would
+            # appear to grow only at the end.
             self._group_pending(_GROUP_COUNT)
             self._merge()
         else:
             self._group_pending(_GROUPS_MAX)
 
     def counts(self) -> list[tuple[Name, int]]:
-        """Return each name, and the number of its keys that are live now."""
+        """Return each key or prefix, with the number of its new keys still live."""
         return [(name, group.live_count) for name, group in self._groups.items()]
 
     def mean_counts(self) -> list[tuple[Name, float]]:
@@ -184,7 +188,11 @@ class NewKeys:
         return [(0.0, 0), *points, (end_s, changes.total())]
 
     def _subtract(self, key: bytes) -> None:
-        """Subtract a new key from the longest matching name that has live keys."""
+        """Record the deletion of a new key that has already been grouped.
+
+        Subtract 1 from the group with the longest matching name that still has live
+        keys.
+        """
         group = self._groups.get(range_name(key))
         for length in self._prefix_lengths:
             if group and group.live_count:

@@ -11,7 +11,8 @@ from miniet.trace.table import is_near_zero
 def count_notes(result: Result) -> Iterator[str]:
     """Yield sentences with the counts that no table shows."""
     most = dict(result.highest)
-    # A read also counts as a request while its response waits to be sent.
+    # The gauge of requests omits reads whose responses are waiting to be sent, so also
+    # consider the peak number of concurrent reads.
     most["requests"] = max(most["requests"], result.usage.reads.reads.total())
     nouns = "connection", "watcher", "lease", "request", "key", "revision"
     yield f"At most: {', '.join(counted(most[f'{n}s'], n) for n in nouns)} at once."
@@ -34,7 +35,7 @@ def count_notes(result: Result) -> Iterator[str]:
 
 
 def method_notes(result: Result, *, is_from_python: bool) -> Iterator[str]:
-    """Yield what was measured, and the reason for each estimate of a component."""
+    """Yield notes on how the sizes were measured, and why some are estimates."""
     points = result.samples.all
     yield "`backend` counts Python objects; `backend size` is the file."
     if (count := sum(point.is_walked for point in points)) < len(points):

@@ -17,25 +17,27 @@ Bounds = Mapping[str, tuple[int, int]]
 """The lower and upper bound in bytes of each component and of the whole heap, by
 label."""
 Tolerance = tuple[float, int]
-"""Allowed uncertainty of a maximum, as (fraction of its growth since the start, bytes).
-The larger of the two applies."""
+"""How far apart the bounds of a maximum size may be, as (fraction, bytes). The fraction
+refers to the size's growth since the start. The larger allowance applies."""
 
 REQUIRED: Tolerance = 0.06, 64 * KIB
 """A maximum whose uncertainty exceeds this tolerance is reported as an estimate."""
 DESIRED: Tolerance = 0.03, 16 * KIB
 _EXCESS_BYTES = 256 * KIB
-"""If a component exceeds its largest measured size by at most this many bytes, its
-bytes per source line may always be extrapolated from that measurement."""
+"""A component may outgrow its largest measurement by this many bytes, and that
+measurement is still used to estimate its bytes per source line."""
 
 
 class Peak:
-    """Tracks the maximum size of each row: a component, or the whole heap.
+    """Tracks the maximum size of each component and of the whole heap.
 
-    A row's maximum lies between `least[row]` and `most[row]`.
+    Each of these sizes is a row of the report, identified by its label. Most samples
+    are estimates, so a row's maximum is only known to lie between `least[row]` and
+    `most[row]`.
 
     sample: the sample with the largest heap.
-    unattributed_bytes: the largest unattributed rise in traced memory that turned a
-        maximum into an estimate.
+    unattributed_bytes: the largest rise in traced memory that no component explained,
+        among the samples that left a maximum too uncertain.
     """
 
     def __init__(self, start: Sample, lines: Lines) -> None:
@@ -48,7 +50,7 @@ class Peak:
         self._largest = {c: (start.sizes[c.label], lines[c]) for c in Component}
 
     def is_in_doubt(self, bounds: Bounds, tolerance: Tolerance) -> bool:
-        """Return whether a sample's `bounds` leave a maximum outside `tolerance`."""
+        """Return whether a sample's error `bounds` make any maximum too uncertain."""
         return any(
             self._is_wide(row, least, most, tolerance)
             for row, (least, most) in bounds.items()
@@ -64,7 +66,7 @@ class Peak:
         return any(self._is_outgrown(c, sample) for c in self._largest)
 
     def is_estimate(self, row: str) -> bool:
-        """Return whether a row's maximum is more uncertain than `REQUIRED` allows."""
+        """Return whether a size's maximum is too uncertain to report as exact."""
         return self._is_wide(row, self.least[row], self.most[row], REQUIRED)
 
     def rise_bytes(self, row: str) -> int:
@@ -72,9 +74,10 @@ class Peak:
         return self.least[row] - self._start.sizes[row]
 
     def add(self, sample: Sample, bounds: Bounds, lines: Lines) -> None:
-        """Record a sample. `lines` has its bytes per source line, or is empty.
+        """Record a sample and its error bounds.
 
-        It is empty if the sample was estimated instead of measured by tracemalloc.
+        Args:
+            lines: the sample's bytes per source line; empty for an estimated sample.
         """
         for row, (least, most) in bounds.items():
             if least > self.least[row]:
@@ -95,15 +98,15 @@ class Peak:
 
     @property
     def is_scaled(self) -> bool:
-        """Whether the peak fell between two measurements; see `lines`."""
+        """Whether the peak sample is an estimate, so `lines` must extrapolate."""
         return not self._lines
 
     def lines(self) -> Lines:
         """Return the growth of each source line at the peak.
 
-        If the peak fell between measurements, take each component's lines from its
-        largest measurement, and scale them to its size at the peak. A component that
-        was never measured near its peak size is left out.
+        If the peak sample is an estimate, it has no bytes per source line. Each
+        component's largest measurement is then scaled to the component's size at the
+        peak. A component that was never measured near that size is left out.
         """
         if not self.is_scaled:
             return {

@@ -1,7 +1,8 @@
 """`Responses`: count the bytes sent to readers and watchers, in total and concurrently.
 
-A read is in progress from its arrival until its response has left the server. To find
-the reads that overlap, the store's running count of range requests serves as the clock.
+A read is in progress from its arrival until its response has left the server. Reads
+that are in progress together are concurrent. Their start and end times are not in
+seconds: the time is the number of range requests that the store has served so far.
 """
 
 from collections import Counter
@@ -32,8 +33,9 @@ from miniet.watch.outbox import QueuedEvents
 _ENDED_MIN, _REVISIONS_MAX = 64, 16
 _POLLS_PER_READ = 256
 _FOLLOWED_BYTES = KIB
-"""A response below this size counts as sent immediately. Otherwise the small reads of a
-Lock call would count as in progress for as long as the call lasts."""
+"""A response below this size is assumed to be sent immediately, instead of being
+tracked until its call ends. Otherwise the small reads of a Lock call would count as in
+progress for the whole call."""
 _STREAM_RESPONSES = 3
 """etcd holds about this many responses of one stream at a time."""
 
@@ -60,8 +62,9 @@ class Responses:
         self._kept_count, self._unpolled_count = _ENDED_MIN, 0
         # For each recent revision, its watch responses and their number per stream.
         self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
-        # The catch-up in progress: the bytes of history being read, whether a watcher
-        # requested an old revision, and the watchers' keys.
+        # These three fields describe the unsynced watchers' current catch-up: the bytes
+        # of history being read; whether the watcher furthest behind asked for an old
+        # revision, instead of falling behind; and the number of watchers per key.
         self._history_bytes, self._is_asked = 0, False
         self._replaying = Counter[Name]()
         self._middle_revision = 0
@@ -139,8 +142,8 @@ class Responses:
             self._middle_revision = (first + last) // 2
             self._is_asked = oldest.min_revision == oldest.start_revision
         if self._history_bytes:
-            # Leave out the watchers that start in the newer half of these revisions,
-            # because they need little of this history.
+            # Count the watchers that need this history. Leave out those that start in
+            # its newer half, because they need little of it.
             self._replaying = Counter(
                 range_name(each.key, each.range_end)
                 for each in unsynced
@@ -155,9 +158,9 @@ class Responses:
         self._poll()
 
     def find_peak(self) -> None:
-        """Record the concurrent reads that would cost etcd the most memory so far.
+        """Update the record of the concurrent reads that would cost etcd the most.
 
-        Then discard most of the finished reads.
+        Afterwards, discard most of the finished reads, to bound this object's memory.
         """
         spans = [*self._ended, *(span for span, _ in self._open)]
         changes = Counter({0: 0})
@@ -239,9 +242,10 @@ def _combined(parts: list[Read]) -> Read:
 
 
 def _is_in_key_order(request: TxnOp) -> bool:
-    """Return whether a range is in key order, as in `RangeStream` but not `Observe`.
+    """Return whether `request` is a range sorted by key.
 
-    `Observe` sorts by create revision.
+    This distinguishes the two streaming calls that read ranges: `RangeStream` sorts by
+    key, and `Observe` by create revision.
     """
     return isinstance(request, RangeQuery) and request.sort_target == SortTarget.KEY
 

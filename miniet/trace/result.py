@@ -25,7 +25,8 @@ class Result:
     peak: Peak
     marks: Sequence[Mark]
     lagged_at: Sequence[str]
-    """Names of the measurements at which the member still had pending work."""
+    """Names of the measurements that were taken before the member had finished its
+    pending work. The report warns about them."""
     first: Mapping[str, int]
     highest: Mapping[str, int]
     """The maximum during the trace of each gauge that `Counters` reads, such as
@@ -70,10 +71,10 @@ class Result:
         return self.peak.is_estimate(row) or self.has_estimate(row, self.rises[row])
 
     def has_estimate(self, row: str, size_bytes: int) -> bool:
-        """Return whether a row's estimated frees exceed 2% of `size_bytes`.
+        """Return whether more than 2% of a row's `size_bytes` is an estimate.
 
-        Frees of memory from before the trace are estimated, because tracemalloc cannot
-        see them.
+        The estimated part is the memory from before the trace that was freed during it.
+        tracemalloc cannot see such frees.
         """
         parts = (c for c in self.growth.components if row in (HEAP, c.component.label))
         return sum(each.untraced_freed_bytes for each in parts) > abs(size_bytes) // 50

@@ -1,18 +1,22 @@
 """`Sampler`: track the size of each component of a server while it is traced.
 
-It takes a sample every `TICK_S` seconds (a *tick*). It also takes one at a
-`steps.checkpoint`, after a server event such as a compaction, or if the *traced size*
-(tracemalloc's total for the process) could mean a new maximum.
+The sampler takes a sample every `TICK_S` seconds (a *tick*). It also checks at each
+`steps.checkpoint` whether an extra sample is due. One is due after a server event such
+as a compaction, or if the *traced size* (tracemalloc's total for the process) suggests
+a new maximum.
 
-A *walk* attributes every traced block to a component, at one or two microseconds per
-block. Most samples are cheaper: they add the change in the server's counts to the last
-walk. Such a sample has two sources of error: the assumed size of the counted objects,
-and any rise in the traced size that no count explains. If the error could affect a
-maximum, the sampler walks again. If its CPU budget does not allow a walk, `Peak`
-records the error bounds, and the maximum is printed as an estimate.
+A sample is either measured or estimated. A measurement (a *walk*) attributes every
+traced memory block to a component, and takes one or two microseconds per block. Most
+samples are estimated, which is cheaper: they add the change in the server's object
+counts to the last walk.
 
-Each allocation is slow under tracemalloc, and `min` and `max` allocate. So loops that
-run for each sample use comparisons instead, here and in `Peak`.
+An estimate has two sources of error: the assumed size of the counted objects, and any
+rise in the traced size that no count explains. If the error could affect a maximum, the
+sampler walks again. If the CPU budget does not allow a walk, `Peak` records the error
+bounds, and the maximum is printed as an estimate.
+
+Loops that run for each sample use comparisons instead of `min` and `max`, here and in
+`Peak`. Those functions allocate, and each allocation is slow under tracemalloc.
 """
 
 import tracemalloc
@@ -47,8 +51,8 @@ _BUDGET_S, _BUDGET_SHARE = 0.05, 0.03
 """The CPU time that scans of all traced blocks (walks) may use: `_BUDGET_S` seconds,
 plus `_BUDGET_SHARE` of the server's own CPU time."""
 _OVERDRAFT = 12
-"""If a maximum would otherwise be reported as an estimate, scans of all traced blocks
-(walks) may use this many times their CPU budget."""
+"""Factor by which the CPU budget for measuring all traced blocks may be exceeded, to
+avoid reporting a maximum as an estimate."""
 _MAPPED_PAUSE_FACTOR = 50
 """After reading the backend's resident size, wait this many times as long as the read
 took before reading it again."""
@@ -97,8 +101,9 @@ class Sampler:
         self._paused_s = self._spent_s = self._mapped_due_s = 0.0
         self._mapped_bytes = start.process.mapped_bytes if start.process else None
         self._events = server.events
-        # Events that were sampled since the last tick. Repeats of them trigger no
-        # sample until the next tick.
+        # Names of the server events that were sampled since the last periodic sample.
+        # Until the next periodic sample, a repeat of such an event triggers no extra
+        # one.
         self._recent: set[str] = set()
         self._idle_offsets: Mapping[Component, int] = {}
         first = self._measure(start.counts, start.traced.lines)
@@ -165,8 +170,8 @@ class Sampler:
                 # caused the change.
                 self._other_bytes += moved_bytes
                 self._set_thresholds()
-        # When the traced size falls, lower the threshold for the next sample too.
-        # Otherwise the freed memory would hide the next rise.
+        # Lower the upper sampling threshold when the traced size falls. Otherwise one
+        # component could grow into the freed memory without triggering a sample.
         if traced_bytes < self._ebb_bytes:
             self._high_bytes -= self._ebb_bytes - traced_bytes
             self._ebb_bytes = traced_bytes
@@ -186,8 +191,8 @@ class Sampler:
         counts, events = self._server.counts(), self._new_events()
         if label or DEFRAGMENTATION in events or monotonic() >= self._mapped_due_s:
             self._read_mapped()
-        # The new file is not mapped yet, so read the resident size again at the next
-        # sample.
+        # Right after a defragmentation, the new backend file is not mapped yet. So read
+        # its resident size again at the next sample.
         if DEFRAGMENTATION in events:
             self._mapped_due_s = 0.0
         sample, bounds, rise_bytes = self._continue(counts)
@@ -228,7 +233,8 @@ class Sampler:
         traced = {c: sum(line.bytes for line in lines[c]) for c in _ROWS}
         freed = untraced_frees(self._start, counts, traced)
         sizes = {c: traced[c] + older[c] - freed[c] for c in _ROWS}
-        # Bytes that each component holds beyond the estimate from its counts.
+        # For each component, its measured bytes minus the estimate from its object
+        # counts. Later estimates are corrected by this difference.
         self._offsets = {c: sizes[c] - estimate[c] for c in _ROWS}
         # Traced bytes of the rest of the process: the calling code, libraries and this
         # trace.
@@ -264,15 +270,15 @@ class Sampler:
         hidden_bytes = self._hidden_bytes()
         unseen[_SERVER] += hidden_bytes
         if _WATCH in holders and Component.BACKEND in holders:
-            # A backend scan's memoryviews may not show in the traced size if watch
-            # events are freed at the same time. So assume that they have their maximum
-            # size.
+            # A backend scan may be running while watch events are being freed. The two
+            # can cancel out in tracemalloc's total, so assume that the scan's
+            # memoryviews have their maximum size.
             unseen[Component.BACKEND] = max(
                 _VIEW_BYTES_MAX - sizes[Component.BACKEND], 0
             )
-        # Traced memory that stays allocated while the server is idle may be a hash
-        # table that has grown, so raise the upper bounds of the keyIndex and the
-        # leases.
+        # Raise the upper bounds of the keyIndex and the leases by the unexplained
+        # memory that stays allocated while the server is idle. One of their hash tables
+        # may have grown.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
             if errors[c] and c not in holders:
@@ -283,17 +289,18 @@ class Sampler:
         }
         total, error = sum(sizes.values()), sum(errors.values())
         bounds[HEAP] = total - error, total + error + rise_bytes + hidden_bytes
-        # Attribute the unexplained rise to the most likely component, except in a
-        # shared process, where the calling code may have caused it.
+        # If the server has its own process, attribute the unexplained rise to the most
+        # likely component. In a shared process, the calling code may have caused the
+        # rise.
         if server.has_own_process:
             sizes[holders[0]] += rise_bytes
         return self._sample_of(counts, sizes), bounds, rise_bytes
 
     def _hidden_bytes(self) -> int:
-        """Return the bytes of server growth that the calling code may be masking.
+        """Return how many bytes of server growth tracemalloc's total may not show.
 
-        In a shared process, the client frees the requests that it has sent, which
-        offsets the server's allocations in the traced size.
+        If the client shares the server's process, it frees each request after sending
+        it. In the total, those frees cancel out the server's allocations.
         """
         if self._server.is_idle or self._server.has_own_process:
             self._overlapped_bytes = self._server.overlapped_bytes
@@ -303,8 +310,9 @@ class Sampler:
     def _rise_bytes(self, counts: Counts, counted_bytes: int, error_bytes: int) -> int:
         """Return the rise in traced bytes that no component accounts for.
 
-        First adjust `_offsets`, each component's bytes beyond its estimate, for the
-        temporary objects that were allocated or freed since the last sample.
+        This also updates `_offsets`, the corrections that are added to each component's
+        estimate. The update covers the temporary objects that were allocated or freed
+        since the last sample.
         """
         server, offsets = self._server, self._offsets
         kept = dict.fromkeys(_TEMPORARY, 0)
@@ -329,8 +337,9 @@ class Sampler:
             gone_bytes = max(min(-rise_bytes, offsets[c] - kept[c]), 0)
             offsets[c] -= gone_bytes
             rise_bytes += gone_bytes
-        # A rise that remains while the server is idle is an estimation error or belongs
-        # to the calling code, unless it could be in the buffers of connections.
+        # Do not attribute to the server a rise that remains while it is idle. Such a
+        # rise is an estimation error, or belongs to the calling code. The `if` below
+        # makes an exception for a rise that could be in connection buffers.
         idle_bytes = rise_bytes if server.is_idle else min(rise_bytes, 0)
         if (
             server.has_own_process
@@ -372,7 +381,7 @@ class Sampler:
         sample.marks[mark] += count
 
     def _set_thresholds(self) -> None:
-        """Set the range of traced sizes within which no sample is needed."""
+        """Set the bounds on tracemalloc's total that trigger the next sample."""
         peak, traced_bytes, requests = self.peak, _traced_bytes(), _ROWS[_SERVER]
         rows = [HEAP, *map(_ROWS.__getitem__, self._server.holders())]
         room_bytes = min(

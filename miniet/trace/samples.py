@@ -37,8 +37,8 @@ class Sample:
     marks: Counter[Mark] = field(default_factory=Counter)
     """The marks since the previous sample, and how often each occurred."""
     is_walked: bool = False
-    """Whether tracemalloc measured this sample. Memory from before tracing began may
-    still be estimated."""
+    """Whether this sample was measured by attributing every traced block. Unlike with
+    `is_measured`, memory from before the trace may still be estimated."""
 
 
 class Samples:
@@ -81,9 +81,10 @@ class Samples:
         }
 
     def _thin(self, *, merges_all: bool) -> None:
-        """Drop samples, keeping each row's maximum and the user's marks.
+        """Drop samples, but keep each size's maximum and the user's marks.
 
-        Each time interval also keeps its lowest, highest and last sample.
+        The trace is divided into equal time intervals. In each interval, also keep the
+        last sample, and the samples with the smallest and the largest heap.
         """
         samples, places = self.all, range(len(self.all))
         kept = {max(places, key=self.series(r).__getitem__) for r in samples[0].sizes}
@@ -101,10 +102,14 @@ class Samples:
         self.all = [samples[place] for place in sorted(kept)]
 
     def _merge_marks(self, places: list[int], merges_all: bool) -> list[int]:
-        """Move each repeated mark to the first sample that has it.
+        """Combine repeated marks on one sample, so that fewer must be kept.
 
-        `places` has the indexes of the samples to process; return those that still have
-        marks. With `merges_all`, all marks move to the first of these samples.
+        Args:
+            places: indexes of the samples to process.
+            merges_all: if true, move all marks to the first of these samples. If false,
+                move each mark to the first sample that has the same mark.
+        Returns:
+            The indexes in `places` of the samples that still have marks.
         """
         firsts: dict[Mark | None, Sample] = {}
         for place in places:

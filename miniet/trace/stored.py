@@ -38,8 +38,8 @@ from miniet.trace.usage import Stored
 _RECENT_MAX = 768
 _GROUP_COUNT = 64
 _SAMPLED_PUTS = 128
-"""Approximate size of a sample of puts. Each sampled put stands for at most 1/128 of
-all bytes, and 1/128 of all puts."""
+"""Approximate number of puts that remain after sampling. The puts that one sampled put
+replaces make up at most 1/128 of all bytes, and 1/128 of all puts."""
 _SAMPLED_DELETES_MIN = 16
 """Minimum number of keys to sample when keys from before the trace are deleted
 together."""
@@ -61,8 +61,8 @@ class StoredPuts:
         self._start_revision, self._random = self._store.current_revision, Random(0)
         self._puts: list[_Put] = []
         self._replaced: list[_Put] = []  # puts known to be history; not in `_puts`
-        # Sampled deletes of keys from before the trace. Each has a placeholder size of
-        # 1.
+        # A sample of the deleted keys that existed before the trace. Their value sizes
+        # are read only at the end, so each has a placeholder size of 1.
         self._older_deleted: list[_Put] = []
         self._older_deleted_total = 0
         self._count_max = _RECENT_MAX
@@ -204,12 +204,13 @@ class StoredPuts:
     def _sample(
         self, puts: list[_Put], weight_max: float, count_max: float
     ) -> Iterator[_Put]:
-        """Group the puts by consecutive revisions; yield one put for each group.
+        """Split the puts into groups by revision; yield one put to represent each.
 
-        A group of several puts has at most `weight_max` bytes and `count_max` puts. Its
-        representative is chosen at random, in proportion to its weight.
+        The representative is chosen at random, in proportion to its bytes. A group has
+        at most `weight_max` bytes and `count_max` puts, unless it is a single put.
         """
-        puts.sort(key=_REVISION)  # puts of similar age are compacted together
+        # Group puts with nearby revisions, because they are compacted together.
+        puts.sort(key=_REVISION)
         totals = [0, *accumulate(map(_WEIGHT, puts))]
         counts = [0, *accumulate(map(_COUNT, puts))]
         start = 0

@@ -30,9 +30,10 @@ _LEADS = {
     OPEN_STREAMS: Causes.open_calls,
 }
 _DELETED_KEY_BYTES, _WAITER_BYTES = KIB, 64 * KIB
-"""Rough memory in etcd 3.4 to 3.7 per deleted key, and per waiting lock or election
-call. The estimate of etcd's growth omits both; these sizes only decide whether the
-summary mentions that omission."""
+"""etcd's rough memory per deleted key (`_DELETED_KEY_BYTES`), and per waiting lock or
+election call (`_WAITER_BYTES`), in releases 3.4 to 3.7. The estimate of etcd's growth
+omits both costs. These sizes only decide whether the summary warns about the omission.
+"""
 
 
 def summarize(result: Result) -> list[str]:
@@ -59,7 +60,7 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
     found = causes.all()
     for component in Component:
         row = component.label
-        # Skip the keyIndex, which the paragraphs on the store cover.
+        # Skip the keyIndex, because `_store` already reports on keys and revisions.
         if rises[row] >= NOTICED_BYTES and component is not Component.MVCC:
             cause = max(found, key=lambda cause: cause.rows.get(row, 0))
             is_explained = 2 * cause.rows.get(row, 0) >= rises[row]
@@ -71,11 +72,12 @@ def _heap(result: Result, costliest: str) -> Iterator[tuple[int, str]]:
 
 
 def _ranked_store(result: Result) -> list[tuple[int, str]]:
-    """Return the store's paragraphs, with their sizes scaled up for ranking.
+    """Return (bytes for ranking, text) for each paragraph about the store.
 
-    Each paragraph's size counts only payload, but it is ranked against components whose
-    sizes include overhead. So all are multiplied by one factor, which brings the
-    largest toward the backend's growth.
+    The summary sorts all its paragraphs by size. The sizes from `_store` count only
+    payload, while the sizes of heap components include overhead. To make them
+    comparable, scale up the store's sizes by one factor, which brings the largest
+    toward the backend's growth.
     """
     parts, growth = [*_store(result)], result.backend_growth()
     grown_bytes = max(growth[FILE] or 0, growth[IN_USE] or 0, 1)
@@ -105,8 +107,9 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     history_bytes = sum(n for _, n in stored.history)
     history_bytes += _RECORD_BYTES * max(revisions - before - kept, 0)
     compactions = result.event_count(COMPACTION)
-    # After a NOSPACE alarm, also mention history from before the trace. Its size is
-    # unknown, but it may be what fills the quota.
+    # After a NOSPACE alarm, mention the history even if the trace added little. Old
+    # revisions from before the trace have an unknown size, and may be what fills the
+    # quota.
     is_suspect = result.event_count(NOSPACE) and before and revisions
     if history_bytes >= least_bytes or is_suspect:
         yield history_bytes, _history(revisions, compactions)
@@ -124,8 +127,8 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
 def _notable(rows: list[KeyRow]) -> list[KeyRow]:
     """Return the keys and prefixes that the sentence on new keys should name.
 
-    Of the rows that are still growing or large, these are the two that grew most in the
-    second half of their lifetime, and the largest.
+    Only rows that are large or still growing qualify. Up to three are chosen: the two
+    that grew most in the second half of their lifetime, and the largest one.
     """
 
     def size_of(row: KeyRow, count: int) -> float:

@@ -31,16 +31,17 @@ _COUNTS = {
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
 _UNCERTAIN_BYTES = 32 * KIB
-"""If the heap's growth is partly estimated, a change below this size may be an error.
-Replacing objects from before the trace can look like this much growth."""
+"""If the heap's growth is partly estimated, growth below this size cannot be
+distinguished from zero. Merely replacing objects from before the trace can look like
+this much growth."""
 _ROW_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
 
 
 def text_of(result: Result) -> str:
     """Return what `print(trace)` shows."""
-    # Hide the `backend` row if it is small, because its Python objects are easily
-    # mistaken for the backend's file.
+    # Hide the `backend` row if it is small. It counts only Python objects, but readers
+    # easily mistake it for the size of the backend's file.
     rows = rows_of(result, backend_bytes_min=NOTICED_BYTES)
     lines = layout.component_lines(rows, result.samples, result.marks)
     summary = summarize(result)

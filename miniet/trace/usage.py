@@ -20,7 +20,7 @@ class Stored:
     history: list[tuple[Name, int]] = field(default_factory=list)
     is_estimate: bool = False
     older_keys: list[tuple[Name, int]] = field(default_factory=list)
-    """For each name in `live`, the number of its keys that were created before the
+    """(key or prefix, count) for the keys in `live` that already existed before the
     trace."""
     are_keys_sampled: bool = False
     older_bytes: int = 0
@@ -33,8 +33,8 @@ class Usage:
     """Client activity during a trace, by key. Sizes are bytes; no values are kept."""
 
     records: dict[str, Counts]
-    """Maps the names of selected `Counts` fields to the whole `Counts` at the moment
-    when that field peaked."""
+    """For selected fields of `Counts`: maps the field's name to the complete `Counts`
+    at the moment when that field peaked."""
     written: KeyTally = field(default_factory=KeyTally)
     """Bytes of each put, delete and compared value in the raft log, including those of
     failed txns."""

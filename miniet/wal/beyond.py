@@ -20,9 +20,9 @@ _Record = tuple[int, int, bytes, int]
 
 
 def commit_beyond(path: Path, offset: int) -> int:
-    """Return the highest commit index recorded after `offset`; 0 without any.
+    """Return the highest commit index recorded after byte `offset`; 0 if none.
 
-    Cost: 1 us for every 8 bytes that are not a record, a few us for each record.
+    Cost: a few microseconds per record, plus 1 microsecond per 8 bytes of other data.
     """
     with open(path, "rb") as file:
         start = first_data_after(file.fileno(), offset)
@@ -42,7 +42,10 @@ def commit_beyond(path: Path, offset: int) -> int:
 
 
 def _proven(rest: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield each record whose CRC continues the CRC of the record before it."""
+    """Yield (type, data) of each record that the running CRC proves to be intact.
+
+    A record's CRC can be checked only if the record just before it is readable.
+    """
     before: int | None = None
     position = 0
     while position < len(rest):

@@ -211,8 +211,9 @@ def _place(
 ) -> None:
     """Put `entry` at its index, replacing all entries from that index on.
 
-    An entry at or before index `start` also removes all later entries. etcd skips such
-    an entry, and so restores entries that a later leader had removed.
+    `entries` begins after index `start`. An entry at or before `start` is not stored,
+    but it still replaces all later entries, so `entries` is emptied. etcd skips such an
+    entry instead, and so restores entries that a later leader had removed.
     """
     position = entry.index - start - 1
     if position > len(entries):

@@ -174,7 +174,8 @@ class RecordReader:
         sector_end = (self.offset // SECTOR_BYTES + 1) * SECTOR_BYTES
         sector = os.pread(fd, sector_end - self.offset, self.offset)
         if any(sector[:LENGTH_BYTES]):
-            # The field is no longer 0: a running server has just written the record.
+            # The length field is no longer 0, so this is not damage: a running server
+            # has just written a record here.
             return
         if any(sector):
             raise self.damaged(

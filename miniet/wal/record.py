@@ -61,8 +61,8 @@ def frame_around(
         crc: running CRC after the data; for a CRC record, the value it carries.
         data_size: bytes of the data; None for a CRC record only.
     """
-    # 15 of 16 CRCs take five bytes. Unrolling is a third faster than the loop in
-    # `rare_varint`.
+    # Fast path for a CRC whose varint takes five bytes, as 15 of 16 do. This unrolled
+    # code is a third faster than the loop in `rare_varint`.
     if crc >= 1 << 28:
         crc_bytes = bytes(
             (

@@ -55,7 +55,8 @@ class WalStatistics:
     """Sizes of the log, and counts since it was opened."""
 
     segment_count: int
-    """Locked segments; older, unlocked files may wait for `purge`."""
+    """Number of segments that this log holds locked. Older, unlocked segments may still
+    be on disk until `purge` deletes them."""
     first_segment: str
     """File name of the oldest locked segment."""
     last_segment: str
@@ -229,8 +230,9 @@ class Wal:
             # power failure would remove them, with all records written from now on.
             wal._sync_directory(path)
             wal._sync_directory(path.parent)
-            # That server's last records may be only in the page cache. Raft assumes
-            # that they are durable, and acknowledges them without another write.
+            # Also sync the last segment, because a killed server's last records may be
+            # only in the page cache. Raft assumes that they are durable, and
+            # acknowledges them without another write.
             wal._sync_tail()
         except BaseException:
             wal._release_files()
@@ -263,9 +265,10 @@ class Wal:
             self._last_index = entries[-1].index
         if hard_state is not None and not hard_state.is_empty:
             self._hard_state = hard_state
-            # A follower may receive an entry and its commit index together. Record a
-            # commit index below the new entries: if this write is torn, a higher one
-            # would wrongly imply that they had been durable. See `gather`.
+            # Never record a commit index that covers entries of this same write,
+            # although a follower may receive both together. If the write were torn,
+            # that commit index would wrongly prove that the entries had been durable;
+            # see `gather`. So record the index just below the new entries.
             self._is_commit_held_back = (
                 bool(entries) and 1 < entries[0].index <= hard_state.commit
             )
@@ -478,8 +481,9 @@ class Wal:
         self._expect("running CRC", self._pending.crc, crc)
         if not self._is_commit_held_back:
             self._expect("hard state", self._hard_state, state)
-        # Matching the last entry is enough: a log that was opened at an earlier
-        # snapshot may contain a snapshot record with a higher index.
+        # `_last_index` may equal either the last entry's index or the highest index
+        # including snapshots. The two differ if the log was opened at an earlier
+        # snapshot, and also has a snapshot record beyond its last entry.
         if self._last_index != last_entry:
             self._expect("last index", self._last_index, last_index)
 

@@ -59,9 +59,10 @@ class CatchUp:
         self._events_left = events_max
         self._bytes_left = bytes_max
         self._batches: Batches = {}
-        # Watchers whose batch `take_batch` has already returned for another watcher
-        # that wants the same events. Such a batch must not change, so it is copied
-        # before more events are added.
+        # Watchers that want the same events share one batch, stored under one of them.
+        # That watcher is in this set once `take_batch` has returned the batch for any
+        # of the others. A returned batch must not change, so it is copied before more
+        # events are added.
         self._taken: set[Watcher] = set()
         self._unfilled_count = 0
 
@@ -100,9 +101,11 @@ class CatchUp:
     def take_batch(self, watcher: Watcher) -> EventBatch | None:
         """Return a watcher's batch, or None, and stop reading for this watcher.
 
-        Call this in the reverse order of `add`, and before the watcher's `min_revision`
-        changes. Sending a very large batch empties it, so if several watchers share
-        one, all but the last get a copy.
+        Take the watchers in the reverse of the order in which they were added, and
+        before their `min_revision` changes.
+
+        A very large batch is emptied as it is sent. So if several watchers share such a
+        batch, only the last watcher gets the original, and the others get copies.
         """
         first = self._first_alike[_wanted_by(watcher)]
         batch = self._batches.get(first)

@@ -14,8 +14,8 @@ _KV: Final = b"\x12"
 _PREV_KV: Final = b"\x1a"
 
 WATCHERS_PER_ITEM: Final = 8
-"""Adding an event to this many watchers' batches is one item (unit of work) in the
-budget of a step; see `miniet.common.steps`."""
+"""Adding an event to this many watchers' batches costs one unit of work (an *item*).
+The server yields after a limited number of items; see `miniet.common.steps`."""
 
 
 class WatchEvent:

@@ -14,9 +14,9 @@ from miniet.watch.watcher import Batches, Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup, Watchers
 from miniet.watch.watcher_places import WatcherPlaces
 
-# Limit on the work of rereading a revision for watchers that became synced during its
-# transaction. Adding this many events to batches takes about as long as a catch-up
-# pass.
+# A watcher that becomes synced in the middle of a transaction misses its first events,
+# so the revision is read again for it. This constant limits that work, in events added
+# to batches. Adding this many takes about as long as a catch-up pass.
 _LATE_WORK_MAX: Final = 32_000
 
 

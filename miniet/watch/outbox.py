@@ -68,7 +68,8 @@ class Outbox:
         self._progress_requested = False
         # Watchers of this stream that are unsynced or victims; the store updates it.
         self.behind_count = 0
-        # Called once when a response leaves; set while watchers wait for room.
+        # One-shot callback for when a response is removed from the queue. It is set
+        # only while watchers are waiting for room.
         self.on_room: Callable[[Outbox], None] | None = None
 
     def __len__(self) -> int:

@@ -10,13 +10,13 @@ from miniet.watch.catch_up import CatchUp
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_group import Watchers
 
-# Limits of one catch-up pass. Reading 2,000 events takes about 15 ms, and is still
-# enough for two full batches. The byte limit bounds the memory of a pass, whatever the
-# size of the values.
+# Limits on how much history one catch-up pass reads for unsynced watchers. Reading
+# 2,000 events takes about 15 ms, and can fill two responses of 1,000 revisions. The
+# byte limit bounds the memory of a pass, whatever the size of the values.
 PASS_EVENTS_MAX: Final = 2_000
 PASS_BYTES_MAX: Final = 16 * 1024 * 1024
-# Each additional watcher raises a pass's event limit by this much, because each watcher
-# adds to the duration of the pass anyway.
+# A catch-up pass may read this many more events for each watcher after the first. A
+# pass with many watchers takes longer anyway.
 _PASS_EVENTS_PER_WATCHER: Final = 8
 
 

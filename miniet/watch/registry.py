@@ -188,7 +188,9 @@ class WatchRegistry(ABC):
             # FutureRevisionError: the store was emptied for a leader's snapshot.
             return None
         pair = bytes(pairs[0]) if pairs else None
-        # `is_shared` can be stale: a very large batch updates its holder counts later.
+        # Cache the pair only if events are still undelivered. `is_shared` alone can be
+        # out of date, because a very large batch updates its events' `holder_count`
+        # late.
         if pair and is_shared and self._undelivered.has_events():
             cache.add(key, revision, pair)
         return pair
@@ -196,7 +198,10 @@ class WatchRegistry(ABC):
     # Steps
 
     def step_backlog(self) -> None:
-        """Count or free part of a very large batch; call this while `has_backlog`."""
+        """Do part of the postponed counting or freeing of very large event batches.
+
+        Call this repeatedly while `has_backlog` is true.
+        """
         self._undelivered.step_backlog()
 
     def step_progress(self) -> None:

@@ -15,13 +15,16 @@ from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watcher import Batches
 from miniet.watch.watcher_places import WatcherPlaces
 
-# While any watcher is unsynced, writing an event uses up this many times as much of the
-# step's work budget as reading it. This lets the catch-up passes outrun the writes.
+# Slows writes down while any watcher is unsynced, so that it can catch up. Writing an
+# event is then charged this many times the cost of reading it from history.
 _CATCH_UP_LEAD: Final = 4
 
 
 class StepCosts:
-    """Sums in `items` the watcher work that counts against the writes' step budget."""
+    """Adds up the work that writes cause for watchers, so the server yields sooner.
+
+    items: the total, in the units of work of `miniet.common.steps`.
+    """
 
     def __init__(self, places: WatcherPlaces, undelivered: Undelivered) -> None:
         self._places = places
@@ -30,26 +33,27 @@ class StepCosts:
         self.items = 0
 
     def add_write(self, events: list[Event]) -> None:
-        """Charge extra for a transaction's events while any watcher is unsynced."""
+        """Slow a transaction down while any watcher is unsynced; see `lead_cost`."""
         if self._places.unsynced:
             self.items += sum(map(self.lead_cost, events))
 
     def lead_cost(self, event: Event) -> int:
-        """Return the extra cost of writing `event`, so that watchers can catch up.
+        """Return the extra cost of writing `event` while any watcher is unsynced.
 
-        The cost is in items of a step's work budget; 0 if no watcher is unsynced.
+        The extra cost slows writes down, so that the watchers can catch up. It is in
+        the units of work of `miniet.common.steps`, and is 0 if no watcher is unsynced.
         """
         return _CATCH_UP_LEAD * cost(1, len(event.kv)) if self._places.unsynced else 0
 
     def end_step(self) -> None:
-        """Use up the step's work budget, so that streams can send after this write."""
+        """Make the server yield after this write, so that streams can send."""
         self.items = step_items()
 
     def sending(self, batches: Batches) -> "StepCosts":
-        """Return a context manager that charges for the events queued inside it.
+        """Return a context manager that adds the cost of queueing to `items`.
 
-        If the batches have too many events to count without stalling the server,
-        `Undelivered` counts them later.
+        Queue `batches` inside the `with` block. If they have too many events to count
+        without stalling the server, `Undelivered` counts the events later.
         """
         event_count = sum(map(len, set(batches.values())))
         self._undelivered.defers = exceeds_step(event_count)

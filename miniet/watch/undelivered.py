@@ -11,8 +11,8 @@ from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.previous_pairs import PreviousPairs
 
 _EVENTS_PER_ITEM: Final = 16
-"""Counting this many events is one item (unit of work) in the budget of a step; see
-`miniet.common.steps`."""
+"""Counting this many events costs one unit of work (an *item*). The server yields after
+a limited number of items; see `miniet.common.steps`."""
 
 
 def exceeds_step(event_count: int) -> bool:
@@ -23,12 +23,13 @@ def exceeds_step(event_count: int) -> bool:
 class Undelivered:
     """Counts and sizes of the events queued in outboxes or held by victims.
 
-    An event that many watchers wait for is counted once per watcher in the `pending_`
-    and `victim_` counts, which show how much there is to send. It is counted only once
-    in the `held_` counts, which show how much memory it takes.
+    The `pending_` and `victim_` counts show how much there is to send, so they count an
+    event once for each watcher that waits for it. The `held_` counts show how much
+    memory the events take, so they count each event only once.
 
-    For a very large batch, and for all batches while `defers` is set, `step_backlog`
-    updates the `held_` counts shortly afterwards. It also frees a very large batch.
+    To avoid stalling the server, some work is postponed to `step_backlog`. It updates
+    the `held_` counts for very large batches, and for all batches added while `defers`
+    is set. It also frees very large batches.
     """
 
     __slots__ = (

@@ -120,9 +120,9 @@ class WatchStream:
     def create(self, request: WatchCreate) -> None:
         """Create a watcher, or respond with the reason why it cannot be created.
 
-        If the start revision is compacted, the watcher is created first, and the next
-        pass over the history cancels it. The same holds for a negative start revision,
-        unless the release rejects that.
+        A compacted start revision is not rejected here: the watcher is created, and the
+        next catch-up pass cancels it. A negative start revision is treated the same
+        way, except in etcd releases that reject it immediately.
         """
         self._refuse_if_closed()
         if self._refuses_negative and request.start_revision < 0:
@@ -157,9 +157,10 @@ class WatchStream:
         self._refuse_if_closed()
         watcher = self._watchers.pop(watch_id, None)
         if watcher is not None:
-            # Queue the canceled response first. If all other watchers are synced,
-            # removing this one triggers a progress response, which must not appear to
-            # cover it.
+            # Queue the canceled response before removing the watcher. Removing the last
+            # unsynced watcher can trigger a progress response. If that response came
+            # first, the client would conclude that this watcher had received all its
+            # events.
             self._answer(watch_id, canceled=True, reason=reason)
             self._host.remove_watchers((watcher,))
 
@@ -186,8 +187,9 @@ class WatchStream:
         room.
         """
         revision = self._host.current_revision
-        # Releases that drop early progress requests also skip a watcher whose start
-        # revision is in the future. Other releases notify it.
+        # etcd releases differ on watchers whose start revision is in the future.
+        # Releases with `drops_early_progress_requests` skip them; the others notify
+        # them.
         up_to = revision if self._drops_early_requests else _UNBOUNDED
         for watcher in self._watchers.values():
             if not watcher.progress_notify:

@@ -205,9 +205,9 @@ class WatchableStore(WatchRegistry):
     def _catch_up(self, behind: list[Watcher]) -> Steps[None]:
         """Read events from the backend, and queue one batch for each watcher.
 
-        Writes continue whenever this generator yields. Their events are read too, right
-        before each watcher is served. Otherwise, no watcher of a long pass would become
-        synced.
+        New writes can be applied whenever this generator yields. So, right before
+        serving each watcher, also read the events of those writes. Otherwise, in a long
+        pass, every watcher would already be behind again, and none would become synced.
         """
         window, watchers, unread = yield from self._passes.begin_steps(behind)
         for watcher in watchers:

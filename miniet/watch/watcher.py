@@ -164,11 +164,14 @@ class Watcher:
     def is_compacted(self, compact_revision: int, keeps_deletes: bool = False) -> bool:
         """Return whether events that the watcher needs are compacted.
 
-        At `compact_revision` itself, puts are still in the store, but deletions are
-        kept only if `keeps_deletes` is true. If it is false, a watcher that starts at
-        this revision gets the remaining events. A watcher that started earlier might
-        miss a deletion, so its client must restart the watch. (etcd lets such a watcher
-        continue, and the deletion is lost silently.)
+        A compaction keeps the puts at `compact_revision` itself, but keeps the
+        deletions there only if `keeps_deletes` is true. If they are dropped, and that
+        revision is the next one that the watcher needs, there are two cases:
+
+        - The watcher asked to start at that revision. It gets the remaining events.
+        - The watcher started earlier. It might miss a deletion, so it counts as
+          compacted, and its client must restart the watch. (etcd lets it continue, and
+          the deletion is lost silently.)
         """
         if self.min_revision < 0 or self.min_revision < compact_revision:
             return True
@@ -183,8 +186,8 @@ class Watcher:
     ) -> bool:
         """Queue a response for the client; return False if the outbox is full.
 
-        If `batch` is None, the response is a progress notification, or reports a
-        compaction if `revision` is 0.
+        If `batch` is None, the response has no events. It is then a compaction notice
+        if `revision` is 0, and a progress notification otherwise.
         """
         if batch is None:
             notice = WatchResponse(self.watch_id, revision, canceled=not revision)

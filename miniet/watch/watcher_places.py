@@ -95,7 +95,10 @@ class WatcherPlaces:
         return chain(self.unsynced, chain.from_iterable(self.parked.values()))
 
     def take_resumable(self) -> list[Outbox]:
-        """Empty `resumable` and return it; the caller must fill these outboxes."""
+        """Return the outboxes that have room again for their victims' batches.
+
+        This empties `resumable`, so the caller must queue those batches.
+        """
         outboxes = list(self.resumable)
         self.resumable.clear()
         for outbox in outboxes:

@@ -66,7 +66,8 @@ from miniet.wire.events import (
 )
 from miniet.wire.limits import Limits
 
-__path__ = PackagePath(__path__)  # for its moved modules, if it is compiled
+# In a compiled build, this keeps moved modules importable under their old names.
+__path__ = PackagePath(__path__)
 
 __all__ = [
     "PREFACE",

@@ -82,9 +82,10 @@ class HeaderReader:
 
     def _decode(self, block: bytes) -> tuple[list[Header], bool]:
         table = self._decoder.header_table
-        # A new table entry is a new object, even if its contents equal an older
-        # entry's, so `is` detects the change. The type is `Any`, because compiled code
-        # might otherwise compare copies.
+        # Remember the newest HPACK table entry, to detect whether decoding changes the
+        # table. A new entry is always a new object, even if it equals an older one, so
+        # `is` detects it. The type is `Any`, because compiled code might otherwise copy
+        # the entries, which would break `is`.
         entries: Any = table.dynamic_entries
         newest = entries[0] if entries else None
         sizes = (len(entries), table.maxsize)

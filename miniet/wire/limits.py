@@ -57,9 +57,9 @@ class Limits:
     idle_frames_per_s: float = 1_000.0
     """Rate at which the allowance of `idle_frames_burst` refills, per second."""
     idle_frames_per_message: int = 4
-    """Extra idle frames that a client may send for each message that it receives.
+    """How much each message to the client raises its allowance of idle frames.
 
     Clients react to a message with a ping, and with window updates for the stream and
-    the connection. Each frame of a long message, and each new call, adds the same
-    allowance.
+    the connection. Each frame of a long message, and each new call, raises the
+    allowance by the same amount.
     """

@@ -53,9 +53,9 @@ class Sender:
     is_table_update_due: the client has lowered SETTINGS_HEADER_TABLE_SIZE, and the
         next header block must confirm that (RFC 9113, section 4.3.1).
 
-    Invariant: only `take` makes DATA frames from waiting messages. So its caller limits
-    the size of the output, and the callers of `send` limit the size of the waiting
-    messages.
+    Invariant: only `take` makes DATA frames from waiting messages. The sender sets no
+    size limits itself: the caller of `take` limits the output, and the callers of
+    `send` limit the waiting messages.
     """
 
     __slots__ = (
@@ -95,11 +95,11 @@ class Sender:
         self._out_bytes += len(frame)
 
     def respond(self, stream: Stream, message: bytes) -> bool:
-        """Send a complete unary response if it fits into one frame and the windows.
+        """Send a complete unary response in one step, if that is possible.
 
         Returns:
-            False if nothing was sent, because the response does not fit or needs other
-            than the default headers.
+            False if nothing was sent: the response exceeds one frame or a flow-control
+                window, or it cannot use the default headers.
         """
         size = len(message)
         length = size + PREFIX_BYTES

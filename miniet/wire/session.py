@@ -92,16 +92,20 @@ class Session:
         self._cheap_frames += frame_count
 
     def opened(self, stream_id: int) -> None:
-        """Record a new call, and allow for grpcio's two small window updates."""
+        """Record a new call, and raise the client's allowance of idle frames.
+
+        grpcio sends two small window updates with each call.
+        """
         self.last_stream_id = stream_id
         self._cheap_frames += self.limits.idle_frames_per_message
 
     def spend_cheap(self) -> None:
         """Count a window update, or a frame that arrived after its call ended.
 
-        Each new call and each sent message allows the client a few such frames, which
-        cost less than the call or message itself. This allowance accumulates without
-        limit, because after a pause all these frames arrive together.
+        Such frames have their own allowance; beyond it, they count as in `spend`. Each
+        new call and each sent message adds a few frames to the allowance, because those
+        frames cost less than the call or message itself. The allowance has no upper
+        limit, because after a pause all the frames arrive together.
 
         Raises:
             PeerError: as `spend`.
@@ -170,7 +174,8 @@ class Session:
             self.close(stream)
             self.events.append(CallAborted(stream_id, code))
         self.tell_reset(stream_id, code)
-        # A client that causes resets costs as much as a client that sends them.
+        # Count this against the client's limit of resets: a reset that the client
+        # provokes costs the server as much as one that it sends.
         self.spend_reset()
 
     def tell_reset(self, stream_id: int, code: ErrorCode) -> None:

@@ -17,8 +17,8 @@ _FILE = "entry.json"
 class Entry:
     """The file that records an observer's membership, and its data directory.
 
-    The file stays locked while this object is open, which means that its observer is
-    running, or that another process is cleaning up after it.
+    The file stays locked while this object is open. So a locked file means that its
+    observer is running, or that another process is cleaning up after that observer.
     """
 
     def __init__(self, file: IO[str], cluster_id: int, peer_url: str) -> None:

@@ -28,9 +28,10 @@ NAME = "miniet-observe"
 """Name under which the cluster lists the learner."""
 
 _REACHED_S_MAX = 15.0
-"""The longest wait for a member to connect.
+"""How long to wait for any member to connect to the learner's peer URL.
 
-Members retry every 100 ms, so no connection in this time means that none can.
+Members retry every 100 ms. If none has connected in this time, the URL is unreachable
+for them.
 """
 _POLL_S = 0.1
 _CALL_S = 5.0
@@ -38,9 +39,10 @@ _RETRY_S = 0.5
 _REMOVAL_S_MAX = 10.0
 """How long to retry a removal; covers a leader election."""
 _VOTER_REMOVAL_S_MAX = 300.0
-"""How long to retry the removal of a promoted observer.
+"""How long to retry the removal of an observer that was promoted to a voter.
 
-It is longer because stopping a voter before its removal could cost the quorum.
+The observer keeps running meanwhile. The limit is long, because stopping a voter that
+is still a member could make the cluster lose quorum.
 """
 _UNCERTAIN = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "UNKNOWN"}
 """gRPC status codes after which a failed change may still have taken effect."""

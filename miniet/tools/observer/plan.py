@@ -147,8 +147,8 @@ def _scheme(members: Sequence[Any]) -> str:
 def _own_url(members: Sequence[Any]) -> str:
     """Return a peer URL at the address from which this machine reaches the members."""
     urls = [urlsplit(url) for member in members for url in member.peerURLs]
-    # Try loopback URLs last: the queried server may be on this machine, and then only
-    # the other members reveal the right address.
+    # Try loopback URLs last. A member on this machine may have one, but the route to it
+    # does not show which local address remote members can reach.
     urls.sort(key=lambda url: url.hostname in ("localhost", "127.0.0.1", "::1"))
     (port,) = free_ports(1)
     for url in urls:
