@@ -27,15 +27,16 @@ import pytest
 
 import miniet
 
-# pytest marks every module of a plugin's distribution for assertion rewriting. It would
-# then ignore pip's bytecode, and compile the whole server again in each new
-# environment. There is no public way to unmark miniet; if pytest lacks this private
-# attribute, imports are only slower.
+# Exclude miniet from pytest's assertion rewriting, to keep imports fast. pytest
+# rewrites every module of a plugin's distribution. It would ignore pip's bytecode, and
+# compile the whole server again in each new environment. There is no public way to opt
+# out. If pytest lacks this private attribute, imports are only slower.
 for _hook in sys.meta_path:
     getattr(_hook, "_must_rewrite", set()).discard("miniet")
 
-# Import this before any mock is active. pyfakefs and `patch.dict(sys.modules)` unload
-# what was imported under them, which would lose the record of preloaded modules.
+# Import `preload` before any mock is active. pyfakefs and `patch.dict(sys.modules)`
+# unload every module that was imported while they were active. If they unloaded
+# `preload`, its record of the modules to restore would be lost.
 from miniet.embedded.preload import preload_factories, restore_unloaded  # noqa: E402
 
 _HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
@@ -148,7 +149,8 @@ def etcd(
     etcd_server.reset()
     was_tracing = _is_tracing(etcd_server)
     yield etcd_server
-    # Tracing would also affect tests that do not use this fixture.
+    # Turn off memory tracing if this test turned it on. Otherwise tracing would also
+    # affect later tests, even those that do not use this fixture.
     if _is_tracing(etcd_server) and not was_tracing:
         etcd_server.set_tracing(False)
 
@@ -237,7 +239,11 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, Any, None]:
-    """Skip a test that needs miniet but has a real etcd; add logs to a failure."""
+    """Adjust a test's report: skip an unsupported test, or add logs to a failure.
+
+    A test is unsupported if it uses a miniet-only feature while the fixtures run a real
+    etcd. A failure gets the last log lines of the test's cluster members.
+    """
     report = (yield).get_result()
     error = call.excinfo and call.excinfo.value
     if _binary(item.config) and error and (reason := _unsupported(error)):
@@ -253,8 +259,8 @@ def pytest_runtest_makereport(
 class _ShortErrors:
     """A plugin that shortens the tracebacks and messages of test failures.
 
-    It uses a plain hook, because a hook wrapper runs before the error of a
-    `unittest.TestCase` is known.
+    It is separate from this module's `pytest_runtest_makereport`, which is a hook
+    wrapper. A hook wrapper starts before the error of a `unittest.TestCase` is known.
     """
 
     def pytest_runtest_makereport(
@@ -293,8 +299,8 @@ def _hide_internals(error: BaseException) -> None:
         if module.startswith("miniet."):
             modules.append(module)
             if previous == "_pytest.fixtures" or (previous and not caller):
-                # In miniet's fixture or in a cleanup, the traceback has no frame of the
-                # user's code, so end it at miniet's first frame.
+                # End the traceback at miniet's first frame. An error in miniet's own
+                # fixture or in a cleanup has no frame of the user's code to end at.
                 caller = entry
         elif module.partition(".")[0] not in sys.stdlib_module_names:
             caller, modules = entry, []
@@ -314,9 +320,11 @@ def _hide_internals(error: BaseException) -> None:
 
 
 def _shorten_statistics(error: BaseException) -> None:
-    """Shorten `where 1 = StoreStatistics(<all fields>).key_count` in an assertion.
+    """Hide the fields of statistics objects in a failed assertion's message.
 
-    The lines nested below it, which print the statistics again, are removed.
+    pytest's `where 1 = StoreStatistics(<all fields>).key_count` becomes `where 1 =
+    StoreStatistics(...).key_count`. The lines nested below that line print the
+    statistics again, so they are removed.
     """
     module = sys.modules.get("miniet.server.rpc.statistics")
     match error:
@@ -370,7 +378,10 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Enforce the `etcd_memory` marker on each server; ignore writes by fixtures."""
+    """Enforce the `etcd_memory` marker's budget on each of the test's servers.
+
+    Measuring starts after fixture setup, so writes by fixtures do not count.
+    """
     marker = item.get_closest_marker("etcd_memory")
     if marker is None:
         yield

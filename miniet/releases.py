@@ -48,8 +48,9 @@ MAX_TXN_OPS = 128
 DEFAULT_RELEASE = "3.6"
 """The release that miniet emulates by default."""
 ARTICLE_RELEASE = "3.4"
-"""The default release of lab experiments: its raft log grows to 105,000 entries. Also
-assumed for captures and data directories that do not record their release."""
+"""The default release of `miniet lab` experiments, because its raft log grows to
+105,000 entries. This release is also assumed for memory captures and data directories
+that do not record their release."""
 NEWEST_RELEASE = "3.7"
 """The newest release in the tables of this module."""
 CURRENT = ("3.4", "3.5", "3.6", "3.7")
@@ -121,7 +122,7 @@ _FLAGS: Mapping[tuple[int, int], str] = {
         warning-unary-request-duration watch-progress-notify-interval
     """,
 }
-"""Flags that not all current releases have, by (first, last) minor release with them.
+"""The flags that only some of the `CURRENT` releases have.
 
 The table was determined by passing each flag to each etcd binary.
 """
@@ -187,8 +188,8 @@ class Truncation:
 
     snapshot_count: int
     memory_snapshot_count: int
-    """Entries between two snapshots that are not written to disk; 0 if every snapshot
-    is."""
+    """Entries between two memory-only snapshots; 0 if the release writes every snapshot
+    to disk."""
     catchup_entries: int
 
     @property
@@ -206,7 +207,10 @@ class Truncation:
         return disk_index + self.snapshot_count + 1
 
     def due_in_memory(self, snapshot_index: int) -> int | None:
-        """Return the index that triggers the next snapshot in memory, or None."""
+        """Return the index that triggers the next memory-only snapshot.
+
+        Return None if the release takes no such snapshots.
+        """
         count = self.memory_snapshot_count
         return snapshot_index + count + 1 if count else None
 
@@ -221,7 +225,11 @@ class Truncation:
         return max(due, at.applied_index + 1)
 
     def advance(self, at: LogPosition, applied_index: int) -> LogPosition:
-        """Return the position after applying entries singly up to `applied_index`."""
+        """Return the log position after the member has applied `applied_index`.
+
+        Entries are assumed to be applied one at a time, so each snapshot is taken
+        exactly when it is due.
+        """
 
         def last(due: int, every: int) -> int:
             due = max(due, at.applied_index + 1)
@@ -235,7 +243,7 @@ class Truncation:
         return LogPosition(applied_index, newest, on_disk or at.disk_index)
 
     def dropped_at(self, index: int, at: LogPosition) -> int:
-        """Return the index of the snapshot that will drop an entry from memory."""
+        """Return the index of the snapshot that drops entry `index` from memory."""
         last_spared = index + self.catchup_entries - 1 if index > 1 else 0
         return self.next_snapshot(self.advance(at, max(last_spared, at.applied_index)))
 
@@ -301,8 +309,8 @@ class Release:
     """
 
     logs_plaintext_passwords: bool = True
-    """Raft entries carry new passwords in plaintext, and each member hashes them.
-    Such a member ignores `hashedPassword`."""
+    """Raft entries carry new passwords in plaintext, and each member hashes them. These
+    releases ignore a request's `hashedPassword` field."""
     validates_permission_ranges: bool = False
     """A permission with an empty or reversed key range is rejected."""
     authorizes_nested_txns: bool = False
@@ -365,8 +373,9 @@ class Release:
     Earlier releases return the code Unknown with the raw message of etcd's auth store.
     """
     refuses_elsewhere_for_good: bool = False
-    """Calls that a learner or an old cluster cannot serve fail with FailedPrecondition.
+    """A call that this member cannot serve fails with FailedPrecondition.
 
+    That happens on a learner, or if the cluster version is too old for the call.
     Earlier releases return Unavailable, which makes clients retry.
     """
     cancels_any_downgrade: bool = False
@@ -382,7 +391,8 @@ class Release:
     health_has_reason: bool = False
     """`/health` reports why the member is unhealthy.
 
-    Its read also has the normal request timeout, instead of one second.
+    In these releases, the health check's read also uses the normal request timeout
+    instead of one second.
     """
     health_commits_v2_entry: bool = True
     """`/health` commits a v2 `QGET` request to the raft log. etcd 3.6 panics if it
@@ -456,9 +466,11 @@ class Release:
     That call returns a range in parts of about --max-request-bytes.
     """
     has_default_mode_in_file: bool = False
-    """Whether `auto-compaction-mode` is `periodic` if a config file omits it. If not,
-    and the file omits it, etcd ignores an `auto-compaction-retention` that is a number,
-    and exits if it is a duration."""
+    """Whether `auto-compaction-mode` defaults to `periodic` in a config file.
+
+    In releases without this default, `auto-compaction-retention` does not work unless
+    the file also sets the mode: etcd ignores a number, and exits on a duration.
+    """
     reads_protojson: bool = False
     """Whether the JSON gateway decodes base64 as Go's `protojson` does.
 
@@ -612,7 +624,8 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
-    # The 3.4 patch is a lower bound: 3.4.23 is the last one known to lack this change.
+    # The first 3.4 patch with this change is unknown; it may be later than 3.4.24.
+    # 3.4.23 is the last one known to lack the change.
     _Change({4: 24, 5: 0}, {"ignores_token_of_login": True}),
     _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),
     _Change(

@@ -99,10 +99,11 @@ class PartOf(StrEnum):
 
 
 def split(capture: Capture) -> Mapping[PartOf, int]:
-    """Split RSS into known parts and the rest; no part is negative.
+    """Split RSS into the `PartOf` categories; no size is negative.
 
-    The known parts may add up to more than RSS, because some pages are swapped or were
-    never touched. In that case, the last parts are reduced.
+    The known sizes may add up to more than RSS, because some pages are swapped out or
+    were never touched. Each category therefore gets at most the RSS that the earlier
+    categories have left. `PartOf.REST` gets any remainder.
     """
     process = capture.process
     if process is None:
@@ -171,7 +172,8 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
     if capture.baseline is not None:
         yield Account(
             "baseline",
-            # Subtract the mapped pages: the row "mapped database file" counts them.
+            # Subtract the database file's mapped pages, or they would be counted twice:
+            # the "mapped database file" account includes them.
             capture.baseline.resident_bytes - (capture.baseline.mapped_bytes or 0),
             "interpreter, libraries and earlier allocations",
         )

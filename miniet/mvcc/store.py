@@ -122,7 +122,7 @@ class Store(KeySpace):
         self.clear()
 
     def clear(self) -> None:
-        """Like `reset`, but allowed during a write.
+        """Empty the store like `reset`, even if a write transaction is open.
 
         Use it once the member has stopped.
         """
@@ -227,7 +227,10 @@ class Store(KeySpace):
 
     @property
     def is_compaction_pause_due(self) -> bool:
-        """Whether the last `step_compaction` ended a full batch of backend records."""
+        """Whether the caller should pause before the next `step_compaction`.
+
+        True if the last step completed a full batch of backend records.
+        """
         return bool(self._compactions) and self._compactions[0].is_pause_due
 
     def _is_pinned(self, job: CompactionJob) -> bool:

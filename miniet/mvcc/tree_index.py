@@ -66,7 +66,8 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         # The ordered map: a dict for lookups, and a sorted list of its keys for ranges.
         self._entries: dict[bytes, KeyIndex] = {}
         self._keys: SortedList[bytes] = SortedList()
-        # These only speed up counting a range's keys, and loading the index at startup.
+        # Two optimizations: `_counter` speeds up counting the keys in a range, and
+        # `_unsorted` speeds up loading the index at startup.
         self._counter = RangeCounter(self._keys, self._entries)
         self._unsorted: list[bytes] | None = None  # new keys of a bulk load
         self.newest_main = 0
@@ -122,8 +123,8 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         """
         entry = self._entries.get(key)
         if entry is None:
-            # The backend is ordered by revision, so only this index can find a key. It
-            # therefore has every key in memory, as etcd has in `keyIndex.key`.
+            # The index must keep every key in memory, as etcd does in `keyIndex.key`.
+            # The backend is ordered by revision, so it cannot look up a key.
             key_copy = bytes(memoryview(key))  # until compacted past its delete
             entry = self._insert(key_copy, main, sub, main, 1)
         else:
@@ -156,8 +157,9 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     ) -> KeyIndex:
         """Add a key. The dict and the sorted list stand in for etcd's B-tree.
 
-        Memory: freed by a compaction at a revision above the key's deletion. Without
-            `keeps_deletes`, a compaction at the deletion's own revision frees it too.
+        Memory: the new `KeyIndex` stays until the key is deleted and a later revision
+        is compacted. If `keeps_deletes` is False, compacting the deletion's own
+        revision is enough.
         """
         new = KeyIndex(key, main, sub, created, version)  # until compacted past delete
         self._entries[key] = new  # a dict's table; deletes do not shrink it
@@ -191,11 +193,13 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def scan(
         self, key: bytes, range_end: bytes, expected: int = 0, *, reverse: bool = False
     ) -> Iterator[list[KeyIndex]]:
-        """Like `walk`, but yield batches; the index may change between batches.
+        """Yield the `KeyIndex` of each key in a range, in batches.
+
+        The index may change between batches.
 
         Args:
-            expected: number of entries after which the caller will probably stop; it
-                limits the first batch. 0: unknown.
+            expected: number of keys after which the caller will probably stop; it
+                limits the size of the first batch. 0: unknown.
             reverse: start with the last key.
         """
         end = _end_of(key, range_end)
@@ -231,7 +235,7 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def matches(
         self, key: bytes, range_end: bytes, at: int
     ) -> Iterator[tuple[Found, bytes]]:
-        """Like `alive`, but yield each result together with its key."""
+        """Like `alive`, but yield (result, key) for each key that existed at `at`."""
         for entry in self.walk(key, range_end):
             found = entry.get(at)
             if found is not None:
@@ -253,8 +257,8 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
     def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[BackendKey]:
         """Return the backend key of the put that a read at `at` sees in each entry.
 
-        Entries that did not exist then are left out. For a key that is unchanged since
-        `at`, this takes its last revision directly, at a third of the cost of `get`.
+        Entries that did not exist then are left out. A key that is unchanged since `at`
+        needs no search of its history, so it costs a third as much as with `get`.
         """
         too_new = revision_key(max(at + 1, 0), 0)
         is_current = at >= self.newest_main
@@ -387,8 +391,9 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         """Record a put that was read from the backend at start-up.
 
         Args:
-            created_main, version: as stored with the put; used if the key is new here,
-                because its older revisions are compacted.
+            created_main, version: the create revision and version stored with the put.
+                They are needed for a key's first restored put, because earlier puts may
+                have been compacted.
         """
         if key in self._entries:
             self.put(key, main, sub)

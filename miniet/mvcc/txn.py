@@ -130,7 +130,11 @@ class ReadTxn:
         return [] if found is None else [found]
 
     def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
-        """Like `find`, but interruptible; return item `place` of each `Found`."""
+        """Return one number, such as the version, for each key in a range.
+
+        The scan is interruptible. `place` selects the number: it is a position in the
+        `Found` tuple, such as `MOD_REVISION`.
+        """
         at = self._begin_range(0, self._seen_revision())
         numbers: list[int] = []
         for entries in self._store.index.scan(key, range_end):
@@ -203,8 +207,9 @@ class WriteTxn(ReadTxn):
 
     def __init__(self, store: KeySpace) -> None:
         super().__init__(store)
-        # A deletion is stored as only its key, because most events of a large delete
-        # are never needed.
+        # An `Event` for each put, but only the key for each deletion. A deletion's
+        # event is built on demand, because most events of a large delete are never
+        # needed.
         self._changes: list[Event | bytes] = []
         self._has_deletions = False
         self._is_open = True

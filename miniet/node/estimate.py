@@ -19,19 +19,22 @@ from miniet.watch import WatchStream
 from miniet.watch.event_batch import WatchEvent
 
 _REVISIONS_PER_SAMPLE = 128
-"""Dropped revisions that one `_Sample` covers, at least. Dropping them frees 2,176
-bytes in Python, far more than the 180 bytes that a `_Sample` takes at most."""
+"""Minimum number of compacted revisions that one `_Sample` covers. This keeps the
+samples small compared with what a compaction frees: 128 revisions take 2,176 bytes in
+Python, and a `_Sample` takes at most 180 bytes."""
 _WINDOW_BYTES = 64 << 10
 """HTTP/2's initial window: what etcd can send on a stream that nobody reads."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Unused slots that a compaction leaves in etcd's revision arrays of some keys.
+    """Array slots that etcd would keep unused after compacting a group of keys.
 
-    The last of these keys, `entry`, represents them all. The slots count as allocated
-    until its generation is compacted away, or its version exceeds `full_version`, at
-    which its array is full.
+    etcd stores each key's revisions in an array, and a compaction does not shrink the
+    array. To save memory, only the group's last key, `entry`, is tracked. All
+    `slot_count` slots count as allocated until etcd would free that key's array. That
+    happens when the key's generation is compacted away, or when the key's version
+    exceeds `full_version`, so that the array must grow.
     """
 
     slot_count: int
@@ -52,10 +55,11 @@ class EtcdEstimate:
 
     The estimate covers the time since the node's last startup.
 
-    etcd's compaction only re-slices a key's array of revisions. The array keeps its
-    size until it is full, even through later compactions. The `Counts` that the model
-    reads describe only the last compaction, so this class samples keys at every
-    compaction. A record for every key would take more memory than the compaction frees.
+    This class also tracks the memory that compactions leave allocated in etcd. A
+    compaction only re-slices a key's array of revisions. The array keeps its size until
+    it is full, even through later compactions. The model's input, `Counts`, describes
+    only the last compaction, so this class records a sample of the keys at every
+    compaction. Recording every key would take more memory than the compaction frees.
     """
 
     def __init__(self, release: Release) -> None:
@@ -64,7 +68,7 @@ class EtcdEstimate:
 
     @contextmanager
     def compacting(self, index: TreeIndex, revision: int) -> Iterator[None]:
-        """Wrap a compaction; sample the revision array slots that etcd would keep."""
+        """Wrap a compaction, to record the memory that etcd would not free."""
         samples = [*self._samples, *self._sample(index, revision)]
         yield
         self._samples = tuple(each for each in samples if each.is_allocated)
@@ -77,7 +81,8 @@ class EtcdEstimate:
                 continue
             length = packed.count(entry.revisions)
             capacity = self._capacity(length)
-            # Leave out the array of the remaining revisions: the model counts it.
+            # Count only the surplus slots. The heap model already counts an array large
+            # enough for the remaining revisions.
             slot_count += capacity - self._capacity(length - dropped)
             dropped_total += dropped
             if dropped_total >= _REVISIONS_PER_SAMPLE:
@@ -102,13 +107,15 @@ class EtcdEstimate:
             - sum(len(event.encoded) for event in passed_on),
         )
         heap = self._heap(counts)
-        # Both keyIndex estimates can be too low, so use the larger. `heap` covers only
-        # the last compaction, and `sampled` misses those that dropped few revisions.
+        # Estimate the keyIndex in two ways and use the larger result, because each can
+        # be too low. `heap` includes unused array slots from the last compaction only.
+        # `sampled` includes them from every compaction, except compactions that dropped
+        # too few revisions to be sampled.
         uncut = self._heap(replace(counts, index_cut_revision_count=0))
         slots = sum(each.slot_count for each in self._samples if each.is_allocated)
         sampled = uncut[GoComponent.MVCC] + REVISION_BYTES * slots
-        # `counts` has no connections, so CONNECTIONS is only the watches' HTTP/2
-        # streams.
+        # The model attributes a watch's HTTP/2 stream to CONNECTIONS. The toy node has
+        # no connections, so all CONNECTIONS bytes belong to the watchers.
         watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
         sizes = {
             "raft log": heap[GoComponent.RAFT],
@@ -124,13 +131,14 @@ class EtcdEstimate:
 
 
 def _encode_ahead(streams: Iterable[WatchStream]) -> tuple[int, set[WatchEvent]]:
-    """Estimate the responses that etcd has already encoded for unread streams.
+    """Estimate the watch responses that etcd would encode before a client reads them.
 
-    gRPC sends until the client's window is full, and queues a little more. It also
-    encodes one more response before it finds that there is no room to send it.
+    gRPC sends until the client's flow-control window is full, and then queues a little
+    more. It also encodes one more response before it finds that the queue is full.
 
     Returns:
-        (bytes of the copies that stay in etcd, events that only those copies hold).
+        (bytes of encoded responses that wait in etcd, events that etcd would have freed
+        because every stream has already encoded them).
     """
     encoded_bytes = 0
     passed_on: set[WatchEvent] = set()

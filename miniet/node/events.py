@@ -40,7 +40,7 @@ class Events(PointsToServer):
         return self
 
     def __next__(self) -> Event:
-        """Return the next event; raise `CompactedError` if that has been compacted."""
+        """Return the next event; raise `CompactedError` if it was compacted."""
         with self._calling():
             if not self._taken and self._stream.has_output:
                 (response,) = self._stream.take(limit=1)

@@ -181,7 +181,7 @@ class ServedToyNode(ToyNode):
     async def send_events(
         self, stream: watch.WatchStream, wake: asyncio.Event, send: Send
     ) -> None:
-        """Empty a stream's queue, no faster than its client reads."""
+        """Send a watch stream's queued responses, no faster than its client reads."""
         while True:
             await wake.wait()
             wake.clear()
@@ -213,8 +213,8 @@ def measure_heap(snapshot: tracemalloc.Snapshot) -> Row:
     sizes["responses"] = 0
     for statistic in by_file:
         file = statistic.traceback[0].filename
-        # `encode` in this file allocates the responses; pure-Python protobuf allocates
-        # them in its own files. An arriving request briefly counts as a response, too.
+        # Count as responses everything allocated in this file (by `encode`) or in
+        # pure-Python protobuf. This briefly includes each arriving request, too.
         if file == __file__ or "/google/protobuf/" in file:
             sizes["responses"] += statistic.size
     return {name: size / MIB for name, size in sizes.items()}
@@ -234,7 +234,11 @@ def measure_process(backend_path: Path) -> Row:
 
 
 async def measure(node: ServedToyNode) -> AsyncIterator[Row]:
-    """Yield a row of sizes every second; skip slow tracemalloc snapshots when idle."""
+    """Yield the node's memory sizes about once a second.
+
+    A tracemalloc snapshot is slow, so the previous heap sizes are reused while the node
+    is idle.
+    """
     last_counts = None
     last_traced_bytes = 0
     row: Row = {}
@@ -297,11 +301,12 @@ def decode(method: str, data: bytes) -> Message:
 
 
 def encode(response: Response, revision: int) -> bytes:
-    """Return the bytes to send. Do not keep `response`: it holds copies of values.
+    """Serialize a response. Drop `response` afterwards: it holds copies of values.
 
-    Two copies remain until the client has read them: these bytes, shown in the
-    `responses` column, and grpcio's buffer in C. A value that was read also counts in
-    the `mapped` column. So an unread range adds up to three times its size to RSS.
+    Until the client has read it, a range response adds up to three times its size to
+    RSS. The first copy is the returned bytes, shown in the `responses` column. The
+    second is grpcio's buffer in C. The third is the backend pages that were read, shown
+    in the `mapped` column.
     """
     response.header.member_id = 1
     response.header.raft_term = 1
@@ -369,8 +374,9 @@ def is_worth_logging(record: logging.LogRecord) -> bool:
 
 def listen(server: grpc.aio.Server, address: str) -> str:
     """Bind HOST:PORT, or exit. Return the address; port 0 selects a free port."""
-    # Try a plain socket first. If an etcd has this port, grpcio would share it, or bind
-    # only the IPv6 address of `localhost`, and your commands could reach that etcd.
+    # Check with a plain socket that the port is free, because grpcio would not fail if
+    # an etcd already listens there. grpcio would share the port, or bind only the IPv6
+    # address of `localhost`. Your etcdctl commands could then reach that etcd.
     try:
         host, port = address.split(":")
         with socket.create_server((host, int(port))) as probe:

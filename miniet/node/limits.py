@@ -67,7 +67,7 @@ def unknown_argument(name: str) -> TypeError:
 
 
 def adapt_remedy(error: Exception) -> None:
-    """Adapt a backend error's remedy to the toy node, which has no quota or WAL."""
+    """Fix the advice in a backend error for the toy node, which has no quota or WAL."""
     if isinstance(error, BackendFullError):
         error.remedy = "store less, or raise the limit on address space (ulimit -v)"
     elif isinstance(error, BackendFailedError) and error.remedy:
@@ -75,9 +75,10 @@ def adapt_remedy(error: Exception) -> None:
 
 
 class CallGuard:
-    """Wraps each call to a node, and rejects all calls after an unfinished one.
+    """Wraps each call to a node; after an interrupted call, rejects all later calls.
 
-    The node has no WAL, so it cannot recover from a half-applied write.
+    The interrupted call may have left a write half applied, and the node has no WAL to
+    recover from.
     """
 
     def __init__(self, file: TemporaryBackend) -> None:

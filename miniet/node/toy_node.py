@@ -343,9 +343,10 @@ class ToyNode(Calls, limits.PointsToServer):
         with 1,000 leases or more, the expiries are spread out to 750 per second.
         `key_index` and `lease_heap` are rebuilt as new objects, so read them again.
 
-        The raft log keeps its entries since the last `snapshot_count` snapshot. etcd
-        3.6 and later also reloads already truncated entries from its WAL, back to that
-        snapshot. The node has no WAL, so its log can be much smaller after a restart.
+        The raft log drops its entries up to the last snapshot that `snapshot_count`
+        triggered. The log can then be much smaller than in etcd 3.6 and later. Those
+        releases reload all entries after that snapshot from the WAL, even entries that
+        were already truncated in memory. The node has no WAL to reload from.
         """
         with self._calling():
             self._file.reopen()

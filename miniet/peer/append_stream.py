@@ -63,8 +63,8 @@ class AppendWriter:
         return b"".join(parts)
 
 
-# Reader states: the part expected next on the stream. They are plain ints, because enum
-# members would be looked up on each use.
+# States of `AppendReader`: which field it expects next on the stream. They are plain
+# ints for speed, because an enum member needs a lookup on each use.
 _KIND: Final = 0
 _ENTRY_COUNT: Final = 1
 _ENTRY_LENGTH: Final = 2
@@ -97,7 +97,8 @@ class AppendReader:
         self._parts = Parts()
         self._expected = _KIND
         self._size = 1  # size in bytes of the next expected part
-        # State of the kind 1 (compact) message that is being received.
+        # State of the message being received, if it has the compact format (kind 1 in
+        # the module docstring).
         self._entries: list[Entry] = []
         self._missing_count = 0
         self._entry_bytes = 0
@@ -151,7 +152,7 @@ class AppendReader:
         self._size = size
 
     def _expect_entry(self) -> None:
-        """Expect the next entry's length, or the commit index if none is left."""
+        """Expect the next entry's length, or the commit index after the last entry."""
         has_more = self._missing_count > 0
         self._expect(_ENTRY_LENGTH if has_more else _COMMIT, 8)
 
@@ -166,8 +167,9 @@ class AppendReader:
 
     def _add_entry(self, part: memoryview) -> None:
         entry = decode_entry(part)
-        # Check each index immediately. Otherwise a stream of empty entries would take
-        # far more memory than its size on the wire.
+        # Reject an out-of-sequence entry now, not at the end of the message. Otherwise
+        # a peer could send many empty entries, which take far more memory than their
+        # size on the wire.
         if entry.index != self._index + len(self._entries) + 1:
             raise ValueError(
                 f"raft entry {entry.index} from the peer is out of sequence"

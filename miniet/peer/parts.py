@@ -36,8 +36,8 @@ class Parts:
             return None
         start, end = self._position, self._position + size
         if end > len(self._joined):
-            # Join only when the part is complete, so that a long part is joined once
-            # and not after every piece.
+            # Join the received pieces only now that all `size` bytes have arrived.
+            # Joining after every piece would copy a long block many times.
             rest = self._joined[start:]
             if rest:
                 self._pieces.insert(0, rest)

@@ -154,8 +154,8 @@ class RaftLog:
     def maybe_append(self, run: LogSlice, leader_committed: int) -> int | None:
         """Append a leader's entries, if the log has the preceding entry.
 
-        Entries that are already in the log are kept. If all of `run` is in the log, the
-        entries after it are kept, too.
+        The log is overwritten from the first entry of `run` that it lacks. If the log
+        already has all entries of `run`, it keeps them and any later entries.
 
         Returns:
             The index of the slice's last entry; None if the log lacks `run.prev`.
@@ -372,9 +372,9 @@ class RaftLog:
             )
         self.applying = index
         self.applying_bytes += size
-        # If more entries could have been handed out, `applying_bytes_max` held them
-        # back. Pause in that case too, even if `applying_bytes` is just below that
-        # limit.
+        # Stop handing out entries once `applying_bytes_max` is reached. Also stop if
+        # committed entries were left over: the next one did not fit, even though
+        # `applying_bytes` may be just below the limit.
         self.paused = (
             self.applying_bytes >= self.applying_bytes_max
             or index < self._appliable_index(allow_unstable)

@@ -160,9 +160,10 @@ class MemoryStorage:
         self._payload_bytes += payload_bytes(entries)
 
     def index_to_fit(self, bytes_max: int) -> int:
-        """Return the lowest index to `compact` so that at most `bytes_max` remain.
+        """Return the lowest index to pass to `compact` to meet a size limit.
 
-        Only the entries' data counts. Cost: O(entries up to that index).
+        After that compaction, the entries' data totals at most `bytes_max`. Cost:
+        O(entries up to that index).
         """
         position, left_bytes = 0, self._payload_bytes
         while left_bytes > bytes_max:
@@ -190,8 +191,9 @@ class MemoryStorage:
         position = index - offset
         dropped = self._entries[: position + 1]
         self._payload_bytes -= payload_bytes(dropped)
-        # Edit the list in place. A new list would touch all 5,000 kept entries, and
-        # from etcd 3.6 on the log is compacted every 101 entries.
+        # Edit the list in place, for speed. Building a new list would touch all 5,000
+        # kept entries at each compaction, which from etcd 3.6 on happens every 101
+        # entries.
         self._entries[: position + 1] = [Entry(dropped[-1].term, index)]
 
     def create_snapshot(
@@ -210,7 +212,7 @@ class MemoryStorage:
         Raises:
             SnapshotOutOfDateError: there is a snapshot for `index` or later already;
                 nothing changed.
-            CompactedError: `index` is before the dummy.
+            CompactedError: `index` is before the last compacted entry.
             RaftInvariantError: `index` is after the last entry.
         """
         if index <= self._snapshot.index:

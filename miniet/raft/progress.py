@@ -50,7 +50,8 @@ class Inflights:
         # (index of the last entry, payload bytes) of each message.
         self._window: deque[tuple[int, int]] = deque()
         self.count_max = count_max
-        # One message may exceed this limit; 0 = no limit.
+        # Limit on the window's payload bytes; the last message added may exceed it. An
+        # argument of 0 means no limit.
         self.bytes_max = bytes_max or NO_LIMIT
         # Sum over all messages in the window.
         self.payload_bytes = 0
@@ -182,7 +183,8 @@ class Progress:
 
     def become_probe(self) -> None:
         """Enter `PROBE`: send one message at a time, and wait for its response."""
-        # If the snapshot arrived, the follower needs the entries after it.
+        # Resume after the last index that the follower should have: its last
+        # acknowledged entry, or the snapshot that was just sent to it.
         known = max(self.match, self.pending_snapshot)
         self._change_state(ProgressState.PROBE)
         self.next = known + 1
@@ -216,8 +218,9 @@ class Progress:
             if count:
                 self.next += count
                 self.inflights.add(self.next - 1, payload_bytes)
-            # If the inflights window is full, pause even after a message without
-            # entries. The next such message then waits for a heartbeat response.
+            # Pause while the inflights window is full, even if this message had no
+            # entries. The leader then waits for a heartbeat response before it sends
+            # another empty message.
             self.is_stalled = self.inflights.is_full
         elif self.state == ProgressState.PROBE:
             if count:

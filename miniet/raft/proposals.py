@@ -23,8 +23,8 @@ from miniet.raft.raft import Raft
 from miniet.raft.reads import release_postponed
 from miniet.raft.replication import broadcast_append, maybe_commit, send_append
 
-# Module globals, because every put reads them, and a global is faster to look up than
-# an enum member.
+# Enum members as module globals, for speed: every put reads them, and a global is
+# faster to look up than an enum member.
 _LEADER: Final = StateType.LEADER
 _NORMAL: Final = EntryType.NORMAL
 

@@ -26,7 +26,7 @@ def committed_index(
     Args:
         acknowledged: highest index by node id; a voter that is missing counts as 0.
     Returns:
-        `NO_LIMIT` if both sets are empty.
+        `NO_LIMIT` if both `voters` and `outgoing` are empty.
     """
     index = _majority_index(voters, acknowledged)
     return min(index, _majority_index(outgoing, acknowledged)) if outgoing else index

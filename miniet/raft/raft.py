@@ -38,8 +38,8 @@ TRANSITIONS: Final = frozenset(
 )
 """Allowed changes of role, as (role, next role); any other change is a bug."""
 
-# Module globals, because every put reads them. CPython 3.11 looks up a global ten times
-# as fast as an enum member.
+# These constants are module globals for speed, because every put reads them. CPython
+# 3.11 looks up a global ten times as fast as an enum member.
 _APP_RESP: Final = MessageType.APP_RESP
 _FORWARDED: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 _VOTING: Final = frozenset(

@@ -119,9 +119,9 @@ class RawNode:
         self._applied_conf_state = self._raft.conf_state
         # Set between `ready` and `advance`.
         self._handout: _Handout | None = None
-        # Whether `pause_apply` is in effect, and the Ready for which `advance` was
-        # called during the pause. Its entries do not count as applied until
-        # `resume_apply`.
+        # `_is_apply_paused` is True between `pause_apply` and `resume_apply`. If
+        # `advance` is called in that time, `_unapplied` remembers the Ready, whose
+        # committed entries count as applied only at `resume_apply`.
         self._is_apply_paused = False
         self._unapplied: _Handout | None = None
 
@@ -239,8 +239,9 @@ class RawNode:
         if self._raft.log.unstable.snapshot is None:
             self._applied_conf_state = apply_conf_change(self._raft, change)
         else:
-            # A snapshot has arrived since the entry was handed out. This node has the
-            # snapshot's membership already, which includes the change.
+            # Leave raft's own membership alone. A snapshot has arrived since this entry
+            # was handed out, and raft already uses the snapshot's membership, which
+            # includes the change.
             self._applied_conf_state = changed(self._applied_conf_state, change)
         return self._applied_conf_state
 
@@ -305,7 +306,8 @@ class RawNode:
     def has_ready(self) -> bool:
         """Return whether the application has work to do; if so, call `ready`.
 
-        Snapshots are not checked: they always come with a change of the hard state.
+        A pending snapshot needs no test of its own, because a snapshot always comes
+        with a change of the hard state.
         """
         raft, log = self._raft, self._raft.log
         if self._is_apply_paused and log.unstable.snapshot is not None:
@@ -376,7 +378,8 @@ class RawNode:
         if handout is None:
             raise RaftInvariantError("Advance was called without a pending Ready")
         self._handout = None
-        # Handle these before `stable_to` drops the entries whose terms they need.
+        # Handle this node's responses to itself first. They need the terms of entries
+        # that `stable_to` drops.
         for message in handout.own_messages:
             step(self._raft, message)
         if handout.last is not None or handout.snapshot is not None:

@@ -137,8 +137,8 @@ class RaftStatistics:
     """Entries not yet confirmed as durable."""
 
     unstable_payload_bytes: int
-    """Payload bytes of the unstable entries. Until `advance`, entries that are already
-    in the storage are counted here, too."""
+    """Payload bytes of the entries not yet confirmed as durable. An entry counts here
+    until `advance` is called, even if it is already in the storage."""
 
     postponed_read_count: int
     """Reads that wait for the first commit of the term, or for a quorum."""

@@ -8,8 +8,8 @@ from miniet.raft.raft import Raft
 from miniet.raft.reads import confirm_reads, release_postponed
 from miniet.raft.replication import broadcast_append, maybe_commit, send_append
 
-# Module globals, because every put reads them, and a global is faster to look up than
-# an enum member.
+# Enum members as module globals, for speed: every put reads them, and a global is
+# faster to look up than an enum member.
 _PROBE: Final = ProgressState.PROBE
 _REPLICATE: Final = ProgressState.REPLICATE
 
@@ -30,8 +30,9 @@ def on_append_response(raft: Raft, message: Message, progress: Progress) -> None
     elif progress.state == _REPLICATE:
         progress.inflights.free_to(message.index)
     elif progress.match + 1 >= raft.log.first_index():
-        # The log has every entry that the follower still needs, so stop waiting for the
-        # snapshot, whichever one the follower received.
+        # The follower is in state `SNAPSHOT`, but the leader's log has every entry that
+        # it still needs. Resume replication, even if the follower caught up from a
+        # different snapshot than the pending one.
         raft.debug(
             "%x recovered from needing snapshot, resumed sending replication messages"
             " to %x [%s]",
@@ -90,9 +91,9 @@ def on_heartbeat_response(raft: Raft, message: Message, progress: Progress) -> N
     """Resume sending to a follower that is behind, and confirm waiting reads."""
     progress.recent_active = True
     progress.is_stalled = False
-    # In `PROBE`, the last message may have been lost. If the inflights window is full,
-    # this sends a message without entries, whose response frees the window in case
-    # earlier responses were lost.
+    # Send an append message to recover from lost messages. In `PROBE`, the last probe
+    # may have been lost. A full inflights window may mean that responses were lost. In
+    # that case the message has no entries, and its response frees the window.
     is_behind = progress.match < raft.log.last_index()
     if is_behind or progress.state == _PROBE:
         send_append(raft, message.sender)

@@ -111,12 +111,14 @@ def _heeds_lower_term(raft: Raft, message: Message) -> bool:
         MessageType.HEARTBEAT,
         MessageType.APP,
     ):
-        # This node may have campaigned while it was partitioned. Other nodes ignore its
-        # vote requests as long as they hear from the old leader. That leader must learn
-        # of the higher term from this response, or this node could never rejoin.
+        # Respond so that the sender, a leader with a lower term, learns this node's
+        # term. This node may have raised its term by campaigning while it was
+        # partitioned. It could never rejoin otherwise, because the other nodes ignore
+        # its vote requests as long as they hear from that leader.
         raft.send(Message(MessageType.APP_RESP, message.sender))
     elif kind == MessageType.PRE_VOTE:
-        # Without a response, two nodes with different terms could wait forever.
+        # Reject the pre-vote explicitly, so that the sender learns the higher term.
+        # Otherwise two nodes with different terms could wait forever.
         reject_vote(raft, message)
     else:
         raft.info(

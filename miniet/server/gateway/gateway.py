@@ -41,7 +41,8 @@ _HEADERS: Final = (("Grpc-Metadata-Content-Type", "application/grpc"),)
 _METADATA_PREFIX: Final = "grpc-metadata-"
 _EXPIRED: Final = (Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 
-# A message's JSON is up to 4/3 of its encoded size, plus field names and spaces.
+# A JSON request body may be this many times the size limit of a gRPC message. Base64
+# makes JSON up to 4/3 as large, and field names and spaces add more.
 _JSON_FACTOR: Final = 2
 
 # Larger request bodies are parsed on a thread, so that other clients are still served.
@@ -183,7 +184,7 @@ class Gateway:
 
 
 async def _respond(handler: Any, request: Request) -> Response:
-    """Run `handler` with a new call, and turn a `CallError` into an error response."""
+    """Run `handler` with a new `GatewayCall`; turn a `CallError` into a response."""
     try:
         return cast(Response, await handler(GatewayCall(request), request))
     except CallError as error:
@@ -207,7 +208,8 @@ async def _unary(
     message = await _only_message(calls, workers, call, request, txn_ops_max)
     with _Counted(calls, call) as observer:
         handling = method.handler(call, calls.parse(message, observer))
-        # Skip the timeout, because even `timeout_at(None)` costs CPU time.
+        # Without a deadline, avoid `timeout_at`: even `timeout_at(None)` costs CPU
+        # time.
         if call.deadline_s is None:
             result = await handling
         else:
@@ -264,7 +266,10 @@ async def _stream(
     call: GatewayCall,
     request: Request,
 ) -> Response:
-    """Start a streaming response; an error before the first message sets the status."""
+    """Start a streaming response, after waiting for its first message.
+
+    The wait lets an error that occurs before that message set the HTTP status.
+    """
     _check_method(request)
     only = None
     if calls.method.kind is Kind.SERVER_STREAM:

@@ -88,8 +88,8 @@ def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
     taken = {}
     for name in _bytes_fields(descriptor):
         text = document.get(name)
-        # Check the padding here: in some Python versions, `strict_mode` accepts too
-        # much.
+        # Check the padding here, because in some Python versions `a2b_base64` accepts
+        # invalid padding even with `strict_mode`.
         if isinstance(text, str) and not len(text) % 4 and not text.endswith("==="):
             try:
                 taken[name] = a2b_base64(text, strict_mode=True)
@@ -125,9 +125,11 @@ def _prepare(
     is_protojson: bool,
     txn_ops_max: int | None,
 ) -> None:
-    """Shorten overlong txns, check all base64 and remove its line breaks.
+    """Prepare a parsed JSON document for `json_format`, in place.
 
-    `json_format` is slow, and would accept any text as base64.
+    A txn's lists are truncated to `txn_ops_max` + 1 items, because `json_format` is
+    slow and the txn will be rejected anyway. Base64 is validated and its line breaks
+    are removed, because `json_format` would accept any text as base64.
 
     Raises:
         ParseError: the value of a `bytes` field is not base64.

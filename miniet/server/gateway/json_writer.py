@@ -23,8 +23,8 @@ from miniet.common.steps import Steps, step_items
 from miniet.pb._pool import class_of, is_repeated
 
 _BYTES_PER_ITEM: Final = 32
-"""Encoded bytes that count as one item of work (see `step_items`), assuming short keys.
-It determines how large a message is converted without interruption."""
+"""Approximate encoded size of one key-value pair, assuming short keys. A message of up
+to `step_items()` times this size is converted without interruption."""
 
 
 def to_json(message: Message) -> str:

@@ -46,8 +46,8 @@ _OPERATIONS: Mapping[object, str] = MappingProxyType(
         AuthKind.AUTHENTICATE: "Authenticate",
     }
 )
-"""`op` labels of the requests for which `_operation` cannot derive the label from the
-request's class name or auth kind."""
+"""Special cases for `_operation`: requests whose `op` label in etcd's metrics differs
+from the label derived from their class name or `AuthKind`."""
 
 _SUCCESS = ("false", "true")
 

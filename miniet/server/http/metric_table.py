@@ -41,7 +41,8 @@ class MemberStatistics:
     "Database size quota in bytes."
     auth_revision: int = 1
     keeps_removed_metrics: bool = False
-    """Whether to export the metrics of etcd 3.4 that `server_version` removed."""
+    """Whether to keep exporting etcd 3.4's metrics that the emulated release no longer
+    has."""
     feature_gates: Sequence[tuple[str, str, bool]] = ()
     """Name, stage and state of each feature gate."""
     alarms: Sequence[tuple[str, str]] = ()

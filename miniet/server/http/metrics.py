@@ -67,7 +67,7 @@ class EtcdCollector(Collector):
         self._extensive = extensive
 
     def describe(self) -> Iterable[Metric]:
-        """Return no names, so that registering does not read the statistics."""
+        """Return nothing, so that the registry does not call `collect` to get names."""
         return ()
 
     def collect(self) -> Iterator[Metric]:

@@ -32,6 +32,9 @@ class MetricsPage:
         )
 
     def make(self, gauges: MemoryGauges) -> Response:
-        """Render the page. The caller reads `gauges`, since that needs a thread."""
+        """Render the page with the given memory gauges.
+
+        The caller supplies `gauges`, because they must be read on another thread.
+        """
         self._memory.gauges = gauges
         return Response(self._metrics.render(), CONTENT_TYPE)

@@ -19,13 +19,13 @@ _REASONS = {
     "/livez/": "The emulated etcd release lacks this health check; use /health.",
     "/readyz/": "The emulated etcd release lacks this health check; use /health.",
 }
-"""The hint for a missing path, by the path's first directory."""
+"""The hint to add to a 404 response, keyed by the first segment of the path."""
 
 _OTHERS = "Try /health, /metrics, /version, or the JSON API under /v3/."
 
 
 def not_found(path: str) -> Response:
-    """Return a 404 response, with the reason if etcd serves the path."""
+    """Return a 404 response with a hint: why the path is missing, or what to try."""
     directory = f"/{path[1:].partition('/')[0]}/"
     reason = _REASONS.get(directory, _OTHERS)
     return error_response(HTTPStatus.NOT_FOUND, f"404 page not found\n{reason}\n")

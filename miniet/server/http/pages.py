@@ -78,7 +78,8 @@ class StatusPages:
         # Run one scrape at a time, so that concurrent scrapes do not block the event
         # loop.
         self._scraping = asyncio.Lock()
-        # Queued scrapes share one /metrics response. The first to run stores it here.
+        # The /metrics response that all waiting scrapes share. The list is empty until
+        # the first of those scrapes gets the lock and builds the response.
         self._next_page: list[Response] = []
 
     def routes(self) -> Routes:
@@ -103,8 +104,8 @@ class StatusPages:
         page = self._next_page
         async with self._scraping:
             if not page:
-                # Scrapes that arrive from now on must not share this response: they
-                # need newer values.
+                # Start a new shared response for scrapes that arrive from now on. The
+                # values read below may be older than those scrapes.
                 self._next_page = []
                 page.append(self._metrics.make(await self._memory.gauges()))
             return page[0]

@@ -16,7 +16,7 @@ _TRIM_PERIOD_S = 1.0
 
 
 async def keep_freed_memory() -> None:
-    """Make glibc keep freed memory for reuse, and trim that memory once a second."""
+    """Make glibc keep freed memory for reuse; return it to the OS once a second."""
     if _LIBC is None:
         return
     for option, size_bytes in _MALLOC_OPTIONS.items():

@@ -218,7 +218,8 @@ def _restore(
     except BaseException as error:
         member.close(commit=False)
         if isinstance(error, DataError) and error.path is None:
-            # The engine does not know the path of the backend.
+            # Add the backend's path to the error, because the engine that raised it
+            # does not know the path.
             error.path = os.fspath(backend.path)
             error.remedy = error.remedy or _RESTORE
         raise
@@ -230,9 +231,10 @@ def _restore(
 def _continue_log(
     previous: BuiltMember, storage: MemoryStorage, log: LogStore
 ) -> etcdserver_pb2.Metadata:
-    """Restore raft state from a closed memory-only member; return its IDs.
+    """Load raft's state from `previous`; return its member and cluster IDs.
 
-    That member takes the place of a WAL.
+    `previous` is a closed memory-only member that is being restarted. It has no WAL, so
+    the snapshot, entries and hard state are copied from its memory.
     """
     assert isinstance(previous.log, MemoryLog)
     engine, state = previous.engine, previous.log.hard_state
@@ -252,7 +254,8 @@ def _continue_log(
 def _make_directories(root: Path, *, is_durable: bool) -> None:
     make_directory(root / "snap", sync=is_durable)
     if is_durable:
-        # An earlier process may have created them and been killed before the sync.
+        # Sync the directories even if they already existed. An earlier process may have
+        # created them and been killed before it synced them.
         for directory in (root, root.parent):
             sync_directory(directory)
 
@@ -293,9 +296,10 @@ def _backend(
 def _check_membership(engine: Engine, log: MemoryStorage, backend: Backend) -> None:
     """Fail startup if the log and the backend come from different members.
 
-    A removed member may start; it reports its removal and then stops. A new member may
-    also start, since it may have been stopped before its own addition reached the
-    backend.
+    The sign of a mismatch is that the backend's member list lacks this member. Two such
+    cases are valid. A removed member may start; it reports its removal and then stops.
+    A new member may have been stopped before the backend applied the entry that adds
+    it.
     """
     membership, own_id = engine.membership, engine.config.member.member_id
     is_known = membership.get(own_id) is not None or own_id in membership.removed
