@@ -36,7 +36,7 @@ def require_etcd(release):
         pytest.skip(f"needs etcd {release}")
 
 
-def test_history_checker_reports_no_false_violation_on_the_node_class():
+def test_history_checker_reports_no_false_violation_on_an_in_process_node():
     require_no_fault("node", range(40))
 
 
@@ -55,7 +55,7 @@ def test_check_history_has_no_false_positives_in_300_histories(name):
 
 
 @on_etcds
-def test_etcd_accepts_the_same_edge_values_as_the_model(release):
+def test_etcd_accepts_the_same_boundary_values_as_the_history_checkers_model(release):
     require_etcd(release)
     with new_server(release, 0) as etcd:
         for history in ACCEPTED.values():
@@ -64,7 +64,7 @@ def test_etcd_accepts_the_same_edge_values_as_the_model(release):
 
 
 @on_etcds
-def test_ignore_value_crash_is_reported_as_a_known_etcd_bug(release):
+def test_history_checker_cites_the_known_issue_when_ignore_value_crashes_etcd(release):
     require_etcd(release)
     txn = Txn(success=(DeleteRange("a", "\0"), Put("a", ignore_value=True)))
     with (
@@ -86,7 +86,7 @@ def test_hash_mismatch_after_replaying_a_failed_txn_cites_the_known_etcd_issue()
 
 
 @pytest.mark.etcd
-def test_error_for_a_watch_on_a_lost_value_cites_the_known_etcd_issue():
+def test_history_checker_cites_the_known_issue_when_etcd_3_6_loses_a_watched_value():
     require_etcd("3.6")
     txn = Txn(success=(DeleteRange("a", "\0"), Put("a")))
     history = [Put("a"), txn, Compact(3, True), Watch("a", "", 3, no_delete=True)]

@@ -119,7 +119,9 @@ def marked(case):
 
 
 @pytest.mark.parametrize("case", [*map(marked, CASES)])
-def test_miniet_serves_or_exits_naming_the_invalid_flag(tmp_path, case):
+def test_extreme_flag_value_either_works_or_gives_an_error_that_names_the_flag(
+    tmp_path, case
+):
     server = ForkedServed(tmp_path / "data", *case.split())
     if case in REFUSED:
         server.spawn()
@@ -153,7 +155,9 @@ def test_etcd_works_with_every_extreme_flag_value_except_the_listed_ones(
 
 
 @pytest.mark.parametrize("name", sorted(FLAG_OF_NAME.keys() & dict(SETTINGS)))
-def test_variables_config_files_and_keywords_are_parsed_like_flags(tmp_path, name):
+def test_setting_is_parsed_the_same_from_a_flag_as_from_any_other_source(
+    tmp_path, name
+):
     def outcome(make, *arguments, **keywords):
         with suppress(ConfigError):
             return make(*arguments, **keywords)

@@ -186,7 +186,7 @@ def test_unlock_of_a_free_lock_changes_nothing(etcd: Contender) -> None:
     assert etcd.unlock(b"free/1").header.revision == revision
 
 
-def test_leader_is_elected_proclaims_and_resigns(etcd: Contender) -> None:
+def test_elected_leader_can_proclaim_a_value_and_then_resign(etcd: Contender) -> None:
     won = etcd.campaign(b"vote", LEASES[0], b"one").result()
     leader = won.leader
     assert (leader.name, leader.key, leader.lease) == (b"vote", b"vote/30", LEASES[0])

@@ -20,7 +20,7 @@ def server(tmp_path: Path) -> Iterator[Target]:
 
 
 @pytest.mark.parametrize("keep", ["ignore_value", "ignore_lease"])
-def test_txn_rejects_ignore_value_or_lease_after_deleting_the_key(
+def test_txn_rejects_a_put_that_keeps_the_value_or_lease_of_a_key_it_just_deleted(
     server: Target, keep: str
 ) -> None:
     server.put_all((b"b", b"1"))
@@ -39,7 +39,9 @@ def test_txn_rejects_ignore_value_or_lease_after_deleting_the_key(
     assert server.call("Range", key=b"b").kvs[0].value == b"1"
 
 
-def test_txn_accepts_ignore_value_before_deleting_the_key(server: Target) -> None:
+def test_txn_accepts_a_put_with_ignore_value_followed_by_a_delete_of_the_key(
+    server: Target,
+) -> None:
     server.put_all((b"b", b"1"))
     answer = server.call(
         "Txn",

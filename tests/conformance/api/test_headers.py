@@ -111,12 +111,12 @@ def test_defragment_has_no_header(server: Target) -> None:
     assert not server.call("Defragment").HasField("header")
 
 
-def test_alarm_has_a_header_from_3_5_on(server: Target) -> None:
+def test_alarm_response_has_a_header_since_etcd_3_5(server: Target) -> None:
     has_header = server.call("Alarm").HasField("header")
     assert has_header == server.release.alarm_answers_have_header
 
 
-def test_move_leader_has_no_header(server: Target) -> None:
+def test_move_leader_response_has_no_header(server: Target) -> None:
     leader = server.call("Status").leader
     assert not server.call("MoveLeader", targetID=leader).HasField("header")
 

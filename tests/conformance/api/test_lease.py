@@ -106,7 +106,7 @@ def test_revoking_a_lease_without_keys_keeps_the_revision(server: Target) -> Non
     assert server.refusal("LeaseRevoke", ID=7) == LEASE_NOT_FOUND
 
 
-def test_id_is_free_after_revoke(server: Target) -> None:
+def test_lease_id_can_be_reused_after_the_lease_is_revoked(server: Target) -> None:
     server.call("LeaseGrant", ID=7, TTL=100)
     server.call("LeaseRevoke", ID=7)
     assert server.call("LeaseGrant", ID=7, TTL=50).TTL == 50
@@ -139,7 +139,9 @@ def test_leases_are_listed_in_expiry_order(server: Target) -> None:
     assert [each.ID for each in server.call("LeaseLeases").leases] == [2, 3, 1]
 
 
-def test_key_belongs_to_its_last_lease(server: Target) -> None:
+def test_put_with_a_new_lease_detaches_the_key_from_its_old_lease(
+    server: Target,
+) -> None:
     for lease_id in (1, 2):
         server.call("LeaseGrant", ID=lease_id, TTL=100)
         server.call("Put", key=b"a", lease=lease_id)

@@ -180,7 +180,7 @@ def test_commands_round_trip_through_script_text() -> None:
     assert parse_script("\n".join(map(str, drawn))) == drawn
 
 
-def test_blocks_of_splits_a_range_of_seeds_at_multiples_of_20() -> None:
+def test_seeds_are_split_into_blocks_at_multiples_of_20() -> None:
     assert list(lockstep.blocks_of(15, 30)) == [
         range(15, 20),
         range(20, 40),
@@ -188,7 +188,7 @@ def test_blocks_of_splits_a_range_of_seeds_at_multiples_of_20() -> None:
     ]
 
 
-def test_shrink_keeps_only_the_commands_needed_to_fail() -> None:
+def test_shrinking_a_failing_script_keeps_only_the_commands_that_make_it_fail() -> None:
     drawn = _drawn(3, 60)
     wanted = [drawn[8], drawn[41]]
     tried = []
@@ -202,5 +202,5 @@ def test_shrink_keeps_only_the_commands_needed_to_fail() -> None:
     assert len(tried) < 60
 
 
-def test_shrink_returns_none_when_the_script_passes() -> None:
+def test_shrinking_a_script_that_does_not_fail_returns_none() -> None:
     assert shrink(list(islice(_drawn(3), 5)), lambda script: False) is None

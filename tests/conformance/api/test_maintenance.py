@@ -42,7 +42,9 @@ def test_status_has_storage_version_and_quota_from_3_6_on(
         assert status.storageVersion == release.storage_version
 
 
-def test_downgrade_targets_the_previous_minor_release(server: Target) -> None:
+def test_downgrade_accepts_only_the_previous_minor_version_as_its_target(
+    server: Target,
+) -> None:
     release = server.release
     if not release.has_downgrade:
         assert server.refusal("Downgrade").code == "UNIMPLEMENTED"

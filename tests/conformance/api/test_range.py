@@ -211,7 +211,7 @@ def test_sort_by_value_works_with_keys_only(server: Target) -> None:
     assert keys(answer) == [b"c", b"b", b"a"]
 
 
-def test_sort_target_without_order_sorts_only_limit_plus_one_keys(
+def test_range_with_a_limit_and_no_sort_order_sorts_only_the_first_keys_it_reads(
     server: Target,
 ) -> None:
     put_for_sorting(server)

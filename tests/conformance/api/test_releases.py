@@ -79,7 +79,7 @@ def test_only_miniet_keeps_sort_ties_in_key_order_in_large_results(
     assert in_order != is_etcd(server)
 
 
-def test_only_older_etcds_append_a_raft_entry_for_a_failed_promote(
+def test_only_etcd_before_3_5_appends_a_raft_entry_for_a_failed_member_promotion(
     server: Target,
 ) -> None:
     def entries(name: str) -> int:

@@ -194,7 +194,9 @@ def test_all_compares_must_hold(server: Target) -> None:
 
 
 @pytest.mark.parametrize("target", ["VERSION", "CREATE", "MOD", "LEASE"])
-def test_absent_key_compares_as_zeros(server: Target, target: str) -> None:
+def test_compare_treats_the_numeric_fields_of_an_absent_key_as_zero(
+    server: Target, target: str
+) -> None:
     assert holds(server, compare(target, b"none", "EQUAL", 0))
     assert holds(server, compare(target, b"none", "LESS", 1))
     assert holds(server, compare(target, b"none", "GREATER", -1))
@@ -230,7 +232,7 @@ def test_compare_on_a_range_without_keys_sees_create_revision_zero(
     assert not holds(server, compare("CREATE", b"a", "GREATER", 0, b"z"))
 
 
-def test_missing_operand_is_zero_or_empty(server: Target) -> None:
+def test_compare_without_an_operand_uses_zero_or_an_empty_value(server: Target) -> None:
     prepare(server)
     assert not holds(server, compare("VERSION", b"a", "EQUAL"))
     assert holds(server, compare("VERSION", b"a", "GREATER"))
@@ -247,7 +249,7 @@ def test_operand_of_the_wrong_type_is_treated_as_zero_or_empty(server: Target) -
     assert holds(server, request)
 
 
-def test_unknown_target_compares_equal_and_unknown_operator_succeeds(
+def test_unknown_compare_target_is_treated_as_equal_and_unknown_operator_as_true(
     server: Target,
 ) -> None:
     prepare(server)
@@ -293,7 +295,9 @@ def test_later_operations_see_earlier_ones(server: Target) -> None:
     assert last.response_range.count == 1
 
 
-def test_operations_carry_the_revision_visible_to_them(server: Target) -> None:
+def test_each_operations_response_header_has_the_revision_at_that_point_in_the_txn(
+    server: Target,
+) -> None:
     server.put_all((b"a", b"1"))
     answer = server.call(
         "Txn",
@@ -306,7 +310,7 @@ def test_operations_carry_the_revision_visible_to_them(server: Target) -> None:
     assert revisions == [2, 2, 3, 3, 3]
 
 
-def test_txn_makes_one_revision(server: Target) -> None:
+def test_all_writes_of_a_txn_share_one_revision(server: Target) -> None:
     server.call("Txn", success=[put(b"a"), put(b"b"), nested(success=[put(b"c")])])
     answer = server.call("Range", key=b"\x00", range_end=b"\x00")
     assert [pair.mod_revision for pair in answer.kvs] == [2, 2, 2]
@@ -379,7 +383,7 @@ def test_put_errors_take_precedence_over_range_errors_up_to_3_5(server: Target) 
     assert refusal == (FUTURE_REVISION if is_in_order else LEASE_NOT_FOUND)
 
 
-def test_put_checks_its_lease_before_its_key_from_3_7_on(
+def test_from_etcd_3_7_lease_not_found_takes_precedence_over_key_not_found(
     server: Target,
 ) -> None:
     refusal = server.refusal("Txn", success=[put(b"a", lease=9, ignore_value=True)])
@@ -388,7 +392,7 @@ def test_put_checks_its_lease_before_its_key_from_3_7_on(
     assert refusal == (LEASE_NOT_FOUND if is_first else key_not_found)
 
 
-def test_range_at_the_txns_own_revision_is_rejected(server: Target) -> None:
+def test_txn_cannot_read_at_the_revision_that_it_is_creating(server: Target) -> None:
     refusal = server.refusal("Txn", success=[put(b"a"), get(b"a", revision=2)])
     assert refusal == FUTURE_REVISION
 

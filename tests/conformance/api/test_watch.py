@@ -61,7 +61,7 @@ def test_duplicate_id_is_rejected_and_the_stream_stays_open(server: Target) -> N
     assert_usable(server, stream)
 
 
-def test_id_is_free_after_a_cancel(server: Target) -> None:
+def test_watch_id_can_be_reused_after_the_watcher_is_cancelled(server: Target) -> None:
     stream = server.watch(key=b"a", watch_id=5)
     stream.receive()
     stream.cancel_watcher(5)
@@ -93,7 +93,9 @@ def test_rejected_empty_range_does_not_consume_a_watch_id(server: Target) -> Non
     assert stream.created(key=b"b").watch_id == 0
 
 
-def test_empty_range_is_reported_before_a_duplicate_id(server: Target) -> None:
+def test_empty_range_error_takes_precedence_over_a_duplicate_watch_id_error(
+    server: Target,
+) -> None:
     stream = server.watch(key=b"a", watch_id=5)
     stream.receive()
     answer = stream.created(key=b"b", range_end=b"a", watch_id=5)
@@ -174,7 +176,9 @@ def test_watch_from_a_compacted_revision_is_created_then_cancelled(
     assert notice.header.member_id == answer.header.member_id
 
 
-def test_id_of_a_compacted_watcher_is_free_after_its_cancel(server: Target) -> None:
+def test_compacted_watchers_id_can_be_reused_only_after_the_client_cancels_it(
+    server: Target,
+) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     server.call("Compact", revision=3)
     stream = server.watch(key=b"a", start_revision=2, watch_id=5)
@@ -210,7 +214,9 @@ def test_negative_start_revision_fails_as_compacted_even_before_any_compaction(
     assert (notice.compact_revision, notice.header.revision) == (-1, 0)
 
 
-def test_negative_start_reports_the_compact_revision(server: Target) -> None:
+def test_watch_from_a_negative_revision_is_cancelled_after_a_compaction(
+    server: Target,
+) -> None:
     server.put_all((b"a", b"1"), (b"a", b"2"))
     server.call("Compact", revision=2)
     stream = server.watch(key=b"a", start_revision=-1)
@@ -265,7 +271,7 @@ def test_progress_request_gets_a_stream_wide_response(server: Target) -> None:
 
 
 @pytest.mark.parametrize("start", [None, 99], ids=["no watcher", "of the future"])
-def test_early_progress_request_is_dropped_depending_on_the_release(
+def test_etcd_version_decides_whether_an_early_progress_request_is_dropped(
     server: Target, start: int | None
 ) -> None:
     stream = server.watch()

@@ -45,7 +45,7 @@ def test_recorded_permissions_match_a_real_etcd(release: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("emulate", "code"), [("3.4", "UNIMPLEMENTED"), ("3.7", None)])
-def test_auth_checks_of_auth_status_and_range_stream_depend_on_the_release(
+def test_permissions_for_the_authstatus_and_rangestream_rpcs_depend_on_the_version(
     emulate: str, code: str | None
 ) -> None:
     with (

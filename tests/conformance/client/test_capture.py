@@ -95,7 +95,9 @@ def test_capture_includes_process_flags_and_mapped_size(capture: Capture) -> Non
     assert capture.process.resident_bytes > PUTS * MIB
 
 
-def test_process_is_found_without_a_pid(etcd: RealEtcd) -> None:
+def test_capture_finds_the_etcd_process_without_being_given_its_pid(
+    etcd: RealEtcd,
+) -> None:
     capture = read_capture(etcd.client_url)
     assert capture.product.startswith("etcd 3.4.")
     assert capture.flags["snapshot-count"] == "500"
@@ -104,7 +106,7 @@ def test_process_is_found_without_a_pid(etcd: RealEtcd) -> None:
     assert capture.process.mapped_bytes is not None
 
 
-def test_process_is_found_behind_a_proxy(
+def test_capture_finds_the_etcd_process_even_if_the_endpoint_is_a_proxy(
     etcd: RealEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Only the start time identifies it, and another test's server may have the same.

@@ -159,7 +159,9 @@ def contents(archive):
 
 
 @pytest.mark.parametrize(("number", "shell"), [(0, "dash"), (1, "busybox"), (2, "sh")])
-def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number, shell):
+def test_evidence_in_the_collectors_archive_matches_evidence_collected_live(
+    cluster, script, tmp_path, number, shell
+):
     members, credentials = cluster
     archive, done = run(script, members[number].pid, tmp_path, shell)
     assert (done.returncode, len(done.stderr.splitlines())) == (0, 2), done.stderr

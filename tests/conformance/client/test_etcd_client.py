@@ -16,7 +16,7 @@ def client(endpoint: str) -> Iterator[EtcdClient]:
         client.delete(b"\0", b"\0")
 
 
-def test_put_keys_can_be_read_and_deleted(client: EtcdClient) -> None:
+def test_written_keys_can_be_read_and_deleted(client: EtcdClient) -> None:
     revision = client.put(b"a", b"1")
     assert client.put(b"b", b"2") == revision + 1
     answer = client.range(b"a", b"c", limit=1)
@@ -93,7 +93,9 @@ def test_only_a_compacted_revision_raises_compacted_error(client, call):
 
 
 @pytest.mark.parametrize("option", ["sort_order", "sort_target"])
-def test_empty_key_is_reported_before_an_invalid_sort_option(client, option):
+def test_range_with_an_empty_key_and_an_invalid_sort_fails_on_the_empty_key(
+    client, option
+):
     with pytest.raises(ClientError, match="key is not provided"):
         client.range("", **{option: 7})
 

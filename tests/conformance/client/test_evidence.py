@@ -70,7 +70,7 @@ def run(*words, **environment):
 
 
 @needs_proc
-def test_local_collection_has_host_data_and_round_trips_as_json(etcd):
+def test_locally_collected_evidence_includes_host_data_and_round_trips_as_json(etcd):
     evidence = collect(etcd.client_url, interval_s=0.01)
     assert evidence.process.pid == etcd.pid
     assert evidence.context.embedded_in == "k3s-server"
@@ -85,14 +85,14 @@ def test_local_collection_has_host_data_and_round_trips_as_json(etcd):
     assert Evidence.from_json(json.loads(saved)) == evidence
 
 
-def test_remote_collection_finds_the_most_written_key(etcd):
+def test_remotely_collected_evidence_identifies_the_most_written_key(etcd):
     evidence = collect(etcd.client_url, remote=True, pprof=False, interval_s=0)
     assert (evidence.process, evidence.wal, evidence.heap) == (None, None, None)
     assert evidence.keys.hottest[0].key == evidence.keys.largest[0].key == HOT
     assert evidence.keys.history_bytes == pytest.approx(40 * 120_000, rel=0.05)
 
 
-def test_collection_from_a_metrics_only_port_gets_the_key_count_and_warns(etcd):
+def test_evidence_from_a_metrics_only_port_has_the_key_count_and_a_warning(etcd):
     evidence = collect(f"{etcd.metrics_url}/metrics", interval_s=0)
     assert (evidence.endpoint, evidence.capture.counts.key_count) == ("", 301)
     assert "serves only metrics" in evidence.notes[0]
@@ -144,7 +144,7 @@ def test_saved_etcdctl_status_and_server_log_are_combined_into_one_member(
     assert (evidence.capture.flags["snapshot-count"], evidence.notes) == ("777", ())
 
 
-def test_rejected_token_is_renewed(tmp_path):
+def test_client_gets_a_new_auth_token_when_etcd_rejects_the_old_one(tmp_path):
     root = Credentials(user="root", password="pw")
     with RealEtcd(tmp_path / "data", *FAST, "--bcrypt-cost=4", binary=BINARY) as server:
         etcdctl(server, "user", "add", "root:pw")
@@ -162,7 +162,7 @@ def test_rejected_token_is_renewed(tmp_path):
 
 @needs_proc
 @pytest.mark.extended
-def test_collection_works_on_a_cluster_with_or_without_a_leader(tmp_path):
+def test_evidence_can_be_collected_from_a_cluster_with_or_without_a_leader(tmp_path):
     servers = {name: RealEtcd(tmp_path / name, binary=BINARY) for name in "ab"}
     peers = ",".join(f"{name}={each.peer_url}" for name, each in servers.items())
     options = {"credentials": Credentials(user="root", password="pw"), "interval_s": 0}

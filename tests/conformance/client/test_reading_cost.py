@@ -81,7 +81,9 @@ def metric(etcd, name):
         for case in product(RELEASES, LAYOUTS)
     ],
 )
-def test_remote_collection_adds_at_most_32_mib_to_etcd(release, layout, tmp_path):
+def test_collecting_evidence_remotely_adds_at_most_32_mib_to_etcds_memory(
+    release, layout, tmp_path
+):
     with filled(tmp_path, release, layout) as etcd:
         used_bytes(etcd)  # the first scrape maps more of the program
         before = used_bytes(etcd)
@@ -105,7 +107,9 @@ def test_hot_key_is_reported_despite_a_large_history(tmp_path):
     assert (keys.hottest[0].key, keys.hottest[0].old_revision_count) == ("/a/hot", 19)
 
 
-def test_keys_command_stays_within_its_stated_worst_case(tmp_path, monkeypatch):
+def test_keys_command_costs_etcd_no_more_memory_per_request_than_it_warns_of(
+    tmp_path, monkeypatch
+):
     added, send = [], EtcdClient.range
 
     def measured(*arguments, **options):
@@ -149,7 +153,7 @@ def test_key_scan_sends_few_requests_and_batches_16_reads_per_txn(
     assert min(samples[:-1]) == max(samples) == 16  # twice 1.5 MiB each: 48 MiB
 
 
-def test_keys_command_reads_a_small_backend_in_large_pages(tmp_path, monkeypatch):
+def test_keys_command_needs_few_requests_to_read_a_small_backend(tmp_path, monkeypatch):
     monkeypatch.setattr(key_pages, "QUICK_S", 60)
     with filled(tmp_path, "3.6", "small") as etcd:
         result = CliRunner().invoke(main, ["keys", "--json", etcd.client_url])

@@ -64,7 +64,7 @@ def test_counts_match_the_workload(etcd: RealEtcd) -> None:
     assert "raft_payload_bytes" not in capture.estimated
 
 
-def test_remote_counts_are_close_and_state_their_estimation_basis(
+def test_remotely_estimated_counts_are_within_2_percent_and_explain_their_method(
     etcd: RealEtcd,
 ) -> None:
     seen = from_afar(etcd)

@@ -28,7 +28,7 @@ def test_lease_key_totals_are_extrapolated_from_a_sample(client: EtcdClient) -> 
 
 
 @pytest.mark.etcd
-def test_collection_sends_no_lease_queries_if_there_are_too_many_leases(
+def test_evidence_is_collected_without_lease_rpcs_if_there_are_too_many_leases(
     tmp_path, monkeypatch
 ):
     if not (binary := find_binary("etcd", "3.6")):

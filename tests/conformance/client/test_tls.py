@@ -40,7 +40,7 @@ def refusal(endpoint: str, credentials: Credentials = NO_CREDENTIALS) -> str:
     return str(refused.value)
 
 
-def test_server_is_read_over_tls(endpoint: str, files: Files) -> None:
+def test_memory_capture_can_be_read_over_tls(endpoint: str, files: Files) -> None:
     capture = read_capture(endpoint, credentials=Credentials(cacert=files.ca))
     assert capture.product.startswith("miniet")
     assert capture.health is not None

@@ -52,7 +52,9 @@ def allocated_bytes(etcd):
     "release",
     [pytest.param(r, marks=() if r == "3.7" else pytest.mark.slow) for r in CURRENT],
 )
-def test_trace_flags_the_ranges_for_which_etcd_loads_all_values(release, tmp_path):
+def test_trace_warns_about_exactly_those_ranges_for_which_etcd_loads_all_values(
+    release, tmp_path
+):
     if (binary := find_binary("etcd", release)) is None:
         pytest.skip(f"etcd {release} is not installed")
     loaded, named = set(), set()

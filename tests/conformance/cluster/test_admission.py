@@ -112,7 +112,9 @@ def outcomes(directory, kind, methods):
     }
 
 
-def test_only_miniets_own_service_skips_the_checks_for_a_learner_or_no_leader(tmp_path):
+def test_learner_or_leaderless_member_rejects_etcd_rpcs_but_not_miniets_own_rpcs(
+    tmp_path,
+):
     found = outcomes(tmp_path / MINIET, Kind(MINIET, "3.5"), methods_of("3.5"))
     for_learners = RANGE, "Maintenance/Status", "Maintenance/Snapshot"
     for (state, path, transport), outcome in found.items():
@@ -131,7 +133,9 @@ def test_only_miniets_own_service_skips_the_checks_for_a_learner_or_no_leader(tm
 @pytest.mark.etcd
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
-def test_calls_on_a_learner_or_without_a_leader_end_as_on_etcd(tmp_path, release):
+def test_learner_or_leaderless_member_responds_to_each_rpc_as_etcd_does(
+    tmp_path, release
+):
     if not Kind(ETCD, release).is_here:
         pytest.skip(f"etcd {release} is not installed")
     methods = [m for m in methods_of(release) if not m.path.startswith("/miniet.")]

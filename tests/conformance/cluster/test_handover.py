@@ -11,7 +11,9 @@ from tests.conformance.cluster.writers import Writers
 
 
 @pytest.mark.etcd
-def test_etcds_take_over_from_a_running_miniet(tmp_path: Path) -> None:
+def test_cluster_migrates_from_miniet_to_etcd_while_clients_keep_writing(
+    tmp_path: Path,
+) -> None:
     etcd = Kind(ETCD, "3.6")
     if not etcd.is_here:
         pytest.skip("no etcd 3.6")

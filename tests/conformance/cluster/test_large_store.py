@@ -118,7 +118,7 @@ def cluster(tmp_path):
         yield Cluster(stack, tmp_path)
 
 
-def test_large_reads_maintenance_and_deletes_cause_no_election(cluster):
+def test_expensive_requests_on_a_large_store_cause_no_election(cluster):
     leader = cluster.leader
     cluster.fill()
     for options, length in [

@@ -32,7 +32,9 @@ def test_miniet_bootstraps_a_cluster_with_an_older_etcd(tmp_path, kinds):
         assert_all_serve(cluster)
 
 
-def test_miniet_in_an_older_cluster_rejects_newer_requests(tmp_path):
+def test_miniet_rejects_rpcs_that_the_older_etcds_in_its_cluster_do_not_support(
+    tmp_path,
+):
     with Cluster(tmp_path, [OLD]) as cluster:
         first = cluster.add(DEFAULT)
         first.wait_answering()
@@ -46,7 +48,9 @@ def test_miniet_in_an_older_cluster_rejects_newer_requests(tmp_path):
 
 
 @pytest.mark.parametrize("kind", [OLD, Kind(ETCD, "3.6")], ids=["3.4", "3.6"])
-def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path, kind):
+def test_txn_denied_by_miniet_is_not_applied_by_an_etcd_with_weaker_auth_checks(
+    tmp_path, kind
+):
     if not kind.is_here:
         pytest.skip("that etcd is not installed")
     cluster = Cluster(tmp_path, [kind, DEFAULT])

@@ -77,7 +77,7 @@ def test_etcd_and_miniet_apply_a_hashed_password_change_identically(pair):
     assert_password(pair, "ann", "old" if pair.is_old else "new")
 
 
-def test_long_user_and_role_names_have_the_same_outcome(pair):
+def test_etcd_and_miniet_apply_long_user_and_role_names_identically(pair):
     names = ["r" * 600 + suffix for suffix in "abc"]
     for name in names:
         pair.etcd.call("RoleAdd", name=name)

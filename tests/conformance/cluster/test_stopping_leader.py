@@ -39,7 +39,7 @@ def stop(member):
 
 
 @pytest.mark.parametrize("stage", [None, "wal", "apply"])
-def test_stopping_leader_transfers_leadership_even_while_a_write_is_paused(
+def test_leader_transfers_leadership_on_shutdown_even_while_a_write_is_paused(
     cluster, stage
 ):
     leader, _ = roles(cluster)
@@ -53,7 +53,9 @@ def test_stopping_leader_transfers_leadership_even_while_a_write_is_paused(
     assert not cluster.dump("leased")
 
 
-def test_successor_is_the_longest_connected_voter(cluster):
+def test_leadership_is_transferred_to_the_voter_that_has_been_connected_longest(
+    cluster,
+):
     leader, (recent, longest) = roles(cluster)
     assert "transfer" not in stop(recent)
     recent.start()

@@ -121,7 +121,7 @@ def embedded(monkeypatch, etcd_factory):
 
 
 @pytest.mark.extended
-def test_search_continues_after_a_violation_and_saves_it_for_replay(
+def test_check_continues_after_a_violation_and_saves_the_violation_for_replay(
     histories, embedded
 ):
     embedded(emulate="3.4")
@@ -168,7 +168,7 @@ def test_history_with_many_keys_runs_with_the_default_compaction_batch_limit(
 
 
 @pytest.mark.extended
-def test_bug_passed_to_the_accept_option_is_listed_once_and_check_exits_0(
+def test_check_exits_0_and_lists_a_known_bug_once_if_the_user_accepts_it(
     histories, embedded
 ):
     embedded(emulate="3.4")
@@ -195,7 +195,7 @@ def test_bug_passed_to_the_accept_option_is_listed_once_and_check_exits_0(
         ([], [LOST_DELETION, None], "violated", "etcd issue 18089, an unknown bug"),
     ],
 )
-def test_reason_for_a_property_status_cites_only_the_etcd_issues_that_caused_it(
+def test_verdict_on_a_property_cites_only_the_etcd_issues_that_caused_it(
     accepted, issues, status, reason
 ):
     found, watches = Search(["etcd"], accepted), Property.WATCHES
@@ -291,7 +291,9 @@ def test_watcher_that_misses_its_events_is_a_violation(embedded, monkeypatch, tm
     assert (statuses(result)["delivery"], result.exit_code) == ("violated", 1)
 
 
-def test_replay_of_a_request_over_a_server_limit_is_an_input_error(embedded, tmp_path):
+def test_replay_exits_2_if_a_saved_request_exceeds_the_servers_max_txn_ops(
+    embedded, tmp_path
+):
     embedded()
     txn = Txn(success=tuple(Put(b"%d" % n) for n in range(129)))
     result = check("--replay", save(tmp_path / "saved.json", [PUT], [txn]))
@@ -323,7 +325,7 @@ def test_replay_passes_across_process_kills_and_restarts(tmp_path):
         ("Defragment", "INTERNAL", "defragmentation", "violated", 1),
     ],
 )
-def test_failing_rpc_changes_the_verdict_of_the_property_that_uses_it(
+def test_failing_rpc_affects_only_the_checked_property_that_depends_on_it(
     histories, embedded, monkeypatch, method, code, name, status, exit_code
 ):
     embedded(lambda server: server.failing(method, code))
@@ -339,7 +341,7 @@ def test_failing_rpc_changes_the_verdict_of_the_property_that_uses_it(
 
 
 @pytest.mark.extended
-def test_watch_that_times_out_is_inconclusive(embedded, monkeypatch, tmp_path):
+def test_check_reports_a_watch_timeout_as_inconclusive(embedded, monkeypatch, tmp_path):
     embedded()
     history = [PUT, Watch(b"a")]
     watch = remote.Remote.watch
@@ -359,7 +361,7 @@ LARGE = Put(b"a", b"1".zfill(125_000))
 
 @pytest.mark.patching
 @pytest.mark.parametrize("physical", [True, False])
-def test_server_whose_compaction_deletes_nothing_fails(
+def test_check_reports_a_violation_if_compaction_deletes_nothing(
     embedded, monkeypatch, tmp_path, physical
 ):
     embedded()
@@ -394,14 +396,16 @@ def test_check_detects_a_compaction_that_skips_its_last_batch_of_keys(
     assert statuses(check(*replay))["space"] == "violated"
 
 
-def test_space_property_is_unsupported_if_max_request_bytes_is_low(histories, embedded):
+def test_disk_space_check_is_reported_as_unsupported_if_max_request_bytes_is_low(
+    histories, embedded
+):
     embedded(max_request_bytes=100_000)
     histories.append([PUT, LARGE, Compact(3, True), MeasureSpace()])
     result = check("--json")
     assert (statuses(result)["space"], result.exit_code) == ("not supported", 0)
 
 
-def test_server_that_cannot_compact_is_an_error(histories, embedded):
+def test_check_exits_2_if_the_server_does_not_implement_compact(histories, embedded):
     embedded(lambda server: server.failing("Compact", "UNIMPLEMENTED"))
     histories.append(LOST_EVENT)
     result = check()
@@ -538,7 +542,7 @@ def test_flags_that_could_touch_existing_data_are_rejected(flag):
 
 
 @pytest.mark.parametrize("form", ["{}", "http://{}"])
-def test_endpoint_argument_is_rejected(etcd, form):
+def test_check_rejects_an_endpoint_given_instead_of_a_server_command(etcd, form):
     with etcd.recording() as calls:
         result = check(form.format(etcd.endpoint))
     assert (result.exit_code, [*calls]) == (2, [])
@@ -575,7 +579,9 @@ def test_check_exits_with_status_2_if_the_server_binary_is_missing(tmp_path):
 
 
 @pytest.mark.extended
-def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
+def test_check_refuses_to_write_to_a_server_that_already_has_data(
+    etcd_factory, tmp_path
+):
     etcd = etcd_factory(tmp_path / "data")
     etcd.load({"a": "mine"})
     etcd.stop()
@@ -591,7 +597,9 @@ def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGINT, 2), (signal.SIGTERM, 143)]
 )
-def test_signal_stops_the_server_and_its_children(tmp_path, number, code):
+def test_interrupting_check_stops_the_tested_server_and_its_child_processes(
+    tmp_path, number, code
+):
     os.mkfifo(fifo := tmp_path / "fifo")
     script = f'exec >{fifo}; sleep 600 & echo "$1"; wait'
     words = ["-m", "miniet", "check", "compaction", "--", "sh", "-c", script, "sh"]
@@ -731,7 +739,7 @@ def test_printed_shell_commands_produce_the_same_store_as_the_original_requests(
     ]
 
 
-def test_every_generated_write_is_printed_as_a_command():
+def test_every_generated_write_can_be_printed_as_a_shell_command():
     generated = [random_history(Random(seed), 30) for seed in range(30)]
     for history in [*generated, wide_history(Random(0))]:
         comments = [each for each in commands(history) if each.lstrip()[0] == "#"]

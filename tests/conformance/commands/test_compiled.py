@@ -41,7 +41,7 @@ def test_interpreted_build_can_toggle_tracing(tmp_path: Path) -> None:
         assert read_capture(served.endpoint).traced is not None
 
 
-def test_miniet_run_as_the_traced_command_still_uses_its_compiled_build():
+def test_miniet_started_by_the_trace_command_still_uses_its_compiled_build():
     miniet = [sys.executable, "-m", "miniet"]
     trace = [*miniet, "trace", "--listen-client-urls=http://127.0.0.1:0"]
     printed = subprocess.check_output([*trace, "--", *miniet, "--version"], text=True)

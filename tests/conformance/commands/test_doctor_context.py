@@ -24,7 +24,9 @@ def test_prometheus_url_as_endpoint_suggests_the_prometheus_flag(tmp_path):
 @pytest.mark.parametrize(
     ("name", "value"), [("ETCDCTL_USER", "root:old"), ("ETCDCTL_PASSWORD", "old")]
 )
-def test_commands_do_not_use_a_stale_password(tmp_path, name, value):
+def test_advised_commands_ignore_an_outdated_password_in_the_environment(
+    tmp_path, name, value
+):
     with RealEtcd(tmp_path / "data") as etcd, EtcdClient(etcd.client_url) as client:
         client.add_learner(f"http://127.0.0.1:{free_ports(1)[0]}")
         words = ["doctor", etcd.client_url, "--user=root:new", "--json"]

@@ -171,7 +171,7 @@ def test_raft_log_size_from_the_files_of_a_running_etcd_matches_its_heap_profile
 
 @pytest.mark.etcd
 @pytest.mark.extended
-def test_inspect_separates_entries_in_etcd_3_6_memory_from_those_a_restart_loads(
+def test_inspect_shows_that_etcd_3_6_holds_fewer_entries_than_a_restart_would_load(
     tmp_path,
 ):
     binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")

@@ -144,7 +144,9 @@ def test_key_counts_agree_for_a_server_its_data_directory_and_its_snapshot(
         assert counts["log_bytes"] > counts["log_entry_count"] * size * 0.9
 
 
-def test_keys_of_running_server_agree_with_its_backend(server: Target) -> None:
+def test_key_counts_read_through_the_api_agree_with_exact_counts_from_the_backend(
+    server: Target,
+) -> None:
     exact = _counts(_keys(server.endpoint, "--exact"))
     answer = _keys(server.endpoint)
     for prefix, counts in _counts(answer).items():
@@ -208,7 +210,7 @@ def test_scan_survives_compactions(own_server: Target) -> None:
             assert node.counts.value_bytes == node.counts.key_count * size
 
 
-def test_scan_reports_the_new_revision_after_a_last_minute_compaction() -> None:
+def test_scan_moves_to_a_newer_revision_if_its_own_is_compacted_near_the_end() -> None:
     with Server() as server, EtcdClient(server.endpoint) as client:
         first = client.put(b"key", b"1")
 
@@ -256,7 +258,7 @@ def test_scan_survives_a_server_restart(tmp_path: Path) -> None:
     assert tally.root.total().key_count == 100
 
 
-def test_scan_pauses_after_a_request_that_counts_many_keys(
+def test_scan_pauses_after_a_request_that_makes_etcd_count_many_keys(
     server: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_pages, "COUNTED_KEYS", 400)

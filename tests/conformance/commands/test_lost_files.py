@@ -87,7 +87,9 @@ def test_empty_database_left_by_a_failed_startup_is_reported_as_damage(tmp_path)
 
 
 @pytest.mark.parametrize("snapshot_count", [10, 10_000], ids=["received", "wal"])
-def test_database_that_etcd_recovers_needs_no_restore(tmp_path, snapshot_count):
+def test_doctor_advises_no_restore_for_a_missing_db_that_etcd_can_recover_itself(
+    tmp_path, snapshot_count
+):
     data_dir = stopped_member(tmp_path, snapshot_count).data_dir
     newest = max(data_dir.glob("member/snap/*.snap"), default=None)
     target = f"{newest.parent}/{newest.name[17:]}.db" if newest else tmp_path / "db"

@@ -152,7 +152,7 @@ def test_report_shows_the_keys_stored_in_the_cluster(etcd: EtcdClient) -> None:
 
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCD is None, reason="there is no etcd 3.6 here")
-def test_headline_reports_the_leaders_large_raft_log_although_the_learner_lacks_it(
+def test_observe_reports_the_leaders_large_raft_log_even_if_its_own_log_is_small(
     tmp_path,
 ):
     flags = "--snapshot-catchup-entries=100", "--unsafe-no-fsync"
@@ -175,7 +175,9 @@ def test_declining_the_prompt_leaves_the_cluster_unchanged(etcd: EtcdClient) -> 
 
 
 @pytest.mark.etcd
-def test_observer_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> None:
+def test_observer_serves_no_client_api_and_leaves_the_cluster_on_sigterm(
+    etcd: EtcdClient,
+) -> None:
     with observing(etcd) as process:
         (own,) = learners(etcd)
         assert (own.name, list(own.clientURLs)) == ("miniet-observe", [])
@@ -194,7 +196,7 @@ def test_observer_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> No
 
 @pytest.mark.etcd
 @pytest.mark.parametrize("name", ["SIGQUIT", "SIGUSR1"])
-def test_other_fatal_signals_remove_the_learner_and_the_copy(etcd, name):
+def test_observer_leaves_the_cluster_on_fatal_signals_other_than_sigterm(etcd, name):
     with observing(etcd) as process:
         process.send_signal(signal.Signals[name])
         assert process.wait(10) == 128 + signal.Signals[name]
@@ -379,7 +381,7 @@ def test_credentials_never_fall_back_to_a_weaker_transport():
 
 
 @pytest.mark.extended
-def test_a_promoted_observer_keeps_the_quorum_never_leads_and_leaves(tmp_path):
+def test_observer_promoted_to_voter_never_becomes_leader_and_removes_itself(tmp_path):
     with (
         ServerCluster(tmp_path, 1, **STEADY) as cluster,
         EtcdClient(cluster.servers["m1"].endpoint) as client,

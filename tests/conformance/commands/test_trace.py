@@ -63,7 +63,7 @@ def tracing(*words, launcher=("setsid",), **options):
             process.kill()
 
 
-def test_failing_command_keeps_its_stdin_exit_status_and_trace():
+def test_trace_passes_on_stdin_and_the_exit_status_and_reports_even_on_failure():
     done = trace("--html=t.html", "--", sys.executable, "-c", PUT, "-h", input="hi")
     assert done.returncode == 7, done.stderr
     assert done.stdout.startswith("['-h'] hi\n")
@@ -72,7 +72,7 @@ def test_failing_command_keeps_its_stdin_exit_status_and_trace():
     assert os.listdir() == ["t.html"]
 
 
-def test_inherited_etcd_variables_reach_neither_server_nor_command():
+def test_trace_hides_inherited_etcd_env_vars_from_its_server_and_the_command():
     names = "ETCDCTL_ENDPOINTS ETCDCTL_USER ETCDCTL_DISCOVERY_SRV ETCD_DATA_DIR"
     names += " ETCDCTL_CACERT"
     inherited = dict.fromkeys(names.split(), "other") | {"ETCDCTL_API": "3"}
@@ -122,7 +122,7 @@ def test_trace_ignores_directories_and_the_advertised_url_in_a_config_file():
     assert "ignoring --advertise-client-urls" in done.stderr
 
 
-def test_directory_flags_apply_beside_a_config_file():
+def test_data_dir_and_wal_dir_flags_take_effect_even_with_a_config_file():
     Path("etcd.yaml").write_text(
         "data-dir: data\nwal-dir: wal\nlisten-client-urls: http://127.0.0.1:0\n"
     )
@@ -162,7 +162,7 @@ def test_command_does_not_run_if_another_server_has_the_port_on_ipv6():
         (["sh"], "usage: miniet trace [FLAGS] -- COMMAND"),
     ],
 )
-def test_command_does_not_run_after_an_error(words, error):
+def test_traced_command_does_not_run_if_trace_fails_to_start(words, error):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         words = [word.format(port=taken.getsockname()[1]) for word in words]
         done = trace(*words, "--", "touch", "ran")
@@ -171,7 +171,7 @@ def test_command_does_not_run_after_an_error(words, error):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_signal_prints_the_trace_and_ends_every_process(number):
+def test_on_a_signal_trace_prints_its_report_and_stops_all_child_processes(number):
     with tracing("--", "sh", "-c", "(sleep 600 & echo $!); exec sleep 600") as process:
         orphan = int(process.stdout.readline())
         process.send_signal(number)
@@ -219,7 +219,7 @@ def test_double_ctrl_c_kills_the_command_and_restores_the_terminal():
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_signal_ends_the_wait_for_a_compaction_and_keeps_the_trace(number):
+def test_signal_while_waiting_for_a_compaction_still_prints_the_trace(number):
     slow = "--compaction-batch-limit=1", "--compaction-sleep-interval=1h"
     with tracing(*slow, "--", sys.executable, "-c", COMPACT) as process:
         assert "waiting for the compaction" in process.stderr.readline()

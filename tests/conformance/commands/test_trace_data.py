@@ -66,7 +66,7 @@ def assert_refused(data, peer, *words):
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_etcd_data_directory_is_traced_through_a_temporary_copy(release, tmp_path):
+def test_trace_runs_on_a_temporary_copy_of_an_etcd_data_directory(release, tmp_path):
     real, scratch = tmp_path / "real", tmp_path / "scratch"
     real.mkdir(), scratch.mkdir()
     data, wal = real / "data", f"--wal-dir={real}/wal"
@@ -83,7 +83,9 @@ def test_etcd_data_directory_is_traced_through_a_temporary_copy(release, tmp_pat
     assert (fingerprint(real), os.listdir(scratch)) == (before, [])
 
 
-def test_trace_rejects_a_wrong_data_path_or_etcd_release_before_copying_data(tmp_path):
+def test_trace_rejects_a_wrong_data_path_or_etcd_version_without_changing_files(
+    tmp_path,
+):
     data, wal = tmp_path / "data", tmp_path / "wal"
     with etcd_with_keys(data, f"--wal-dir={wal}") as (_, client):
         (tmp_path / "saved").write_bytes(b"".join(p.blob for p in client.snapshot()))
@@ -104,7 +106,7 @@ def test_trace_rejects_a_wrong_data_path_or_etcd_release_before_copying_data(tmp
     assert (fingerprint(data), fingerprint(wal)) == before
 
 
-def test_torn_wal_without_a_database_is_traced_through_a_copy(tmp_path):
+def test_trace_does_not_modify_a_torn_wal_that_has_no_database(tmp_path):
     with etcd_with_keys(tmp_path / "data"):
         pass
     (segment,) = tmp_path.glob("data/member/wal/*.wal")
@@ -141,7 +143,7 @@ def test_directory_with_a_peer_recorded_only_in_the_wal_is_rejected(peer, tmp_pa
     assert_refused(etcd.data_dir, peer, "--force-new-cluster", *DELETE)
 
 
-def test_miniet_data_directory_is_traced_in_place_but_rejected_if_it_has_peers(
+def test_trace_uses_a_miniet_data_directory_in_place_but_rejects_one_with_peers(
     peer, tmp_path
 ):
     server = miniet.Server(tmp_path, listen_peer_urls="http://127.0.0.1:0")

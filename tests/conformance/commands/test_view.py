@@ -43,7 +43,9 @@ class Outage:
         return self.requests_left < 0
 
 
-def test_interrupted_collection_keeps_the_last_good_result(tmp_path, monkeypatch):
+def test_view_keeps_its_last_diagnosis_if_the_member_dies_during_a_refresh(
+    tmp_path, monkeypatch
+):
     etcd = RealEtcd(tmp_path / "data", binary=find_binary("etcd", "3.6"))
     with etcd, EtcdClient(etcd.client_url) as client:
         client.put_all((b"/%d" % n, bytes(999 * n)) for n in range(40))

@@ -14,7 +14,7 @@ from tests.support.served import Served, wait_until
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_signal_stops_the_server_with_everything_committed(
+def test_server_commits_all_writes_to_the_backend_when_a_signal_stops_it(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     with ForkedServed(tmp_path / "data") as server, ApiClient(server.endpoint) as calls:

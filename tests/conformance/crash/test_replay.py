@@ -45,7 +45,9 @@ def test_clean_stop_leaves_nothing_to_replay(files: Files) -> None:
         assert member.engine.store.current_revision == 11
 
 
-def test_older_backend_catches_up_from_the_log(files: Files) -> None:
+def test_outdated_backend_is_brought_up_to_date_by_replaying_the_wal(
+    files: Files,
+) -> None:
     with Member(files.data_dir) as member:
         member.put(10)
         member.stop()
@@ -204,7 +206,7 @@ def test_missing_backend_is_rejected_when_a_raft_snapshot_exists(files: Files) -
     assert not files.db.exists()
 
 
-def test_wal_that_ends_before_the_backend_is_rejected(files: Files) -> None:
+def test_wal_whose_last_index_is_behind_the_backend_is_rejected(files: Files) -> None:
     # Else new entries would have the indexes of lost ones, and be skipped.
     with Member(files.data_dir) as member:
         member.put(3)

@@ -205,7 +205,7 @@ def test_snapshot_has_the_same_key_count_per_bucket_as_etcd(
     assert ours_count == theirs_count
 
 
-def test_hash_equals_the_hash_of_etcd_over_the_same_buckets(
+def test_miniet_and_etcd_compute_the_same_backend_hash_for_the_same_data(
     etcd: RealEtcd, backend: Backend, tmp_path: Path
 ) -> None:
     version = subprocess.run(["etcd", "--version"], capture_output=True, check=True)

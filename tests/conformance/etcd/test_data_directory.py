@@ -83,7 +83,7 @@ def test_data_directory_counts_match_the_live_etcd(
     assert 0 < status.raftIndex - counts.raft_last_index < 10
 
 
-def test_running_etcd_is_read_while_it_writes(etcd: RealEtcd) -> None:
+def test_data_directory_can_be_read_while_etcd_is_writing_to_it(etcd: RealEtcd) -> None:
     with etcd, calls_to(etcd) as calls:
         write_history(calls)
         before = calls.everything()

@@ -123,7 +123,9 @@ def test_rejected_data_directory_is_left_unchanged(tmp_path: Path) -> None:
     assert fingerprint(etcd.data_dir / "member" / "snap") == before
 
 
-def test_force_new_cluster_starts_one_of_two_members_alone(tmp_path: Path) -> None:
+def test_force_new_cluster_turns_a_two_member_cluster_into_a_single_member(
+    tmp_path: Path,
+) -> None:
     etcd = RealEtcd(tmp_path / "data", *SOON, binary=program("etcd", "3.6"))
     restore = program("etcdutl", "3.6")
     with etcd:

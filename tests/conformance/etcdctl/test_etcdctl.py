@@ -59,7 +59,7 @@ def differences(wanted: Sequence[Step], got: Sequence[Step]) -> str:
 
 
 @pytest.mark.parametrize("path", PATHS, ids=name_of)
-def test_each_wait_step_in_a_script_expects_as_many_lines_as_were_recorded(
+def test_line_counts_that_scripts_wait_for_match_their_recorded_output(
     path: Path,
 ) -> None:
     for step in Script.read(path).steps:

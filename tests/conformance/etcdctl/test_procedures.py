@@ -323,7 +323,7 @@ def compare(procedure, load, release, size, directory):
     return ours.sizes
 
 
-def test_case_study_leaves_one_value_on_each_member(tmp_path):
+def test_case_study_procedure_shrinks_each_member_to_the_size_of_one_value(tmp_path):
     load = Load(puts=60, keys=1, value_bytes=MIB)
     sizes = compare(case_study, load, "3.6", 3, tmp_path)
     assert sizes == pytest.approx([MIB] * 3, rel=0.1)
@@ -367,7 +367,7 @@ def test_rolling_restart_fails_no_request(tmp_path):
 @pytest.mark.parametrize(
     ("release", "size"), [("3.6", 3), ("3.4", 1), ("3.5", 1), ("3.7", 1)]
 )
-def test_procedure_has_the_same_result_as_on_etcd(
+def test_each_maintenance_procedure_has_the_same_result_on_miniet_and_etcd(
     procedure, load, release, size, tmp_path
 ):
     compare(procedure, load, release, size, tmp_path)

@@ -55,7 +55,9 @@ def test_response_matches_etcd(answers: list[dict[str, Answer]], name: str) -> N
 
 
 @pytest.mark.parametrize("name", MALFORMED)
-def test_malformed_request_has_etcds_status(gateways: list[Gateway], name: str) -> None:
+def test_malformed_request_gets_the_same_status_code_as_from_etcd(
+    gateways: list[Gateway], name: str
+) -> None:
     ours, theirs = (gateway.post("kv/put", MALFORMED[name]) for gateway in gateways)
     assert (ours[0], ours[1]["code"]) == (theirs[0], theirs[1]["code"]) == (400, 3)
     assert ours[1]["error"] == ours[1]["message"] != ""

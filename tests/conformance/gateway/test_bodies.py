@@ -90,7 +90,7 @@ def test_malformed_request_of_a_server_stream_is_rejected(server, path, body):
     assert (status, error["code"]) == (400, 3)
 
 
-def test_empty_body_of_a_server_stream_is_an_empty_request(server):
+def test_server_streaming_rpc_treats_an_empty_http_body_as_an_empty_request(server):
     gateway = Gateway(server.endpoint)
     assert gateway.post("election/campaign", {"value": "YQ=="})[0] == 200
     with gateway.open("/v3/election/observe", "") as response:

@@ -138,7 +138,7 @@ def test_garbage_on_the_status_port_gets_an_error_response(
     assert is_healthy(server)
 
 
-def test_slow_status_clients_do_not_block_other_clients(
+def test_slow_clients_on_the_metrics_port_do_not_block_other_clients(
     server: Served, calls: ApiClient
 ) -> None:
     port = int(server.metrics_url.rpartition(":")[2])

@@ -104,7 +104,9 @@ def test_paused_http_clients_do_not_block_maintenance():
 
 
 @pytest.mark.slow
-def test_calls_that_time_out_during_a_stall_keep_the_connection(server, calls):
+def test_connection_stays_open_when_many_calls_time_out_on_a_frozen_server(
+    server, calls
+):
     create = rpc_pb2.WatchRequest(create_request={"key": b"stalled"})
     watch = calls.stream(
         "/etcdserverpb.Watch/Watch", iter([create.SerializeToString()])

@@ -221,7 +221,7 @@ def test_snap_file_has_the_members_and_db_has_the_data(release):
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("version", CURRENT)
-def test_wal_keeps_five_segments_and_all_since_the_raft_snapshot(version):
+def test_etcd_purges_the_wal_to_five_segments_only_after_a_raft_snapshot(version):
     def segment_count():
         return len([*member.data_dir.glob("member/wal/*.wal")])
 
@@ -285,7 +285,7 @@ def test_delete_resets_the_version_and_keeps_old_revisions_readable(release):
         assert (pair.version, pair.create_revision) == (1, old + 2)
 
 
-def test_each_structure_is_freed_by_the_action_the_lesson_names(release):
+def test_each_data_structure_in_etcd_is_freed_the_way_the_lesson_says(release):
     """Also: free pages are reused, and count toward the quota."""
     with running(release, "--snapshot-count=40") as etcds:
         member, client = etcds.leader, etcds.client
@@ -315,7 +315,9 @@ def test_each_structure_is_freed_by_the_action_the_lesson_names(release):
         assert heap(member)["raft"] < MIB
 
 
-def test_slow_watcher_gets_1000_revisions_in_a_response_or_is_cancelled(release):
+def test_lagging_watcher_gets_1000_revisions_per_response_and_fails_if_compacted(
+    release,
+):
     with running(release, "--snapshot-count=10000") as etcds:
         member, client = etcds.leader, etcds.client
         with SlowClient(member.endpoint) as slow, slow.watch("job") as stalled:
@@ -370,7 +372,7 @@ def test_blocked_etcdctl_watch_buffers_events_in_the_client_not_the_server(relea
                 watch.kill()
 
 
-def test_range_allocates_twice_its_size_and_rss_stays_high(release):
+def test_range_allocates_twice_its_response_size_and_rss_stays_high_afterwards(release):
     allocated = "go_memstats_alloc_bytes_total"
     with running(release) as etcds:
         member, client = etcds.leader, etcds.client
@@ -384,7 +386,7 @@ def test_range_allocates_twice_its_size_and_rss_stays_high(release):
         assert heap(member)["requests"] < MIB + sampling_error(release, MIB)
 
 
-def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
+def test_leader_does_not_truncate_its_raft_log_right_after_sending_a_snapshot(release):
     if not release_of(release).catch_up_flag:
         pytest.skip("a snapshot takes 5,000 missed entries")
     with running(release, size=3) as etcds:
@@ -405,7 +407,7 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
     "step", LESSONS["raft-log"].steps[-3:-1], ids=["default", "fix"]
 )
 @pytest.mark.parametrize("version", CURRENT)
-def test_graph_of_1000_puts_matches_etcd(version, step):
+def test_explorers_memory_graph_for_1000_puts_matches_a_real_etcd(version, step):
     load = step.settings
     flags = [f"--{n}={v}" for n, v in load.raft_flags(release_of(version)).items()]
     if load.catch_up < 5000 and not flags:

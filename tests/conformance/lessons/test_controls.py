@@ -127,7 +127,9 @@ def limited(binary, settings, directory, **options):
 
 
 @pytest.mark.timeout(300)
-def test_member_is_oom_killed_near_the_predicted_put(binary, tmp_path):
+def test_etcd_is_oom_killed_after_about_as_many_puts_as_the_explorer_predicts(
+    binary, tmp_path
+):
     settings, done = Settings(limit_bytes=512 * MIB), []
     marked = int(re.search(r"near put (\d+)", project(settings)["outcome"])[1])
     with limited(binary, settings, tmp_path) as (group, member):
@@ -139,7 +141,9 @@ def test_member_is_oom_killed_near_the_predicted_put(binary, tmp_path):
 
 
 @pytest.mark.timeout(300)
-def test_mapped_pages_above_the_limit_cause_no_oom_kill(binary, tmp_path):
+def test_etcd_is_not_oom_killed_if_only_mapped_pages_exceed_its_memory_limit(
+    binary, tmp_path
+):
     settings = Settings(catch_up=100, gogc=50, limit_bytes=512 * MIB)
     assert peak_and_end(Settings(catch_up=100, gogc=50))[0] > 2 * settings.limit_bytes
     assert not project(settings)["is_killed"]

@@ -54,7 +54,7 @@ def test_is_paused_matches_etcd(case: Case) -> None:
 RESUME = FILE.group("TestProgressResume")
 
 
-def test_append_responses_resume_a_stalled_progress() -> None:
+def test_append_response_resumes_paused_replication_to_a_follower() -> None:
     _, (rejected, accepted) = RESUME
     progress = _progress(rejected["progress"])
     progress.maybe_decrease(*rejected["call"][1:])

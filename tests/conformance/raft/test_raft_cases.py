@@ -143,7 +143,7 @@ def test_snapshot_replaces_an_older_log() -> None:
     assert state_name(raft.state) == ticks["want_state"]
 
 
-def test_snapshot_of_existing_entries_only_advances_the_commit_index() -> None:
+def test_snapshot_of_entries_already_in_the_log_only_moves_the_commit_index() -> None:
     _, cases = IGNORED
     raft = make_raft([1, 2])
     raft.log.append([Entry(1, index) for index in (1, 2, 3)])
@@ -215,7 +215,7 @@ def _replicating(inflight: int, voters: int = 2, **config: Any) -> Raft:
 UNCOMMITTED = FILE.group("TestUncommittedEntryLimit")
 
 
-def test_uncommitted_payload_is_limited() -> None:
+def test_proposals_are_dropped_if_uncommitted_entries_exceed_the_size_limit() -> None:
     setup, cases = UNCOMMITTED
     sent_first, sent_then = (c["want"] for c in cases if "count MsgApp" in c["step"])
     limit = setup["max_uncommitted_entries_size"]
@@ -258,7 +258,7 @@ def test_full_inflight_window_pauses_replication() -> None:
     assert _kinds(raft) == []
 
 
-def test_acknowledgement_makes_room_for_one_message() -> None:
+def test_each_append_response_frees_one_slot_in_a_full_inflight_window() -> None:
     raft = _full_window()
     for index in range(2, 256):
         answer = Message(MessageType.APP_RESP, sender=2, index=index)
@@ -272,7 +272,7 @@ def test_acknowledgement_makes_room_for_one_message() -> None:
             assert raft.progress[2].is_paused
 
 
-def test_heartbeat_response_sends_one_empty_append_on_a_full_window() -> None:
+def test_leader_sends_one_empty_append_per_heartbeat_if_its_window_is_full() -> None:
     raft = _full_window()
     for rounds in range(1, 5):
         for _ in range(rounds):

@@ -172,7 +172,7 @@ def findings_under(limit_mib, member):
     return [(each.kind, each.title) for each in miniet.diagnose(limited).findings]
 
 
-def test_filling_raft_log_is_reported_only_for_frequent_large_writes():
+def test_doctor_warns_of_a_growing_raft_log_only_if_large_writes_are_frequent():
     with cluster_of(1, "3.5") as cluster:
         client = cluster.client()
         client.put_all([(b"small", b"")] * 1000 + [(b"large", bytes(MIB))] * 5)

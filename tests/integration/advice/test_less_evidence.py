@@ -43,7 +43,7 @@ def slow(seeds):
 
 
 @pytest.mark.parametrize("seed", [119, *slow(SEEDS)])
-def test_removing_evidence_never_lowers_the_advised_limit_or_improves_the_verdict(
+def test_less_evidence_never_gives_a_lower_memory_limit_or_a_healthier_verdict(
     seed, tmp_path
 ):
     assert violations(record(seed, tmp_path)) == []

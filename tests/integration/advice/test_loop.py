@@ -124,7 +124,9 @@ def test_quota_and_auto_compaction_are_advised_before_alarm_disarm(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
-def test_raft_flags_are_advised_once(release, tmp_path):
+def test_doctor_does_not_advise_raft_flags_again_once_they_are_applied(
+    release, tmp_path
+):
     def raft_log():
         patient.capture()  # collects garbage, so that the profile is current
         findings = miniet.diagnose(collect(patient.endpoint, interval_s=0)).findings
@@ -159,7 +161,9 @@ def test_wal_bytes_of_a_multi_key_txn_are_not_attributed_to_its_first_key(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
-def test_replayed_wal_is_explained_after_the_advised_restart(release, tmp_path):
+def test_doctor_reports_no_unexplained_memory_after_the_advised_restart(
+    release, tmp_path
+):
     def findings():
         evidence = collect(patient.endpoint, interval_s=0, pprof=False)
         return miniet.diagnose(evidence).findings

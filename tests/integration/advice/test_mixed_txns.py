@@ -48,7 +48,7 @@ def run_load(client, rng, write_count):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_worst_case_assumes_a_raft_log_full_of_successful_writes(seed):
+def test_advised_memory_limit_assumes_a_raft_log_full_of_successful_writes(seed):
     rng, release = Random(seed), CURRENT[seed % len(CURRENT)]
     write_count = rng.choice([30, 150, 150])
     with cluster_of(1, release, "--unsafe-no-fsync") as cluster:

@@ -83,7 +83,7 @@ def etcdctl(member, *words):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("release", ["3.5", "3.6"])
-def test_no_member_is_killed_under_the_advised_limit(release, tmp_path):
+def test_no_member_is_oom_killed_under_the_advised_memory_limit(release, tmp_path):
     if not (binary := find_binary("etcd", release)) or not ETCDCTL:
         pytest.skip(f"no etcd {release}")
     with ExitStack() as stack:

@@ -40,7 +40,9 @@ def defragmentation(etcd):
     return begin, end, etcd.client_url
 
 
-def test_pasted_commands_fix_only_the_examined_cluster(cluster, tmp_path, monkeypatch):
+def test_advised_commands_change_only_the_cluster_that_was_diagnosed(
+    cluster, tmp_path, monkeypatch
+):
     with Patient("3.6", tmp_path) as other:
         for _ in range(5):
             cluster.write()

@@ -74,7 +74,7 @@ def logged_puts(explorer):
     return sum(text.startswith(PUT) for text in explorer.texts("raft_log", ".tile"))
 
 
-def test_first_screen_shows_two_boxes_and_free_play_mode_shows_all_seven(explorer):
+def test_first_lesson_step_shows_two_components_and_free_play_shows_all_seven(explorer):
     def shown(selector):
         return explorer.page.locator(f"{selector} >> visible=true").all_inner_texts()
 
@@ -189,7 +189,9 @@ def test_plot_keeps_its_position_when_the_verdict_text_changes(explorer, url, si
 
 
 @pytest.mark.parametrize("place", ["settings", f"raft-log/{SLIDERS_STEP}"])
-def test_reload_and_link_keep_the_sliders(explorer, url, place):
+def test_slider_positions_are_saved_in_the_url_and_survive_a_reload(
+    explorer, url, place
+):
     page, link = explorer.page, f"{url}#{place}?catch_up=100&limit_bytes=1GiB"
     page.goto("about:blank")
     page.goto(f"{url}#{place}?puts=unknown&catch_up=100")
@@ -217,7 +219,9 @@ def test_rss_graph_is_enlarged_in_lesson_steps_that_explain_rss(explorer, lesson
     assert explorer.rss()["Live heap"] >= explorer.rss()["empty server"] > 4
 
 
-def test_each_step_has_a_url_and_supports_browser_history(explorer, url):
+def test_each_lesson_step_has_its_own_url_so_back_and_forward_buttons_work(
+    explorer, url
+):
     page = explorer.page
 
     def check(place, title):
@@ -319,7 +323,9 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
 
 
 @pytest.mark.timeout(300)  # it starts five traced servers
-def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
+def test_lessons_show_traced_memory_and_the_source_line_that_allocated_it(
+    command_url, page
+):
     def check(text):
         expect(card).to_contain_text(re.compile(text, re.DOTALL), use_inner_text=True)
         assert explorer.fits_height()
@@ -436,7 +442,7 @@ def test_range_lesson_shows_a_response_for_each_client(explorer):
     check_views(explorer)
 
 
-def test_followers_lesson_shows_the_cost_of_a_short_log(explorer):
+def test_lesson_on_followers_shows_the_cost_of_keeping_a_short_raft_log(explorer):
     def standing():
         return explorer.members(".standing > span")[2]
 

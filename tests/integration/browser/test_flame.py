@@ -100,7 +100,7 @@ def test_each_key_prefix_has_a_chart_line_with_an_escaped_label(page, tmp_path, 
 
 
 @pytest.mark.parametrize("width", [1280, 390])
-def test_chart_margin_shows_the_final_sizes(page, tmp_path, width):
+def test_labels_beside_the_chart_show_each_components_final_size(page, tmp_path, width):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         for _ in range(10):
             etcd.client().put("key", bytes(2**20))

@@ -193,7 +193,7 @@ def test_source_comments_explain_when_a_revoked_lease_is_freed(etcd):
 
 
 @pytest.mark.parametrize("lease_count", [1, 100])
-def test_source_comment_explains_that_detaching_all_keys_frees_a_leases_key_set(
+def test_source_comment_says_a_leases_key_set_is_freed_with_its_last_key(
     etcd, lease_count
 ):
     etcd.client().grant_all(60, range(1, lease_count + 1))

@@ -24,7 +24,7 @@ def test_demo_prints_the_cause_even_if_demonstrating_the_fix_fails(monkeypatch):
     assert done.exit_code == 2
 
 
-def test_demo_samples_memory_only_at_trace_start_trace_end_and_mark_calls():
+def test_demo_samples_memory_only_at_the_points_that_it_displays():
     with new_server() as etcd:
         trace_only_marks(etcd)
         with etcd.trace_memory() as trace:

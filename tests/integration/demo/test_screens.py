@@ -65,7 +65,7 @@ def direction(before, after):
     return "+" if after > before else "-"
 
 
-def test_readme_names_every_screen():
+def test_readme_lists_the_demo_command_for_every_data_structure():
     readme = (ROOT / "README.md").read_text("utf-8")
     assert re.findall(r"`miniet demo (.+?)`", readme) == [*SCREENS]
 
@@ -109,7 +109,7 @@ def test_lab_run_accepts_the_same_structure_names_as_the_demo(
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", SCREENS)
-def test_screen_fits_the_terminal_and_quotes_the_allocating_line(name):
+def test_demo_output_fits_the_terminal_and_quotes_the_line_that_allocates(name):
     done = CliRunner().invoke(demo.command, [name])
     assert done.exit_code == 0, done.output
     lines = done.stdout.splitlines()

@@ -78,7 +78,7 @@ def test_asyncio_client_can_use_a_server_that_runs_on_a_thread() -> None:
     run(main)
 
 
-def test_blocking_client_on_a_thread_uses_a_server_on_the_loop() -> None:
+def test_blocking_client_in_another_thread_can_call_an_async_server() -> None:
     def use(endpoint: str) -> int:
         with ApiClient(endpoint) as client:
             return client.put(b"k")

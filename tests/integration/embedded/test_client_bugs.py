@@ -39,12 +39,12 @@ def test_write_with_a_lost_response_is_applied(frozen):
     assert lost.count == 1
 
 
-def test_losing_responses_fault_also_drops_error_responses(frozen):
+def test_fault_that_drops_responses_also_drops_error_responses(frozen):
     with frozen.losing_responses("Put"), pytest.raises(ClientError, match="timed out"):
         frozen.client().put("a", lease=123)
 
 
-def test_losing_responses_fault_rejects_streaming_methods(frozen):
+def test_fault_that_drops_responses_cannot_be_applied_to_streaming_rpcs(frozen):
     with (
         pytest.raises(ValueError, match="black_hole"),
         frozen.losing_responses("Watch"),
@@ -118,7 +118,7 @@ def test_cancelled_watchers_get_the_reason_and_no_more_events(frozen):
         assert frozen.statistics().watch.watcher_count == 0
 
 
-def test_server_delete_and_compact_methods_work_during_the_unreachable_fault(frozen):
+def test_code_can_delete_and_compact_while_clients_cannot_reach_the_server(frozen):
     frozen.load({"a/1": "", "a/2": "", "b": "", "bb": ""})
     with frozen.unreachable():
         assert (frozen.delete("a/", prefix=True), frozen.delete("b")) == (2, 1)
@@ -128,7 +128,7 @@ def test_server_delete_and_compact_methods_work_during_the_unreachable_fault(fro
         frozen.client().get("b", revision=6)
 
 
-def test_recording_lists_calls_with_their_requests_and_codes(frozen):
+def test_recording_method_lists_each_call_with_its_request_and_status_code(frozen):
     client = frozen.client()
     client.put("before")
     with frozen.recording() as calls, frozen.recording("Range") as ranges:

@@ -79,7 +79,7 @@ def connect(server, request):
     return client
 
 
-def test_server_closes_without_waiting_for_the_client(serve):
+def test_server_closes_a_finished_connection_without_waiting_for_the_client(serve):
     cases = {
         "Connection: close": (GET, PUT),
         "HTTP/1.0": (GET, b"GET /version HTTP/1.0\r\n\r\n"),
@@ -99,7 +99,7 @@ def test_server_closes_without_waiting_for_the_client(serve):
 
 
 @pytest.mark.parametrize("way", ["close", "reset", "half-close"])
-def test_server_closes_when_the_client_disconnects(serve, way):
+def test_server_closes_its_socket_when_the_client_disconnects(serve, way):
     def run(server):
         before = sockets()
         for case in [*((each, b"") for each in LASTING), (GET, PUT), (GET, PUT[:-1])]:
@@ -128,7 +128,9 @@ def test_stop_closes_idle_connections(serve):
 
 
 @pytest.mark.parametrize("factory", [None, NEW_EVENT_LOOP], ids=["asyncio", "uvloop"])
-def test_stop_at_any_step_of_an_accept_logs_no_error(factory, caplog):
+def test_stopping_the_server_while_it_accepts_a_connection_logs_no_error(
+    factory, caplog
+):
     async def main():
         before = sockets()
         for rounds in range(6):

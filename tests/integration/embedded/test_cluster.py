@@ -93,7 +93,7 @@ def test_partitioned_member_stops_serving_until_the_partition_heals(
     assert keys(alone) == [b"meanwhile"]
 
 
-def test_leader_property_raises_without_quorum_and_members_can_restart_one_by_one(
+def test_cluster_has_no_leader_when_all_members_are_down_until_two_restart(
     cluster: miniet.Cluster,
 ) -> None:
     first, second, third = cluster.members
@@ -130,7 +130,9 @@ def test_crashed_member_reports_its_signal(cluster: miniet.Cluster) -> None:
         ("MemoryError", ""),
     ],
 )
-def test_last_words_returns_the_exit_reason_from_the_log(tmp_path, reason, rest):
+def test_last_words_method_returns_a_members_exit_reason_from_its_log(
+    tmp_path, reason, rest
+):
     member = Member("infra1", ["etcd"], "127.0.0.1:0", tmp_path, {}, 0, bool)
     member.log_path.write_text(
         '{"level":"info","msg":"failed to detect default host","error":"no route"}\n'
@@ -140,7 +142,7 @@ def test_last_words_returns_the_exit_reason_from_the_log(tmp_path, reason, rest)
     assert member.last_words() == reason
 
 
-def test_raft_status_is_none_if_the_member_is_killed_during_the_probe(monkeypatch):
+def test_raft_status_returns_none_if_the_member_is_killed_during_the_call(monkeypatch):
     with miniet.Cluster(1, has_gates=False) as cluster:
         member = cluster.members[0]
         pipe = member._process.pipe
@@ -197,7 +199,7 @@ def test_members_exit_with_their_parent_and_keep_their_data_and_ports(
         assert keys(again.members[0]) == [b"key"]
 
 
-def test_per_member_flag_is_rejected() -> None:
+def test_flag_that_the_cluster_sets_for_each_member_is_rejected() -> None:
     with pytest.raises(miniet.ConfigError, match="the cluster sets --name"):
         miniet.Cluster(flags=["--name=me"])
 

@@ -100,7 +100,7 @@ def test_pause_returns_after_all_threads_have_stopped(cluster):
         member.resume()
 
 
-def test_fault_and_recording_contexts_exit_cleanly_on_a_paused_or_killed_member(
+def test_faults_and_recordings_end_cleanly_if_the_member_is_paused_or_killed(
     cluster,
 ):
     member = follower_of(cluster)
@@ -139,7 +139,7 @@ def test_waiting_for_a_call_times_out_if_the_member_process_is_paused(
 
 
 @pytest.mark.extended
-def test_reset_removes_a_leaked_fault(cluster):
+def test_reset_removes_an_injected_fault_that_a_test_left_active(cluster):
     member = follower_of(cluster)
     leaked = member.black_hole()
     leaked.__enter__()

@@ -80,7 +80,7 @@ def refused_controls(etcd, path):
     ("stage", "refused"),
     [("wal", WRITING), ("apply", WRITING | {"save"}), ("commit", set())],
 )
-def test_server_methods_work_or_raise_while_hold_pauses_writes(
+def test_server_methods_work_or_raise_but_never_hang_while_writes_are_paused(
     etcd, tmp_path, stage, refused
 ):
     with etcd.hold(stage) as held:
@@ -99,20 +99,22 @@ def test_server_methods_work_during_every_injected_fault(etcd, tmp_path, fault):
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
 @pytest.mark.parametrize("control", ["reset", "restart"])
-def test_reset_and_restart_resume_writes_paused_by_hold(etcd, stage, control):
+def test_resetting_or_restarting_the_server_unblocks_paused_writes(
+    etcd, stage, control
+):
     with etcd.hold(stage) as held:
         held.put("new", "1")
         getattr(etcd, control)()
         etcd.load({"after": "1"})
 
 
-def test_dump_omits_unapplied_writes(etcd):
+def test_dump_method_omits_writes_that_are_not_yet_applied(etcd):
     with etcd.hold("apply") as held:
         held.put("new", "1")
         assert etcd.dump() == {"old": "1"}
 
 
-def test_no_space_fault_can_end_while_hold_pauses_wal_writes(etcd):
+def test_no_space_fault_can_be_removed_while_wal_writes_are_paused(etcd):
     with ExitStack() as full:
         full.enter_context(etcd.no_space())
         with etcd.hold("wal"):
@@ -120,7 +122,7 @@ def test_no_space_fault_can_end_while_hold_pauses_wal_writes(etcd):
     etcd.load({"a": "1"})
 
 
-def test_write_raises_only_in_the_asyncio_task_that_called_hold():
+def test_write_raises_in_the_task_that_paused_writes_but_waits_in_other_tasks():
     async def run():
         async with miniet.AsyncServer() as etcd:
             async with etcd.hold("wal"):
@@ -142,7 +144,7 @@ def cluster():
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
 @pytest.mark.extended
-def test_cluster_clock_can_advance_while_hold_pauses_a_followers_writes(
+def test_cluster_clock_can_advance_while_a_followers_writes_are_paused(
     cluster, monkeypatch, stage
 ):
     monkeypatch.setattr("miniet.embedded.cluster.cluster.ELECTION_S_MAX", 600)
@@ -165,7 +167,7 @@ def test_memory_capture_works_during_the_black_hole_fault(cluster):
 
 
 @pytest.mark.extended
-def test_advancing_the_clock_fails_if_hold_pauses_the_wal_of_all_followers(cluster):
+def test_advancing_the_clock_fails_if_wal_writes_are_paused_on_all_followers(cluster):
     cluster.reset()
     leader = cluster.leader
     leader.client().lease(60)
@@ -187,7 +189,7 @@ def test_no_space_fault_is_cleared_when_its_member_stops(cluster, end):
 
 
 @pytest.mark.extended
-def test_timeout_error_explains_that_another_thread_paused_writes_with_hold():
+def test_write_timeout_error_explains_that_another_thread_has_paused_writes():
     with (
         miniet.Server(election_timeout_ms=500) as etcd,
         etcd.hold("wal"),

@@ -75,7 +75,7 @@ def test_peak_lease_counts_remain_after_revocation(
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
-def test_compaction_updates_index_counts_and_reads_values_only_on_etcd_3_6(
+def test_compaction_shrinks_the_index_but_reads_values_only_when_emulating_3_6(
     release: str,
 ) -> None:
     with (
@@ -105,7 +105,7 @@ def test_backend_read_bytes_counts_only_reads_since_startup(tmp_path: Path) -> N
     assert 1000 < now.backend_read_bytes < 1100
 
 
-def test_counts_include_the_size_and_write_count_of_the_last_backend_commit(
+def test_server_reports_the_size_and_write_count_of_its_last_backend_commit(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     client.commit()
@@ -162,7 +162,7 @@ def test_small_responses_are_not_counted_as_in_flight(
     assert 1000 < now.range_response_bytes_max < 1100
 
 
-def test_open_stream_is_a_call_in_flight(
+def test_open_watch_stream_is_counted_as_a_call_in_flight(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     stream = client.watch(key=b"key")

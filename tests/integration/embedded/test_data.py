@@ -96,7 +96,9 @@ def test_unusable_snapshot_error_names_the_file(frozen, tmp_path):
             miniet.Server(snapshot=path).start()
 
 
-def test_repeated_compaction_error_explains_that_nothing_was_written_since(frozen):
+def test_error_for_compacting_twice_explains_that_nothing_was_written_in_between(
+    frozen,
+):
     frozen.load({"a": "1"})
     revision = frozen.compact()
     with pytest.raises(miniet.RequestError, match=r"compacted\nnothing was written"):

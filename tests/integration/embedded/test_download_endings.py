@@ -184,7 +184,9 @@ def cases():
 @pytest.mark.parametrize(
     ("way", "protocol", "security", "pace", "size", "loop"), list(cases())
 )
-def test_download_ends_cleanly(way, protocol, security, pace, size, loop, caplog):
+def test_large_response_leaks_no_socket_and_logs_no_error_however_it_ends(
+    way, protocol, security, pace, size, loop, caplog
+):
     must_arrive = way == "completion" or (way == "stop" and pace != "stalled")
 
     def client(server, on_server):

@@ -139,7 +139,7 @@ def test_puts_fail_until_the_without_quorum_fault_ends(kind):
         assert status(member) == "OK"
 
 
-def test_failing_fault_counts_matching_calls_and_does_not_execute_them(frozen):
+def test_failing_method_rejects_matching_calls_and_reports_how_many(frozen):
     with frozen.failing("Put", code="UNAVAILABLE", times=2) as failure:
         assert status(frozen, "Range") == "OK"
         for _ in range(2):
@@ -219,7 +219,7 @@ def test_injected_alarm_is_not_left_on_disk(etcd_factory, tmp_path):
     assert status(etcd) == "OK"
 
 
-def test_arguments_of_the_wrong_type_are_explained(etcd):
+def test_server_methods_raise_a_helpful_type_error_for_a_wrong_argument_type(etcd):
     with pytest.raises(TypeError, match="must be a number, not '1s'"), etcd.slow("1s"):
         pass
     with pytest.raises(TypeError, match="must be a number, not '1h'"):

@@ -36,7 +36,7 @@ def run(code: str, *arguments: object) -> str:
     return done.stdout
 
 
-def test_forked_pool_reaches_the_server_and_exits_cleanly() -> None:
+def test_forked_multiprocessing_pool_can_call_the_server_and_exits_cleanly() -> None:
     printed = run("""
 etcd = miniet.Server()
 
@@ -64,7 +64,7 @@ print(os.path.exists(files))
     assert printed == "7 True 200\nFalse\n"
 
 
-def test_controls_raise_not_running_error_in_a_forked_child() -> None:
+def test_parents_server_raises_not_running_error_in_a_forked_child() -> None:
     printed = run("""
 with miniet.Server() as etcd:
     pid = os.fork()

@@ -27,11 +27,11 @@ def watch(client: ApiClient, service: str) -> Any:
     )(health_pb2.HealthCheckRequest(service=service), timeout=ANSWER_SECONDS_MAX)
 
 
-def test_check_of_the_server_returns_serving(client: ApiClient) -> None:
+def test_health_check_of_the_whole_server_returns_serving(client: ApiClient) -> None:
     assert client.call("Check").status == STATUS.SERVING
 
 
-def test_check_of_another_service_is_not_found(client: ApiClient) -> None:
+def test_health_check_of_a_named_service_returns_not_found(client: ApiClient) -> None:
     refusal = client.refusal("Check", service="etcdserverpb.KV")
     assert refusal == Refusal("NOT_FOUND", "unknown service")
 

@@ -49,7 +49,7 @@ with miniet.Server() as etcd, miniet.Cluster(1, election_timeout_ms=500):
 """) == ["[]"]
 
 
-def test_mocked_asyncio_sleep_is_not_called(etcd_factory):
+def test_server_does_not_call_the_users_mock_of_asyncio_sleep(etcd_factory):
     with mock.patch("asyncio.sleep", new=mock.AsyncMock()) as sleep:
         etcd = etcd_factory(process=False)
         etcd.client().compact(etcd.client().put("a"))

@@ -82,7 +82,9 @@ def test_inspect_shows_no_revision_for_raft_entries_replayed_from_the_wal(tmp_pa
         assert [e.revision for e in etcd.inspect("foo").raft_log.entries] == [None, 3]
 
 
-def test_server_and_its_directory_list_the_same_files(tmp_path, frozen):
+def test_inspect_lists_the_same_files_for_a_live_server_and_its_data_directory(
+    tmp_path, frozen
+):
     data, wal = tmp_path / "data", tmp_path / "log"
     with miniet.Server(data, wal_dir=str(wal), snapshot_count=5) as etcd:
         etcd.client().put_all([(b"foo", b"x")] * 20, in_flight=1)
@@ -104,7 +106,7 @@ def test_server_and_its_directory_list_the_same_files(tmp_path, frozen):
     assert frozen.inspect().disk is None
 
 
-def test_inspect_shows_no_revision_for_a_put_followed_by_many_lease_grants(frozen):
+def test_inspect_omits_a_puts_revision_if_many_lease_grants_follow_it(frozen):
     client = frozen.client()
     client.put("foo")
     client.grant_all(60, range(1, 301))
@@ -123,7 +125,7 @@ def test_inspect_does_not_make_large_values_resident(frozen):
 
 
 @pytest.mark.parametrize("process", ["thread"], indirect=True)  # it patches the server
-def test_size_of_many_backend_records_is_sampled_and_shown_as_an_estimate(
+def test_inspect_estimates_the_size_of_many_backend_records_from_a_sample(
     frozen, monkeypatch
 ):
     for first in range(0, 3_000, 100):
@@ -156,7 +158,7 @@ def test_revoked_lease_stays_in_the_expiry_queue_until_it_reaches_the_front(froz
     assert "1 lease, 1 revoked" in str(frozen.inspect())
 
 
-def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
+def test_inspect_shows_queued_events_for_a_watch_client_that_does_not_read(frozen):
     with SlowClient(frozen.endpoint) as slow, slow.watch("/jobs/", prefix=True):
         for _ in range(300):
             frozen.client().put("/jobs/1", bytes(16 * KIB))
@@ -168,7 +170,7 @@ def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
 
 
 @pytest.mark.extended
-def test_etcd_size_estimate_includes_the_whole_watch_backlog(frozen):
+def test_estimate_of_etcds_watcher_memory_includes_all_undelivered_events(frozen):
     """Measured on 3.6.14 with 900 values of 128 KiB: from 20 to 116 MiB."""
 
     def sizes():
@@ -217,7 +219,7 @@ def test_invalid_arguments_are_rejected(frozen, arguments, error, message):
         frozen.inspect(**arguments)
 
 
-def test_remote_inspection_needs_root_and_a_valid_limit():
+def test_inspect_rpc_requires_the_root_user_and_a_limit_of_at_most_1000():
     with miniet.Server(users={"alice": "password"}) as etcd:
         etcd.client().put("foo")
         assert etcd.client().inspect("foo").index.keys[0].key == "foo"
@@ -272,7 +274,7 @@ def where(inspection):
     )
 
 
-def test_hold_method_can_pause_a_put_before_wal_write_apply_and_commit(tmp_path):
+def test_hold_method_can_pause_a_put_at_each_stage_of_the_write_path(tmp_path):
     with miniet.Server(tmp_path) as etcd:
         with etcd.hold("commit"):
             with etcd.hold("apply"):
@@ -289,7 +291,7 @@ def test_hold_method_can_pause_a_put_before_wal_write_apply_and_commit(tmp_path)
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
-def test_put_paused_by_hold_gets_its_response_once_resumed(frozen, stage):
+def test_put_paused_by_the_hold_method_gets_its_response_once_resumed(frozen, stage):
     with ThreadPoolExecutor(1) as pool:
         with frozen.hold(stage):
             put = pool.submit(frozen.client().put, "foo", "bar")
@@ -298,7 +300,7 @@ def test_put_paused_by_hold_gets_its_response_once_resumed(frozen, stage):
         assert put.result() == 2
 
 
-def test_defragmentation_does_not_resume_writes_paused_by_hold(frozen):
+def test_defragmentation_does_not_resume_writes_paused_by_the_hold_method(frozen):
     with frozen.hold("apply") as held:
         held.put("foo")
         frozen.client().defragment()
@@ -307,7 +309,7 @@ def test_defragmentation_does_not_resume_writes_paused_by_hold(frozen):
     assert frozen.inspect().revision == 3
 
 
-def test_nested_hold_contexts_can_exit_in_any_order(frozen):
+def test_nested_with_blocks_of_the_hold_method_can_exit_in_any_order(frozen):
     with ExitStack() as apply:
         held = apply.enter_context(frozen.hold("apply"))
         held.put("foo")
@@ -317,7 +319,7 @@ def test_nested_hold_contexts_can_exit_in_any_order(frozen):
     assert where(frozen.inspect("foo"))[0] == ["applied"] * 2
 
 
-def test_reset_and_stop_work_while_hold_pauses_writes():
+def test_server_can_be_reset_or_stopped_while_writes_are_paused():
     with miniet.Server() as etcd:
         with etcd.hold("wal") as held:
             held.put("foo")
@@ -328,7 +330,7 @@ def test_reset_and_stop_work_while_hold_pauses_writes():
             etcd.stop()
 
 
-def test_hold_method_rejects_an_unknown_stage_an_empty_key_and_a_put_after_exit(frozen):
+def test_hold_method_rejects_invalid_arguments_and_puts_after_it_has_exited(frozen):
     with pytest.raises(ValueError, match='"wal", "apply" or "commit"'):
         frozen.hold("disk").__enter__()
     with frozen.hold("wal") as held, pytest.raises(miniet.RequestError, match="key"):
@@ -338,9 +340,7 @@ def test_hold_method_rejects_an_unknown_stage_an_empty_key_and_a_put_after_exit(
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
-def test_hold_context_raises_on_exit_if_a_paused_put_is_rejected_when_applied(
-    frozen, stage
-):
+def test_hold_method_raises_on_exit_if_a_put_that_it_paused_then_fails(frozen, stage):
     with ExitStack() as block:
         held = block.enter_context(frozen.hold(stage))
         held.put("foo", lease=404)
@@ -354,7 +354,7 @@ def test_hold_context_raises_on_exit_if_a_paused_put_is_rejected_when_applied(
     assert frozen.inspect().revision == 3
 
 
-def test_rejected_put_does_not_mask_an_exception_raised_in_the_hold_context(frozen):
+def test_hold_method_does_not_mask_the_users_exception_with_a_failed_put(frozen):
     with pytest.raises(KeyError), frozen.hold("apply") as held:  # noqa: PT012
         held.put("foo", lease=404)
         raise KeyError

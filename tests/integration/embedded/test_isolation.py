@@ -86,7 +86,7 @@ def test_cluster_reset_undoes_every_change():
 
 
 @pytest.mark.extended
-def test_reset_raises_rather_than_replace_a_cluster_with_a_data_dir(tmp_path):
+def test_reset_raises_if_it_would_have_to_recreate_a_cluster_with_a_data_dir(tmp_path):
     with miniet.Cluster(1, tmp_path) as cluster:
         with ApiClient(cluster.endpoints[0]) as client:
             enable_auth(client)
@@ -106,7 +106,9 @@ def test_reset_works_during_a_snapshot_download(frozen):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @needs_proc
-def test_1000_shuffled_tests_leave_nothing_behind(tmp_path, process):
+def test_suite_of_1000_shuffled_tests_passes_and_leaves_no_temporary_files(
+    tmp_path, process
+):
     shutil.copy(Path(__file__).with_name("shuffled.py"), tmp_path / "test_shuffled.py")
     command = [sys.executable, "-m", "pytest", "-q", "-n2", "-Werror", "--tb=short"]
     command += ["-o", f"etcd_process={process}"]

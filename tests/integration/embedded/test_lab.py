@@ -62,7 +62,7 @@ def test_case_study_shows_that_compaction_does_not_free_the_raft_log(
         assert stage.prediction is not None
 
 
-def test_case_study_shows_which_variants_free_the_raft_log(study: Run) -> None:
+def test_case_study_shows_which_server_settings_free_the_raft_log(study: Run) -> None:
     held = {
         variant.name: variant.stages[-1].capture.counts.raft_payload_bytes >> 20
         for variant in study.variants
@@ -95,7 +95,7 @@ def test_variant_unsupported_by_etcd_is_skipped_with_a_reason() -> None:
 @pytest.mark.etcd
 @pytest.mark.slow
 @NEEDS_ETCD[1]
-def test_live_heap_of_an_etcd_is_predicted() -> None:
+def test_predicted_live_heap_is_within_10_percent_of_a_real_etcds() -> None:
     result = run(case_study, ETCD, 0.05)
     stage = result.variants[0].stages[-2]
     assert stage.name == "garbage collected"
@@ -271,7 +271,7 @@ def test_non_positive_scale_is_rejected(scale: float) -> None:
 
 
 @pytest.mark.extended
-def test_rejected_flag_skips_only_its_variant() -> None:
+def test_experiment_skips_only_the_variant_whose_flag_the_server_rejects() -> None:
     result = run(
         Question(Setup("bad", ("--no-such-flag",)), Setup("plain")), MINIET, 1.0
     )

@@ -44,7 +44,7 @@ def defragmentation_peak(result):
 
 @pytest.mark.slow
 @TARGETS
-def test_compaction_frees_half_the_db_and_mapped_memory_is_predicted_independently(
+def test_compaction_frees_half_the_db_and_the_prediction_is_not_a_copied_measurement(
     target,
 ):
     (variant,) = run(backend, target, 0.02).variants

@@ -43,7 +43,7 @@ def test_highest_point_of_each_chart_is_the_measured_peak(name):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_each_experiment_has_a_short_verdict_charts_and_an_inspection_per_stage(name):
+def test_every_experiment_produces_charts_and_a_verdict_of_at_most_70_words(name):
     result = experiment(name)
     assert len(result.verdict[0].split()) <= 70
     assert result.charts
@@ -52,7 +52,7 @@ def test_each_experiment_has_a_short_verdict_charts_and_an_inspection_per_stage(
         assert stage.inspection.revision == stage.capture.counts.current_revision
 
 
-def test_range_spike_is_charted_as_range_responses():
+def test_chart_attributes_the_spike_of_an_expensive_range_to_range_responses():
     result = experiment("expensive-range")
     (variant,), (chart,) = result.variants, result.charts
     before = stage_of(variant, "restarted").capture.process.resident_bytes
@@ -62,7 +62,7 @@ def test_range_spike_is_charted_as_range_responses():
     assert max(grown, key=grown.get) is Part.RANGES
 
 
-def test_raft_log_sawtooth_extremes_match_the_flags():
+def test_charted_raft_log_length_oscillates_between_the_bounds_set_by_the_flags():
     snapshots, _, in_memory = experiment("raft-log").charts[0].series
     for series, period in ((snapshots, 250), (in_memory, 100)):
         assert max(series.values) in (250 + period, 250 + period + 1)

@@ -16,7 +16,7 @@ KEYS = 100
 
 @pytest.mark.slow
 @TARGETS
-def test_compaction_frees_deleted_keys_but_not_go_revision_arrays(
+def test_compaction_frees_deleted_keys_but_does_not_shrink_etcds_revision_slices(
     target: str,
 ) -> None:
     result = run(tree_index, target, SCALE)

@@ -168,7 +168,9 @@ def test_raft_log_truncation_returns_memory_to_the_os_immediately(
 
 
 @pytest.mark.extended
-def test_replayed_raft_log_is_not_part_of_the_baseline(tmp_path: Path) -> None:
+def test_doctor_reports_replayed_entries_as_raft_log_and_not_as_baseline_memory(
+    tmp_path: Path,
+) -> None:
     with miniet.Server(tmp_path / "data") as etcd:
         for _ in range(40):
             etcd.client().put("k", bytes(MIB))
@@ -180,7 +182,9 @@ def test_replayed_raft_log_is_not_part_of_the_baseline(tmp_path: Path) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_replayed_raft_log_is_attributed_to_the_raft_log(tmp_path: Path) -> None:
+def test_memory_of_entries_replayed_from_the_wal_is_attributed_to_the_raft_log(
+    tmp_path: Path,
+) -> None:
     with miniet.Server(tmp_path) as etcd:
         etcd.load({f"{n}": bytes(100 * KIB) for n in range(20)})
     with miniet.Server(tmp_path, memory_trace=True) as etcd:
@@ -209,7 +213,7 @@ def test_reset_peak_resets_the_peak_rss(apart: ApiClient) -> None:
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_grpc_capture_has_the_same_shape_as_debug_memory(
+def test_memory_capture_has_the_same_json_structure_over_grpc_and_http(
     etcd: miniet.Server, client: ApiClient
 ) -> None:
     def shape(value: Any) -> Any:
@@ -297,7 +301,7 @@ def test_memory_trace_setting_enables_tracing_at_startup(tmp_path: Path) -> None
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_stop_keeps_tracing_that_another_server_enabled() -> None:
+def test_stopping_a_server_leaves_tracing_on_if_another_server_enabled_it() -> None:
     with miniet.Server() as first:
         first.set_tracing(True)
         with miniet.Server() as second:
@@ -350,7 +354,7 @@ def test_concurrent_captures_all_succeed(
 
 
 @pytest.mark.traced
-def test_stop_lets_a_capture_finish() -> None:
+def test_memory_capture_in_progress_finishes_when_the_server_stops() -> None:
     async def main() -> miniet.Capture:
         etcd = miniet.AsyncServer()
         await etcd.start()
@@ -364,7 +368,7 @@ def test_stop_lets_a_capture_finish() -> None:
 
 
 @pytest.mark.traced
-def test_captures_racing_with_stop_finish_or_raise_not_running() -> None:
+def test_memory_capture_during_shutdown_finishes_or_raises_not_running_error() -> None:
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         begun = threading.Event()
@@ -386,7 +390,7 @@ def test_captures_racing_with_stop_finish_or_raise_not_running() -> None:
             assert counting.result(30) >= 0
 
 
-def test_capture_and_set_tracing_require_a_running_server() -> None:
+def test_capture_and_set_tracing_methods_raise_if_the_server_is_not_running() -> None:
     etcd = miniet.Server()
     for ask in (etcd.capture, lambda: etcd.set_tracing(True)):
         with pytest.raises(miniet.NotRunningError):

@@ -15,7 +15,7 @@ pytest_plugins = ["pytester"]
 
 
 @pytest.mark.extended
-def test_trace_attributes_growth_to_the_server_only(frozen):
+def test_memory_trace_includes_the_servers_allocations_but_not_the_callers(frozen):
     client = frozen.client()
     with frozen.trace_memory() as trace:
         kept = [bytes(100_000) for _ in range(20)]
@@ -44,7 +44,7 @@ def test_trace_memory_keeps_its_result_and_reraises_if_the_block_raises(frozen, 
 @pytest.mark.traced
 @pytest.mark.extended
 @pytest.mark.parametrize("control", ["stop", "restart"])
-def test_exception_is_unchanged_if_the_trace_cannot_end(control):
+def test_users_exception_propagates_even_if_the_memory_trace_cannot_finish(control):
     def fail():
         getattr(etcd, control)()
         raise KeyError
@@ -152,7 +152,7 @@ def test_etcd_memory_marker_enforces_a_budget(pytester):
 
 @pytest.mark.extended
 @pytest.mark.traced
-def test_growth_outside_the_components_matches_the_tracemalloc_snapshots(frozen):
+def test_growth_not_attributed_to_a_component_matches_the_tracemalloc_snapshots(frozen):
     with frozen.trace_memory() as trace:
         frozen.load({f"/app/{n}": "" for n in range(200)})
     before, after = (sum(each.size for each in s.traces) for s in trace.snapshots)

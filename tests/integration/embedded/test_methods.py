@@ -33,7 +33,7 @@ def test_rpc_method_table_matches_the_proto_service_definitions(
 
 
 @pytest.mark.parametrize("path", DEFINED)
-def test_method_types_and_kind_match_the_proto_definition(
+def test_each_rpcs_message_types_and_streaming_mode_match_its_proto_definition(
     path: str, table: dict[str, Method]
 ) -> None:
     method, defined = table[path], DEFINED[path]

@@ -583,7 +583,7 @@ def test_reset_ends_a_recording(_running):
     ("method", "key"), [("Watch", None), ("Watch", "a"), ("LeaseKeepAlive", None)]
 )
 @pytest.mark.parametrize("_running", MINIET, indirect=True)
-def test_recording_and_fault_methods_match_and_count_the_same_stream_requests(
+def test_recordings_and_injected_faults_select_the_same_requests_on_a_stream(
     server, method, key, kind, age
 ):
     path, request = "Watch/Watch", rpc_pb2.WatchRequest(create_request={"key": b"a"})
@@ -638,7 +638,7 @@ def test_every_public_test_kit_method_has_a_check_in_this_file():
 
 @pytest.mark.extended
 @pytest.mark.parametrize("mode", [*MINIET, REAL])
-def test_second_endpoint_works_with_tls_and_users(mode):
+def test_second_endpoint_method_works_with_tls_and_authentication(mode):
     secure = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}
     with started(mode, **secure, **FAST) as (etcd, _), etcd.second_endpoint() as second:
         assert second.url == f"https://{second.endpoint}"

@@ -56,7 +56,7 @@ def run_pytest(directory, source, *, is_child):
     subprocess.run(command, cwd=directory, env=environment, check=True, timeout=100)
 
 
-def test_mock_tests_call_every_public_test_kit_method():
+def test_tests_in_this_file_call_every_public_test_kit_method():
     public = [name for name in vars(Controls) if not name.startswith("_")]
     assert [name for name in public if f"etcd.{name}(" not in USES] == []
 
@@ -81,7 +81,7 @@ def test_no_test_kit_method_imports_a_native_library(tmp_path, start, is_child):
 
 
 @pytest.mark.extended
-def test_preload_under_a_mock_does_not_import_protobuf_twice(tmp_path):
+def test_protobuf_is_imported_only_once_even_if_sys_modules_is_patched(tmp_path):
     source = """
 import sys
 from unittest import mock
@@ -126,7 +126,7 @@ with Server() as etcd:
     subprocess.run([sys.executable, "-c", script], check=True, timeout=100)
 
 
-def test_preload_skips_a_missing_library(monkeypatch):
+def test_importing_libraries_in_advance_skips_one_that_is_not_installed(monkeypatch):
     monkeypatch.setitem(sys.modules, "trustme", None)
     preload.preload_factories()
     assert sys.modules["trustme"] is None
@@ -193,7 +193,9 @@ def test_later(etcd, etcd_factory, tmp_path):
         ),
     ],
 )
-def test_start_under_pyfakefs_names_pyfakefs_and_keeps_servers_running(server, calls):
+def test_starting_under_pyfakefs_raises_a_clear_error_and_spares_running_servers(
+    server, calls
+):
     script = f"""
 import asyncio, sys, pytest
 from pyfakefs.fake_filesystem_unittest import Patcher

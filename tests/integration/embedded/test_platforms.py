@@ -58,7 +58,7 @@ def test_reserving_a_port_on_macos_does_not_bind_the_tcp_port(macos):
         server.bind(("127.0.0.1", port))
 
 
-def test_macos_rejects_an_unlimited_file_limit(monkeypatch):
+def test_open_file_limit_is_raised_to_10240_if_macos_rejects_unlimited(monkeypatch):
     limits = [256, resource.RLIM_INFINITY]
 
     def set_limit(kind, new):
@@ -126,7 +126,9 @@ except miniet.MinietError as error:
 
 
 @pytest.mark.extended
-def test_windows_can_diagnose_and_suggests_wsl_for_servers(frozen, tmp_path):
+def test_on_windows_diagnosis_works_and_starting_a_server_suggests_wsl(
+    frozen, tmp_path
+):
     metrics, snapshot = tmp_path / "metrics.txt", tmp_path / "backup.db"
     with urlopen(f"http://{frozen.endpoint}/metrics") as page:
         metrics.write_bytes(page.read())

@@ -153,7 +153,9 @@ def test_oversized_headers_get_431(line: socket.socket, text: bytes) -> None:
     assert read_all(line).startswith(b"HTTP/1.1 431 ")
 
 
-def test_stop_closes_connections_before_protocol_detection(etcd: miniet.Server) -> None:
+def test_stop_closes_connections_whose_protocol_is_not_yet_detected(
+    etcd: miniet.Server,
+) -> None:
     with miniet.Server() as other:
         lines = [socket.create_connection(("127.0.0.1", other.port)) for _ in range(3)]
         lines[1].sendall(PREFACE[:3])

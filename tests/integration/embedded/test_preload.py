@@ -27,7 +27,9 @@ def resident_mib(server):
 
 
 @pytest.mark.parametrize("directory", [None, "my data"])
-def test_defragmentation_and_restart_preload_even_free_pages(tmp_path, directory):
+def test_whole_backend_file_is_resident_after_a_defragmentation_or_restart(
+    tmp_path, directory
+):
     with miniet.Server(directory and tmp_path / directory) as etcd:
 
         def defragment():
@@ -64,7 +66,9 @@ def test_writes_continue_while_the_preload_waits_for_the_disk(monkeypatch):
 
 
 @pytest.mark.patching
-def test_readers_of_a_data_directory_do_not_preload(tmp_path, monkeypatch):
+def test_diagnosing_a_data_directory_does_not_preload_its_backend_into_memory(
+    tmp_path, monkeypatch
+):
     with miniet.Server(tmp_path / "data") as etcd:
         fill(etcd)
     calls = []

@@ -68,7 +68,7 @@ def test_arguments_need_not_be_picklable(etcd, tmp_path, monkeypatch):
     assert (tmp_path / "backup.db").exists()
 
 
-def test_calls_of_several_threads_overlap(etcd):
+def test_several_threads_can_call_server_methods_concurrently(etcd):
     with ThreadPoolExecutor() as threads:
         with etcd.hold("wal"):
             loading = threads.submit(etcd.load, {"a": "1"})
@@ -91,7 +91,9 @@ def test_interrupted_call_does_not_affect_the_next_call(etcd):
     assert etcd.dump() == {}
 
 
-def test_late_reply_does_not_close_a_new_connection(etcd, monkeypatch):
+def test_thread_that_wakes_late_after_a_restart_does_not_break_new_connections(
+    etcd, monkeypatch
+):
     """The restart ends the other thread's wait, and that thread is then starved."""
     pipe, main = etcd._link()._process.pipe, threading.current_thread()
     send, ask, is_waiting, may_go_on = pipe.send, pipe.ask, Event(), Event()
@@ -124,7 +126,7 @@ def test_late_reply_does_not_close_a_new_connection(etcd, monkeypatch):
 
 
 @pytest.mark.extended
-def test_recording_is_read_while_another_thread_stops_the_server(etcd, monkeypatch):
+def test_recorded_calls_can_be_read_while_the_server_is_stopping(etcd, monkeypatch):
     process, counts = etcd._link()._process, []
     end = process.end
 
@@ -160,7 +162,9 @@ def test_killed_server_is_reported_and_can_be_restarted(etcd):
 
 
 @pytest.mark.extended
-def test_child_ends_with_a_killed_parent_and_the_next_run_removes_its_data(tmp_path):
+def test_server_process_exits_if_its_parent_is_killed_and_the_next_run_cleans_up(
+    tmp_path,
+):
     program = """
 import os, signal, sys, miniet
 etcd = miniet.Server(process=True, quota_backend_bytes=1 << 40)  # not in /dev/shm

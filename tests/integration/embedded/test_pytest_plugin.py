@@ -264,7 +264,9 @@ def test_no_import(capfd, request, name):
 
 
 @pytest.mark.extended
-def test_first_requests_to_a_fixture_import_nothing(project, pytester, monkeypatch):
+def test_first_requests_to_a_fixtures_server_trigger_no_imports(
+    project, pytester, monkeypatch
+):
     monkeypatch.setenv("PYTHONPROFILEIMPORTTIME", "1")
     pytester.makepyfile(FIRST_REQUESTS)
     pytester.runpytest_subprocess().assert_outcomes(passed=3)
@@ -336,7 +338,7 @@ def test_report_of_a_failed_test_includes_the_end_of_each_server_log(pytester):
 
 
 @pytest.mark.extended
-def test_pytest_6_runs_other_tests_and_rejects_the_fixtures(project, pytester):
+def test_on_pytest_6_only_tests_that_use_miniets_fixtures_fail(project, pytester):
     pytester.makepyfile(
         pytest_6="""
         import pytest
@@ -469,7 +471,9 @@ def test_law(etcd):
 
 
 @pytest.mark.extended
-def test_assertion_output_abbreviates_only_miniet_statistics(project, pytester):
+def test_assertion_output_abbreviates_miniets_statistics_objects_but_no_others(
+    project, pytester
+):
     pytester.makepyfile(FALSE_LAW)
     lines = [
         "E * where 0 = StoreStatistics(...).key_count",
@@ -505,7 +509,9 @@ def test_traceback_is_kept_in_full_when_miniets_frames_are_needed(
 
 
 @pytest.mark.extended
-def test_unrelated_errors_are_left_alone(project, pytester):
+def test_plugin_does_not_modify_exceptions_that_are_unrelated_to_miniet(
+    project, pytester
+):
     pytester.makepyfile("""
         from dataclasses import dataclass
 

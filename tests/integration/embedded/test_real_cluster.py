@@ -170,7 +170,7 @@ def test_start_error_quotes_the_reason_for_the_exit(release, flag, reason):
     ],
     ids=["3.4", "3.5", "3.6", "3.6-secured", "3.7"],
 )
-def test_follower_becomes_ready_even_if_a_snapshot_covers_its_startup_proposal(
+def test_follower_becomes_ready_even_if_it_gets_its_startup_entry_in_a_snapshot(
     release, settings
 ):
     binary = binary_of(release)
@@ -201,7 +201,7 @@ def test_follower_becomes_ready_even_if_a_snapshot_covers_its_startup_proposal(
         ("3.5", "3.6", 1),
     ],
 )
-def test_unblocking_a_slow_startup_commits_a_raft_entry_only_if_needed(
+def test_cluster_commits_a_raft_entry_to_unblock_a_starting_member_only_if_needed(
     tmp_path, monkeypatch, old, new, entry_count
 ):
     binaries = [find_binary("etcd", release) for release in (old, new)]

@@ -160,7 +160,7 @@ def test_missing_binary_is_a_usage_error(pytester):
 
 
 @pytest.mark.extended
-def test_custom_etcd_server_fixture_is_skipped_with_etcd_binary(pytester):
+def test_etcd_binary_option_skips_tests_whose_custom_fixture_runs_miniet(pytester):
     pytester.makepyfile("""
         import pytest
         import miniet
