@@ -158,8 +158,8 @@ class TreeIndex(DictLike[bytes, KeyIndex]):
         """Add a key. The dict and the sorted list stand in for etcd's B-tree.
 
         Memory: the new `KeyIndex` stays until the key is deleted and a later revision
-        is compacted. If `keeps_deletes` is False, compacting the deletion's own
-        revision is enough.
+            is compacted. If `keeps_deletes` is False, compacting the deletion's own
+            revision is enough.
         """
         new = KeyIndex(key, main, sub, created, version)  # until compacted past delete
         self._entries[key] = new  # a dict's table; deletes do not shrink it

@@ -277,8 +277,8 @@ class ToyNode(Calls, limits.PointsToServer):
 
     def _truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this step shrinks the log. It counts entries, not bytes."""
-        # To experiment with a byte limit instead, take a snapshot if log.payload_bytes
-        # > limit, and set last_dropped to log.index_to_fit(limit).
+        # To limit the bytes instead, take a snapshot if log.payload_bytes > limit,
+        # and let last_dropped be log.index_to_fit(limit).
         log, rule = self.raft_log, self._truncation
         # A snapshot is due every `snapshot_count` entries; since 3.6, also every 100.
         if applied >= rule.next_snapshot(self._position):

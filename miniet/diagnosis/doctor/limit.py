@@ -683,9 +683,10 @@ def _in_agreement(
     needed: MemoryLimit,
     sizings: Sequence[Sizing],
 ) -> list[Finding]:
-    """Make the findings advise a higher limit only if `needed` exceeds the limit.
+    """Make the findings agree with `needed` on whether the limit is too low.
 
-    A finding is added if the current limit is too low and no finding reports that yet.
+    If the current limit is too low and no finding says so, add a finding. If the limit
+    suffices, remove the advice to raise it, unless value sizes are unknown.
     """
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         too_low = limit_too_low(case, needed)

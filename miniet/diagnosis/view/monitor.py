@@ -1,6 +1,6 @@
 """`Monitor`: read each member independently, and track the age of each reading.
 
-A reading is stale once the next one fails or takes more than 10 seconds. The page then
+A reading is stale once the next one fails or is over 10 seconds late. The page then
 shows a banner, as it does while updates are paused or `view` itself does not respond.
 
 If the backend's size changes by a fifth, the largest prefixes are hidden until a new

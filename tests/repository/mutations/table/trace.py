@@ -269,8 +269,8 @@ MUTATIONS = (
     _sampler(
         name="trace/sampler-remapped",
         breaks="the old file counts after a defragmentation",
-        old="if DEFRAGMENTATION in events:  #",
-        new="if False:  #",
+        old="if DEFRAGMENTATION in events:",
+        new="if False:",
     ),
     _count(
         name="trace/shapes-deleted",
