@@ -60,7 +60,7 @@ def test_escape_function_keeps_non_ascii_text():
     assert escape("内存 é\x1b[2J\n") == "内存 é\\x1b[2J\\n"
 
 
-def test_command_without_an_endpoint_does_not_run():
+def test_printed_command_does_not_run_until_its_endpoint_variable_is_set():
     text = f'etcdctl() {{ echo "$@"; }}\n{Etcdctl(environment={})("defrag")}'
     assert paste(text, env={"ETCDCTL_ENDPOINTS": "other:1"}).stdout == b""
     done = paste(text, env={"EXAMINED_ENDPOINT": "db:1"})
@@ -75,7 +75,9 @@ def test_script_stops_at_the_first_failure():
 @pytest.mark.parametrize(
     "name", ["ENDPOINTS", "DISCOVERY_SRV", "CACERT", "USER", "COMMAND_TIMEOUT"]
 )
-def test_conflicting_environment_variable_is_unset(name):
+def test_printed_command_unsets_environment_variables_that_conflict_with_its_flags(
+    name,
+):
     variable = f"ETCDCTL_{name}"
     ctl = Etcdctl("db:1", ("--cacert=ca", "--user=root"), {variable: "other"})
     words = ctl("defrag", "--command-timeout=5m").arguments

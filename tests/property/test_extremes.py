@@ -138,7 +138,9 @@ def test_no_write_crashes_the_member(
 @pytest.mark.extended
 @effort(400)
 @given(_messages(rpc_pb2.RangeRequest))
-def test_no_range_raises_an_internal_error(message: rpc_pb2.RangeRequest) -> None:
+def test_range_request_never_raises_an_internal_error(
+    message: rpc_pb2.RangeRequest,
+) -> None:
     rig = _reader()
     with suppress(RequestError):
         query = range_query(message)
@@ -149,7 +151,9 @@ def test_no_range_raises_an_internal_error(message: rpc_pb2.RangeRequest) -> Non
 @pytest.mark.extended
 @effort(150)
 @given(_messages(rpc_pb2.TxnRequest))
-def test_no_read_only_txn_raises_an_internal_error(message: rpc_pb2.TxnRequest) -> None:
+def test_read_only_txn_never_raises_an_internal_error(
+    message: rpc_pb2.TxnRequest,
+) -> None:
     rig = _reader()
     with suppress(RequestError):
         request = txn_request(message)

@@ -113,7 +113,7 @@ def test_compaction_retains_the_same_revisions_as_a_real_server(
     assert " ".join(retained_names(history_of_a_real_server(), at)) == left
 
 
-def test_counts_match_the_retained_generations() -> None:
+def test_index_counts_include_only_generations_retained_by_compaction() -> None:
     counts = retained_counts(lives_of_k(), 5)
     # Key k has three generations, where t marks a tombstone: {5.0, 8.0t}, {10.0, 12.1,
     # 15.0t} and {}. Key x has one, and is live since revision 2.
@@ -153,7 +153,7 @@ def test_nested_comparison_does_not_see_earlier_writes_of_the_txn() -> None:
         (Compare(b"x", b"z", target=CompareTarget.VALUE, operand=b"v"), False),
     ],
 )
-def test_comparison_covers_all_keys_and_treats_missing_numbers_as_zero(
+def test_txn_comparison_checks_every_key_in_range_and_uses_zero_for_missing_keys(
     compare: Compare, holds: bool
 ) -> None:
     assert fill(Model(), b"a", b"b").txn(Txn((compare,))).succeeded is holds
@@ -193,7 +193,7 @@ def test_compact_revision_is_readable_but_cannot_be_compacted_again() -> None:
         assert error.value.reason is refused
 
 
-def test_count_ignores_the_limit_and_filters() -> None:
+def test_count_in_a_range_response_ignores_the_request_limit_and_filters() -> None:
     model = fill(Model(), b"a", b"b", b"c")
     everything = Range(b"\x00", b"\x00")
     limited = model.range(replace(everything, limit=2))
@@ -204,7 +204,7 @@ def test_count_ignores_the_limit_and_filters() -> None:
     assert (counted.pairs, counted.count, counted.more) == ([], 3, False)
 
 
-def test_sort_target_without_sort_order_sorts_only_the_first_keys() -> None:
+def test_limited_range_without_a_sort_order_sorts_only_the_first_keys() -> None:
     model = fill(Model(), b"d", b"c", b"b", b"a")
     query = Range(b"\x00", b"\x00", limit=2, sort_target=SortTarget.MOD)
     assert [p.key for p in model.range(query).pairs] == [b"c", b"b"]

@@ -76,7 +76,9 @@ def test_state_machine_failure_report_ends_with_the_mismatched_read(pytester):
         ("test_interleaving", "test_any_interleaving_matches_the_model"),
     ],
 )
-def test_failure_is_a_counterexample_of_at_most_40_lines(pytester, module, name):
+def test_failure_report_shows_a_counterexample_in_at_most_40_lines(
+    pytester, module, name
+):
     lines = report(pytester, WITH_A_BUG.format(module=module, name=name)).splitlines()
     assert len(lines) <= 40
     starts = ["Violated: ", "    test_etcdctl compact ", "Expected: ", "Actual: "]

@@ -179,7 +179,7 @@ class Schedule:
     "seed",
     [*range(12), *(pytest.param(n, marks=pytest.mark.slow) for n in range(12, 300))],
 )
-def test_interleaved_steps_match_the_model(seed, tmp_path):
+def test_interleaved_incremental_reads_and_deletes_match_the_model(seed, tmp_path):
     schedule = Schedule(Random(seed), tmp_path / "db")
     try:
         with small_steps(2 + seed % 4):

@@ -107,7 +107,7 @@ def test_fault_or_recording_on_one_rpc_method_does_not_affect_other_methods(cont
     assert asyncio.run(run("Put")) == expected
 
 
-def test_losing_responses_fault_counts_only_calls_that_match_its_filter(frozen):
+def test_injected_response_loss_is_used_up_only_by_calls_that_match_its_filter(frozen):
     with frozen.losing_responses(key="/b", times=1):
         frozen.client().put("/a")
         with frozen.client().watch("/b"), pytest.raises(ClientError):
@@ -209,7 +209,7 @@ def has_key(message, depth=3):
     )
 
 
-def test_every_method_with_a_key_can_be_selected_by_key(etcd_factory):
+def test_fault_accepts_a_key_filter_for_every_rpc_whose_request_has_a_key(etcd_factory):
     etcd = etcd_factory(emulate="3.7")
     services = rpc_pb2.DESCRIPTOR.services_by_name.values()
     methods = [method for service in services for method in service.methods]
@@ -221,12 +221,14 @@ def test_every_method_with_a_key_can_be_selected_by_key(etcd_factory):
 
 
 @pytest.mark.parametrize("count", [0, -1, 1.5, "1", None])
-def test_wait_rejects_a_count_that_cannot_be_reached(etcd, count):
+def test_waiting_for_paused_calls_rejects_an_invalid_count(etcd, count):
     with etcd.holding_calls() as held, pytest.raises(ValueError, match="at least 1"):
         held.wait(count)
 
 
-def test_second_endpoint_needs_a_tcp_port(etcd_factory, tmp_path, monkeypatch):
+def test_adding_a_second_endpoint_fails_if_the_server_has_no_tcp_port(
+    etcd_factory, tmp_path, monkeypatch
+):
     monkeypatch.chdir(tmp_path)
     etcd = etcd_factory(listen_client_urls="unix://etcd:1", process=False)
     with pytest.raises(miniet.UnsupportedError, match="TCP"), etcd.second_endpoint():
@@ -234,7 +236,7 @@ def test_second_endpoint_needs_a_tcp_port(etcd_factory, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("fault", ["holding_calls", "slow"])
-def test_waiting_gateway_call_is_cancelled_when_its_tls_client_closes(
+def test_delayed_gateway_call_is_cancelled_when_its_tls_client_disconnects(
     etcd_factory, fault
 ):
     etcd = etcd_factory(tls=True)

@@ -8,7 +8,7 @@ import miniet
 from miniet.client import ClientError, CompactedError, Credentials, EtcdClient
 
 
-def test_changing_a_setting_keeps_the_ephemeral_port_default():
+def test_server_still_uses_an_ephemeral_port_when_another_setting_is_changed():
     config = miniet.Config(snapshot_count=500)
     for server in (miniet.Server(snapshot_count=500), miniet.Server(config=config)):
         assert server.config.snapshot_count == 500
@@ -86,7 +86,7 @@ def test_mutual_tls_requires_a_client_certificate(etcd_factory):
 
 
 @pytest.mark.extended
-def test_client_txn_compares_puts_and_deletes(frozen):
+def test_client_txn_puts_or_deletes_keys_depending_on_its_comparison(frozen):
     client = frozen.client()
     assert client.txn(compare={"a": None}, success={"a": "", "é": "ü"}).succeeded
     assert (client.get("a"), client.get("b")) == (b"", None)
@@ -96,7 +96,7 @@ def test_client_txn_compares_puts_and_deletes(frozen):
     assert client.delete("", prefix=True) == 1
 
 
-def test_watch_reports_compaction_and_timeout(frozen):
+def test_client_watch_raises_on_a_compacted_revision_or_a_timeout(frozen):
     frozen.load({"a": "1", "b": "2"})
     frozen.client().compact(3)
     with pytest.raises(CompactedError) as error:
@@ -110,7 +110,7 @@ def test_watch_reports_compaction_and_timeout(frozen):
 
 
 @pytest.mark.extended
-def test_client_survives_close_and_restart(frozen):
+def test_closed_client_can_be_reused_after_the_server_restarts(frozen):
     with frozen.client() as client:
         client.put("a")
     frozen.stop()

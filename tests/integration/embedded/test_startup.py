@@ -122,7 +122,7 @@ def test_64_kib_quota_accepts_small_puts():
         assert "database space exceeded" in refusal.text
 
 
-def test_extreme_numbers_start_or_are_rejected():
+def test_extreme_numeric_settings_either_work_or_raise_config_error():
     settings = miniet.Config(
         listen_client_urls=("http://127.0.0.1:0", "https://127.0.0.1:0"),
         auto_tls=True,

@@ -36,7 +36,7 @@ def test_advancing_the_clock_expires_all_due_leases_despite_the_revoke_rate_limi
     assert etcd.statistics().lease.lease_count == 0
 
 
-def test_periodic_compaction_keeps_its_retention(frozen):
+def test_periodic_compaction_keeps_the_revisions_within_its_retention_period(frozen):
     client = frozen.client()
     client.put("a", "1")
     old = client.put("a", "2")

@@ -340,7 +340,7 @@ def run(command: list[str]) -> "subprocess.CompletedProcess[str]":
         ({}, Refusal("INVALID_ARGUMENT", "etcdserver: user name is empty")),
     ],
 )
-def test_common_name_is_the_user_when_certificates_are_required(
+def test_certificate_common_name_identifies_the_user_if_certificates_are_required(
     files: Files, settings: dict[str, bool], error: Refusal | None
 ) -> None:
     config = files.config(trusted_ca_file=files.ca, bcrypt_cost=4, **settings)

@@ -278,7 +278,9 @@ def answered_pairs(member: DrivenMember) -> Callable[[], object]:
 
 
 @pytest.mark.extended
-def test_range_values_are_attributed_to_the_server(member: DrivenMember) -> None:
+def test_values_in_a_range_response_are_attributed_to_the_server(
+    member: DrivenMember,
+) -> None:
     found = growth(answered_pairs(member))
     assert share(found, Component.SERVER) >= SHARE_MIN, found.bytes_by_component
 
@@ -305,7 +307,7 @@ def test_shared_payload_is_attributed_to_the_allocating_component(
     assert found.bytes_by_component[shared.kept_by] < 1_000
 
 
-def test_pending_event_retains_only_one_int_allocated_by_mvcc(
+def test_undelivered_watch_event_keeps_only_one_int_of_the_mvcc_package_alive(
     member: DrivenMember,
 ) -> None:
     stream = member.engine.watch.new_stream(lambda: None)
@@ -332,7 +334,7 @@ def test_pending_event_retains_only_one_int_allocated_by_mvcc(
 
 
 @pytest.mark.parametrize("shared", attribution.SHARED, ids=lambda shared: shared.what)
-def test_each_shared_payload_entry_names_two_components_and_an_existing_count(
+def test_shared_payload_table_refers_to_distinct_components_and_valid_counters(
     shared: attribution.SharedPayload,
 ) -> None:
     assert shared.made_by is not shared.kept_by

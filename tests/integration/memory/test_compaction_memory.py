@@ -59,7 +59,7 @@ def traced_bytes() -> int:
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("deleted_share", "back"), [(0.0, 0), (0.1, 100), (0.5, 0)])
-def test_compaction_frees_the_memory_that_its_counts_predict(
+def test_compaction_frees_memory_in_proportion_to_the_removed_keys_and_revisions(
     deleted_share: float, back: int
 ) -> None:
     model = history(deleted_share)

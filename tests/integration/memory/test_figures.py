@@ -19,7 +19,9 @@ ON_NEWEST = [pytest.mark.extended, pytest.mark.newest]
         *(pytest.param(n, 8, n > 17, marks=pytest.mark.slow) for n in range(11, 21)),
     ],
 )
-def test_printed_values_match_the_reference(seed, load_count, is_exhausted):
+def test_each_printed_value_matches_the_reference_or_is_labelled_as_estimated(
+    seed, load_count, is_exhausted
+):
     trace, figures = compare(seed, is_exhausted=is_exhausted, load_count=load_count)
     assert [each for each in figures if each.is_wrong] == [], trace
     allowed = 0.5 if is_exhausted else 0.1

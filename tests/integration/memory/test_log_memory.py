@@ -67,7 +67,7 @@ def put_many(member: DrivenMember, count: int) -> None:
         pytest.param(100_000, marks=[pytest.mark.slow, pytest.mark.timeout(900)]),
     ],
 )
-def test_puts_to_one_key_retain_only_the_raft_log(
+def test_repeated_puts_to_one_key_retain_memory_only_in_the_raft_log(
     member: DrivenMember, puts: int
 ) -> None:
     entries_max = SNAPSHOT_COUNT + CATCHUP_ENTRIES + 2 * BATCH

@@ -90,7 +90,7 @@ def test_printed_timeline_shows_every_event_symbol_in_order(events):
     assert all(symbol in happened for symbol in row.replace(" ", ""))
 
 
-def test_compaction_label_precedes_the_drop_and_reports_only_what_it_freed():
+def test_timeline_labels_a_compaction_at_its_start_with_only_the_bytes_it_freed():
     with miniet.Server(process=True) as etcd:
         client = etcd.client()
         leases = client.grant_all(600, range(1, 401))
@@ -111,7 +111,7 @@ def test_compaction_label_precedes_the_drop_and_reports_only_what_it_freed():
     assert size_after(f"{row} -(?=[^(]*\\))", trace) == before[row] - after[row]
 
 
-def test_large_response_label_reports_only_the_bytes_waiting_to_be_sent():
+def test_timeline_labels_a_large_response_with_only_the_bytes_waiting_to_be_sent():
     with miniet.Server(process=True) as etcd, SlowClient(etcd.endpoint) as slow:
         etcd.load({f"a{n}": bytes(MIB) for n in range(2)})
         with etcd.trace_memory() as trace:

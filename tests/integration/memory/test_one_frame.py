@@ -32,7 +32,7 @@ def test_library_memory_is_attributed_to_the_calling_component(tmp_path):
     assert "hpack/table.py" in (tmp_path / "trace.html").read_text()
 
 
-def test_library_memory_of_the_test_program_is_not_attributed():
+def test_library_memory_allocated_by_the_caller_is_not_attributed_to_the_server():
     with miniet.Server() as etcd, ExitStack() as stack:
         etcd.client().get("warm")
         tracemalloc.start(1)

@@ -8,7 +8,7 @@ pytestmark = pytest.mark.traced
 
 
 @pytest.mark.parametrize("name", LOADS)
-def test_output_equals_the_saved_file(name):
+def test_trace_output_matches_the_golden_file(name):
     hint = (
         f"to accept the change, run: python -m tests.integration.memory.outputs {name}"
     )

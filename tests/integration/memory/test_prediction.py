@@ -65,7 +65,9 @@ def test_median_live_heap_error_is_within_10_percent(half: Half) -> None:
 
 
 @halves
-def test_live_heap_error_exceeds_25_percent_only_for_restarts_at_a_snapshot(half):
+def test_heap_prediction_is_over_25_percent_off_only_after_a_restart_at_a_snapshot(
+    half,
+):
     judged = filter(is_live_judged, filter(half, stages()))
     wrong = [stage for stage in judged if abs(live_error(stage)) > 0.25]
     assert len(wrong) == 4
@@ -84,7 +86,9 @@ def test_manual_publishes_the_current_prediction_errors():
 
 
 @pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
-def test_predictions_hold_on_held_out_data_for_each_release(release: str) -> None:
+def test_predictions_are_accurate_on_held_out_data_for_each_etcd_release(
+    release: str,
+) -> None:
     of_release = [s for s in stages() if s.run.profile.release.line == release]
     live, inside = by_release(of_release)[release]
     assert live.count > 30
@@ -114,7 +118,9 @@ def test_median_error_of_each_component_is_within_its_bound() -> None:
 
 
 @halves
-def test_rss_is_within_the_predicted_range_in_90_percent_of_stages(half: Half) -> None:
+def test_rss_is_within_the_predicted_range_in_90_percent_of_measurements(
+    half: Half,
+) -> None:
     inside = [is_inside(stage) for stage in stages() if half(stage)]
     assert sum(inside) / len(inside) >= 0.90
 

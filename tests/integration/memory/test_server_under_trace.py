@@ -70,6 +70,6 @@ def test_child_process_that_reads_traces_has_one_thread_and_prints_no_errors() -
 
 
 @pytest.mark.extended
-def test_traces_are_read_while_grpcio_has_fork_support() -> None:
+def test_memory_capture_succeeds_when_grpcio_fork_support_is_enabled() -> None:
     ended = run(_CAPTURE)
     assert (ended.returncode, ended.stderr) == (0, "")

@@ -153,7 +153,7 @@ def test_report_has_the_summary_as_text_without_scripts(tmp_path):
     assert "<img src=x>" not in page
 
 
-def test_etcd_estimate_is_lower_if_a_large_range_runs_before_the_writes():
+def test_estimated_etcd_growth_is_lower_if_a_large_range_runs_before_the_writes():
     def estimate_mib(is_read_first):
         with miniet.Server() as etcd:
             fill(client := etcd.client(), "/pods/", 100)
@@ -168,7 +168,7 @@ def test_etcd_estimate_is_lower_if_a_large_range_runs_before_the_writes():
     assert estimate_mib(True) < estimate_mib(False) - 10
 
 
-def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
+def test_summary_does_not_count_recent_watchers_as_starting_at_an_old_revision():
     def load(etcd, client):
         old_revision(etcd, client)
         revision = client.put("/recent") - 1
@@ -180,7 +180,7 @@ def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
     assert "1 watcher of /flag started at an old revision" in summary_of(load)
 
 
-def test_key_table_shows_no_history_for_puts_made_before_a_reset():
+def test_key_table_shows_no_old_revisions_for_puts_made_before_a_server_reset():
     def load(etcd, client):
         hot_key(etcd, client)
         etcd.reset()
@@ -211,7 +211,7 @@ def kept_values(client):
 
 
 @pytest.mark.parametrize("load", [grown_values, both_branches, kept_values])
-def test_live_column_of_the_key_table_includes_keys_created_before_the_trace(load):
+def test_key_table_counts_keys_created_before_the_trace_as_live(load):
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "" for n in range(10)})
         with etcd.trace_memory() as trace:
@@ -232,7 +232,7 @@ def test_summary_names_the_common_prefix_of_watchers_on_many_prefixes():
 
 
 @pytest.mark.parametrize("prefix", ["/new/", "/old/"])
-def test_new_keys_sparkline_ignores_rewritten_old_keys(prefix):
+def test_sparkline_of_new_keys_ignores_updates_to_existing_keys(prefix):
     n = 0
     with trace_clock(lambda: n), miniet.Server() as etcd:
         etcd.load({f"/old/{m}": "" for m in range(1000)})
@@ -272,7 +272,9 @@ def text_of(trace):
         ({f"/{c}/": 40 for c in "ghijkl"}, "/g/ and other keys;"),
     ],
 )
-def test_summary_names_all_or_none_of_similarly_sized_prefixes(counts, names):
+def test_summary_lists_all_or_none_of_the_prefixes_with_similar_watcher_counts(
+    counts, names
+):
     keys = [key.encode() for key, count in counts.items() for _ in range(count)]
     with miniet.Server() as etcd, ExitStack() as stack, etcd.trace_memory() as trace:
         watch = etcd.client().watch([watcher_of(key, b"") for key in keys])
@@ -280,7 +282,7 @@ def test_summary_names_all_or_none_of_similarly_sized_prefixes(counts, names):
     assert f"mostly on {names}" in text_of(trace)
 
 
-def test_old_revision_count_is_the_final_count_not_the_growth():
+def test_summary_reports_how_many_old_revisions_remain_not_how_many_were_added():
     with miniet.Server() as etcd:
         revisions = [etcd.client().put("/beat") for _ in range(31)]
         with etcd.trace_memory() as trace:
@@ -307,7 +309,7 @@ def test_summary_reports_tombstones_until_a_later_compaction_frees_them():
     assert [t.after.counts.index_key_count for t in (kept, freed)] == [1200, 1]
 
 
-def test_new_key_count_accounts_for_resets_failed_txns_and_expiry():
+def test_new_key_count_excludes_keys_that_were_removed_or_never_written():
     with miniet.Server(clock="frozen") as etcd:
         etcd.load({f"/old/{n}": "" for n in range(50)})
         with etcd.trace_memory() as trace:
@@ -322,7 +324,9 @@ def test_new_key_count_accounts_for_resets_failed_txns_and_expiry():
 
 
 @pytest.mark.parametrize(("deleted_count", "is_live"), [(30, False), (3, True)])
-def test_keys_that_replace_older_keys_are_not_live_data_growth(deleted_count, is_live):
+def test_new_keys_are_not_reported_as_growth_if_they_replace_deleted_keys(
+    deleted_count, is_live
+):
     with miniet.Server() as etcd:
         fill(etcd.client(), "/v1/", 30)
         with etcd.trace_memory() as trace:
@@ -347,7 +351,9 @@ def test_keys_that_replace_older_keys_are_not_live_data_growth(deleted_count, is
         ("delete compact put", 0),
     ],
 )
-def test_history_column_counts_each_deleted_preexisting_value_once(steps, copies):
+def test_key_table_counts_each_deleted_value_once_even_if_it_predates_the_trace(
+    steps, copies
+):
     pairs = [(b"/old/%02d" % n, bytes(10_000)) for n in range(20)]
     with miniet.Server(clock="frozen") as etcd:
         actions = {
@@ -364,7 +370,7 @@ def test_history_column_counts_each_deleted_preexisting_value_once(steps, copies
     assert is_close(table_of(trace)["/old/*"]["History"], copies * size_bytes)
 
 
-def test_history_column_splits_a_bulk_delete_by_key_prefix():
+def test_key_table_attributes_bulk_deleted_values_to_their_own_prefixes():
     with miniet.Server() as etcd:
         etcd.load({f"/app/rows/{n}": bytes(100 + n % 2 * 600) for n in range(6000)})
         etcd.load({f"/app/videos/{n}": bytes(20_000) for n in range(150)})
@@ -401,7 +407,7 @@ def test_key_counts_agree_if_a_key_is_deleted_during_trace_startup(monkeypatch):
     assert result_of(trace).usage.key_count.final == 3
 
 
-def test_few_leftover_revisions_and_tombstones_appear_only_in_the_html_report():
+def test_small_counts_of_old_revisions_and_tombstones_appear_only_in_the_html_report():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/jobs/{n}": "" for n in range(2000)})
         etcd.delete("/jobs/0")

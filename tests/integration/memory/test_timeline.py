@@ -27,7 +27,7 @@ def marks(trace):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_sorted", [False, True])
-def test_range_peak_is_counted_once_even_if_there_is_no_time_to_sample_the_heap(
+def test_peak_of_a_range_request_is_counted_once_even_if_heap_sampling_is_skipped(
     monkeypatch, is_sorted, tmp_path
 ):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
@@ -61,7 +61,7 @@ def test_flame_graph_attributes_a_range_peak_to_the_range_and_not_to_earlier_put
 
 
 @pytest.mark.extended
-def test_growth_missed_by_heap_walks_is_reported_as_estimated(monkeypatch):
+def test_growth_between_heap_measurements_is_labelled_as_estimated(monkeypatch):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.client().put("key", bytes(MIB))
@@ -72,7 +72,7 @@ def test_growth_missed_by_heap_walks_is_reported_as_estimated(monkeypatch):
 
 
 @pytest.mark.extended
-def test_values_kept_by_the_caller_trigger_few_heap_walks(monkeypatch):
+def test_trace_rarely_scans_the_heap_when_only_the_client_program_grows(monkeypatch):
     with miniet.Server() as etcd:
         client = etcd.client()
         client.put("document", bytes(100_000))
@@ -85,7 +85,9 @@ def test_values_kept_by_the_caller_trigger_few_heap_walks(monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_traced_early", [False, True])
-def test_memory_older_than_tracing_is_not_labelled_as_measured(is_traced_early):
+def test_sample_is_labelled_as_measured_only_if_tracing_predates_its_allocations(
+    is_traced_early,
+):
     with miniet.Server() as etcd:
         etcd.set_tracing(is_traced_early)
         etcd.client().grant_all(600, range(1, 201))
@@ -105,7 +107,7 @@ def test_peak_mapped_size_includes_pages_mapped_just_before_a_defragmentation():
 
 
 @pytest.mark.extended
-def test_pages_mapped_by_a_backup_are_sampled_before_the_trace_ends(
+def test_timeline_shows_the_pages_that_a_backup_maps_while_the_trace_is_running(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr("miniet.common.system._MADV_POPULATE_READ", -1)  # no preloading

@@ -349,7 +349,7 @@ def test_trace_accepts_lease_heap_as_another_name_for_leases():
 
 
 @pytest.mark.extended
-def test_small_estimated_total_is_printed_without_a_sign():
+def test_small_estimated_heap_change_is_printed_as_near_zero():
     with miniet.Server() as etcd:
         client = etcd.client()
         leases = [client.lease(60) for _ in range(30)]
@@ -377,7 +377,7 @@ def test_growth_is_measured_not_estimated_on_a_server_with_existing_keys():
 
 
 @pytest.mark.extended
-def test_snapshots_work_with_the_standard_library(tmp_path):
+def test_trace_snapshots_work_with_pickle_and_the_tracemalloc_api(tmp_path):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
     before, after = pickle.loads(pickle.dumps(trace)).snapshots
@@ -391,7 +391,7 @@ def test_snapshots_work_with_the_standard_library(tmp_path):
 
 
 @pytest.mark.extended
-def test_table_snapshots_and_report_agree_in_a_new_process(tmp_path):
+def test_all_outputs_of_a_trace_agree_in_a_fresh_python_process(tmp_path):
     """Also when miniet first needs the client, the gateway and the inspector."""
     program = """
 import sys, urllib.request

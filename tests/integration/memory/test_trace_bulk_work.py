@@ -56,7 +56,7 @@ def test_defragmentation_does_not_copy_compacted_values():
     assert "mostly for" not in summary
 
 
-def test_estimate_includes_values_loaded_by_a_range_compare():
+def test_estimate_includes_values_that_a_txn_loads_to_compare_a_key_range():
     def work(etcd, client):
         client.txn(TxnRequest(compare=[{"key": b"/r/", "range_end": b"/r0"}]))
 
@@ -75,7 +75,7 @@ def test_estimate_includes_values_loaded_by_a_range_compare():
         ),
     ],
 )
-def test_estimate_of_a_bulk_delete_is_a_lower_bound(work):
+def test_summary_presents_its_estimate_for_a_bulk_delete_as_a_lower_bound(work):
     ending = r"at least \S+ MiB\. This estimate leaves out the deletion of 11,000 keys"
     assert re.search(ending, summary_of(work, 11_000))
 

@@ -112,7 +112,7 @@ def test_traced_index_and_lease_memory_does_not_depend_on_value_size():
 
 
 @pytest.mark.parametrize("name", ["keys only", "filtered", "history"])
-def test_etcd_read_size_is_estimated_regardless_of_earlier_reads(name):
+def test_estimate_of_the_bytes_that_etcd_loads_for_a_read_ignores_earlier_reads(name):
     with miniet.Server() as etcd:
         client = etcd.client()
         fill(client, 25, 10 * MIB // 1000)
@@ -133,7 +133,7 @@ def test_tracer_bookkeeping_is_excluded_from_the_trace():
     assert trace.total_bytes < 24 * KIB
 
 
-def test_trace_does_not_commit_the_backend_while_hold_pauses_commits():
+def test_trace_does_not_commit_the_backend_while_commits_are_paused():
     with miniet.Server() as etcd, etcd.hold("commit") as held:
         held.put("key", bytes(100_000))
         with etcd.trace_memory() as trace:

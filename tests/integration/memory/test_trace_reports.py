@@ -36,7 +36,7 @@ def trace():
 
 
 @pytest.mark.extended
-def test_compaction_frees_pages_keeps_file_size_and_raises_mapped_size(trace):
+def test_trace_shows_that_compaction_frees_pages_without_shrinking_the_file(trace):
     assert trace["backend size in use"] == pytest.approx(-9 * MIB, rel=0.05)
     assert 0 <= trace["backend size"] < MIB
     assert trace["mapped backend"] > 9 * MIB  # it hashes the values
@@ -91,7 +91,7 @@ def test_sizes_in_the_diff_table_add_up_when_estimated_frees_are_included(trace)
 
 
 @pytest.mark.extended
-def test_snapshots_exclude_miniets_imports_if_tracing_was_enabled_earlier():
+def test_tracemalloc_snapshots_exclude_miniets_imports_if_tracing_began_earlier():
     program = """
 import miniet
 from miniet.trace.memory_trace import result_of

@@ -107,7 +107,7 @@ def test_container_metrics_exclude_sidecars_and_the_pod(expected):
     assert (newest[series.LIMIT], newest[series.WORKING_SET]) == (512 * MIB, 300 * MIB)
 
 
-def test_proxy_target_is_skipped_with_a_note(plain):
+def test_scrape_target_that_is_a_proxy_is_skipped_with_a_note(plain):
     (member,) = collect_members(source(plain))
     assert 'Skipped the target job="proxy": it is not an etcd member.' in member.notes
 

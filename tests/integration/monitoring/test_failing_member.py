@@ -46,7 +46,7 @@ def doctor(*words):
 
 
 @pytest.mark.parametrize("fate", TABLE)
-def test_doctor_claims_only_what_each_evidence_source_shows_of_a_failed_member(
+def test_doctor_reports_only_what_the_evidence_shows_about_a_failed_member(
     fate, tmp_path
 ):
     has_limit = "exhaust" in fate

@@ -130,7 +130,9 @@ def test_year_long_query_finds_sparse_scrapes_and_groups_targets_by_member(serve
     assert gap["end_s"] - START_S == 5 * HOUR
 
 
-def test_selector_and_period_narrow_the_report(server):
+def test_selector_and_since_options_restrict_the_report_to_a_member_and_a_period(
+    server,
+):
     result = query(
         server, '--selector={pod="etcd-0"}', "--since=6h", "--memory-limit=3Gi"
     )
@@ -145,7 +147,7 @@ def test_selector_needs_no_quotes(server, selector):
     assert result.exit_code == 0, result.output
 
 
-def test_period_without_a_unit_has_a_warning(server):
+def test_since_option_without_a_unit_prints_a_warning(server):
     assert "--since 600 has no unit" in query(server, "--since=600").stderr
     assert "no unit" not in query(server, "--since=600s").stderr
 

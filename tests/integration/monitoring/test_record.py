@@ -71,7 +71,7 @@ def test_recorder_refuses_a_file_that_is_in_use_or_has_another_format(path):
 
 
 @pytest.mark.etcd
-def test_rss_jump_alarm_and_restart_are_recorded_without_secrets(path, tmp_path):
+def test_recording_captures_the_incidents_of_a_real_etcd_but_no_secrets(path, tmp_path):
     flags = f"--quota-backend-bytes={40 * MIB}", "--initial-cluster-token=s3cret"
     etcd = RealEtcd(tmp_path / "data", "--enable-pprof", *flags)
     etcd.environment["API_PASSWORD"] = "s3cret"
@@ -150,7 +150,7 @@ def test_recordings_and_queries_keep_every_metric_that_the_doctor_reads(
     assert {method for _, method in asked} <= set(series.METHODS)
 
 
-def test_list_of_endpoints_suggests_one_recorder_for_each(path):
+def test_error_for_several_endpoints_suggests_running_one_recorder_per_member(path):
     endpoints = ",".join(f"127.0.0.1:{port}" for port in free_ports(2))
     result = CliRunner().invoke(main, ["record", endpoints, "-o", str(path)])
     assert "once for each member" in result.stderr

@@ -51,7 +51,7 @@ def times(diagnosis, kind):
 
 
 @pytest.mark.parametrize("minutes", range(0, 90, 15))
-def test_sawtooth_is_healthy_in_every_phase_and_across_a_restart(minutes):
+def test_sawtooth_memory_pattern_produces_no_finding_even_across_a_restart(minutes):
     at_s = AT + 60 * minutes
     found = diagnose(lambda now: Load(restarts=now == at_s), END + 60 * minutes)
     assert kinds(found) == []
@@ -119,7 +119,7 @@ def plateau(now):
     )
 
 
-def test_restart_after_memory_levelled_off_is_not_described_as_during_a_rise():
+def test_doctor_does_not_report_rising_memory_if_it_levelled_off_before_a_restart():
     def load(now):
         hidden = 900 * MIB * (AT - 2 * STEP <= now <= AT)
         return Load(value_bytes=10, hidden_bytes=hidden, restarts=now == AT + STEP)
@@ -156,7 +156,7 @@ def test_member_silent_after_a_rise_is_reported_as_not_responding(limit):
     assert "has not responded since" in found.findings[0].evidence[-1]
 
 
-def test_new_member_id_is_reported_as_a_replacement():
+def test_changed_member_id_is_reported_as_a_member_replacement():
     old, new = (list(simulate(AT + HOUR, STEP, plateau, number)) for number in (1, 2))
     samples = old[: AT // STEP + 1] + new[AT // STEP + 1 :]
     found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
@@ -271,7 +271,7 @@ def test_falling_counter_of_the_same_process_is_not_a_restart():
     assert not series.has_restarted(second, replace(first, time_s=second.time_s + 1))
 
 
-def test_restart_within_a_second_of_startup_is_found_by_its_counters():
+def test_restart_within_a_second_of_startup_is_detected_from_reset_counters():
     first, second = simulate(STEP, STEP)
     values = {**first.series, STARTED: first.series[STARTED] + 1}
     assert series.has_restarted(second, replace(second, series=values))
@@ -279,7 +279,7 @@ def test_restart_within_a_second_of_startup_is_found_by_its_counters():
 
 @pytest.mark.parametrize("step_s", [STEP, 3 * STEP])
 @pytest.mark.parametrize("export_first", [True, False])
-def test_merging_a_recording_with_a_lagging_export_adds_no_false_restart(
+def test_merging_a_recording_with_a_lagging_prometheus_export_adds_no_false_restart(
     step_s, export_first
 ):
     samples = list(simulate(HOUR, STEP, lambda now: Load(restarts=now == 31 * STEP)))
@@ -296,7 +296,7 @@ def test_merging_a_recording_with_a_lagging_export_adds_no_false_restart(
     assert sum(b < a for a, b in pairwise(puts)) == 1
 
 
-def test_counters_stay_monotonic_when_merging_a_lagging_export_without_start_times():
+def test_merged_counters_never_decrease_even_if_a_lagging_export_lacks_start_times():
     samples = list(simulate(HOUR, STEP))[5:]
     joined = series.join([samples, exported(samples, STEP, 1.5 * STEP, STARTED)])
     puts = [each.series["etcd_mvcc_put_total"] for each in joined]
@@ -343,7 +343,7 @@ def test_doctor_forecasts_a_leak_even_if_an_earlier_spike_was_higher():
     assert found.timeline.forecasts[0].reached_s > START_S + 45 * STEP
 
 
-def test_stopped_leak_is_not_a_spike_and_has_no_forecast():
+def test_leak_that_has_stopped_is_neither_reported_as_a_spike_nor_extrapolated():
     def load(now):
         return Load(value_bytes=10, watchers=300 + 500 * max(0, min(now - HOUR, 1200)))
 
@@ -371,7 +371,7 @@ def test_reported_start_time_of_a_spike_excludes_the_servers_warm_up():
         ([20, 50, 390, 280, 90, 100, 130, 160], 4),
     ],
 )
-def test_onset_is_the_last_sample_before_the_rise(mib, onset):
+def test_memory_rise_is_dated_from_the_last_sample_before_it(mib, onset):
     sizes = [each * MIB for each in mib]
     assert trends.onset_of(range(len(mib)), sizes, len(mib) - 1) == onset
 
@@ -383,7 +383,7 @@ def test_growth_start_time_is_the_point_where_memory_begins_to_rise(onset):
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_full_database_suppresses_the_memory_and_quota_forecasts(is_full):
+def test_doctor_forecasts_no_further_growth_once_the_database_is_full(is_full):
     def load(now):
         stored = (2048 if is_full else 1900) * MIB - (HOUR - now) * 400_000
         return Load(value_bytes=20_000, database_bytes=stored)

@@ -23,7 +23,9 @@ pytestmark = [pytest.mark.etcd, pytest.mark.skipif(ETCD is None, reason="no etcd
         ("ranges", 30, range(5)),
     ],
 )
-def test_node_size_or_estimate_is_within_a_factor_of_2_of_etcd(name, count, rows):
+def test_sizes_reported_by_the_toy_node_are_within_a_factor_of_2_of_real_etcd(
+    name, count, rows
+):
     readings = compare(ETCD, name, count=count)
     for node, etcd in (readings[row] for row in rows):
         shown_bytes = node.estimate_bytes or node.size_bytes

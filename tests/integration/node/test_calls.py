@@ -71,7 +71,7 @@ def test_backend_sizes_are_current_after_each_call(node):
     assert node.backend.size_bytes < 100_000
 
 
-def test_advance_expires_more_leases_than_one_batch(node):
+def test_advancing_the_clock_expires_all_leases_even_if_they_span_several_batches(node):
     for number in range(1_100):
         node.put(str(number), lease=node.lease(10))
     node.advance(timedelta(seconds=9.999))
@@ -85,7 +85,7 @@ def put_many(node, count):
         node.txn(success={f"{first + n:05}": "" for n in range(125)})
 
 
-def test_compaction_restart_and_range_handle_more_than_one_batch(node):
+def test_store_operations_process_all_keys_even_if_they_span_several_batches(node):
     for _ in range(2):
         put_many(node, 2_500)
     node.delete("02000", "03000")
@@ -97,7 +97,7 @@ def test_compaction_restart_and_range_handle_more_than_one_batch(node):
     assert len(node.range("", prefix=True).kvs) == 2_001
 
 
-def test_new_watcher_syncs_a_long_history_before_it_is_read(node):
+def test_watcher_from_an_old_revision_catches_up_before_its_events_are_read(node):
     put_many(node, 6_000)
     events = node.watch("05999", start_revision=2)
     assert node.watchers[0].state.value == "synced"
@@ -119,7 +119,7 @@ def test_only_a_txn_that_may_write_enters_the_raft_log(node):
     assert (node.revision(), len(node.raft_log[1].data) > 999) == (1, True)
 
 
-def test_restart_restores_more_leases_than_one_batch(node):
+def test_restart_restores_all_leases_even_if_they_span_several_batches(node):
     leases = [node.lease(10) for _ in range(1_100)]
     node.restart()
     assert sorted(node.lease_heap) == leases
@@ -144,7 +144,7 @@ def test_truncation_keeps_the_catchup_entries(setting, kept):
         assert (len(node.raft_log), node.raft_log[-1].index) == (kept, 101)
 
 
-def test_edit_suggested_in_a_source_comment_limits_the_raft_log_by_bytes():
+def test_code_change_suggested_in_a_comment_limits_the_raft_log_size_in_bytes():
     source = inspect.getsource(miniet.node.toy_node)
     hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", source).groups()
     replaced = (
@@ -172,7 +172,9 @@ def test_edit_suggested_in_a_source_comment_limits_the_raft_log_by_bytes():
         ({}, 193, 193),
     ],
 )
-def test_first_log_index_follows_the_settings_across_a_restart(settings, before, after):
+def test_snapshot_settings_determine_the_first_log_index_before_and_after_a_restart(
+    settings, before, after
+):
     with miniet.ToyNode(snapshot_catchup_entries=10, **settings) as node:
         for _ in range(249):
             node.put("key")

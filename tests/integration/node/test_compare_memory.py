@@ -67,7 +67,7 @@ def test_without_etcd_only_the_node_runs(capsys):
     assert capsys.readouterr() == ("", "")
 
 
-def test_non_generator_experiment_is_measured_as_a_single_stage():
+def test_experiment_that_does_not_yield_is_measured_once():
     def one_put(etcd):
         return etcd.put("key", bytes(MIB))
 
@@ -75,7 +75,7 @@ def test_non_generator_experiment_is_measured_as_a_single_stage():
     assert (stage.name, stage.node.heap_bytes // MIB) == ("one_put", 1)
 
 
-def test_callers_tracemalloc_state_is_preserved_and_not_counted():
+def test_comparison_preserves_and_excludes_the_callers_own_tracemalloc_traces():
     with miniet.ToyNode() as other:
         tracemalloc.start(3)
         try:
@@ -90,7 +90,7 @@ def test_callers_tracemalloc_state_is_preserved_and_not_counted():
             tracemalloc.stop()
 
 
-def test_terminal_shows_progress(monkeypatch):
+def test_progress_is_printed_when_stderr_is_a_terminal(monkeypatch):
     terminal = io.StringIO()
     terminal.isatty = lambda: True
     monkeypatch.setattr(sys, "stderr", terminal)
@@ -161,7 +161,7 @@ def test_etcd_memory_is_measured_separately_for_each_stage_of_the_experiment(bin
 
 
 @on_linux
-def test_peak_does_not_carry_over_from_an_earlier_stage(binary):
+def test_peak_rss_is_reset_each_time_the_experiment_yields(binary):
     def experiment(etcd):
         for _ in range(60):
             revision = etcd.put("key", bytes(MIB))
@@ -249,7 +249,7 @@ def test_failure_on_the_node_leaves_no_file(scratch):
 
 
 @pytest.mark.etcd
-def test_node_only_attribute_raises_a_clear_error_on_etcd():
+def test_using_a_toy_node_attribute_on_real_etcd_raises_a_clear_error():
     with pytest.raises(AttributeError, match="real etcd has no 'raft_log'"):
         miniet.compare_memory(lambda etcd: etcd.raft_log, binary_of("3.6"))
 

@@ -57,7 +57,7 @@ def test_check_history_prints_the_same_counterexample_for_a_node_and_a_server(
 
 
 @pytest.mark.patching
-def test_exception_in_the_node_gets_a_counterexample(node):
+def test_check_history_reports_a_counterexample_if_the_node_raises_an_exception(node):
     with (
         patch.object(KeyIndex, "compact", side_effect=IndexError("planted")),
         pytest.raises(AssertionError, match=r"(?s)compact 2.*IndexError: planted"),

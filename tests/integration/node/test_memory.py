@@ -85,7 +85,7 @@ def test_unread_events_are_attributed_to_the_watchers(node, start_revision):
 
 
 @pytest.mark.traced
-def test_results_kept_by_the_user_are_not_attributed_to_a_structure(node):
+def test_results_kept_by_the_caller_are_not_counted_as_memory_of_the_node(node):
     node.put("key", bytes(100_000))
     truncate_log(node)
     kept = [node.get("key"), node.range("key"), node.backend[2]]
@@ -126,7 +126,7 @@ def test_printed_memory_table_has_a_row_for_every_measured_size(node):
     ],
 )
 @pytest.mark.usefixtures("node")  # it starts tracemalloc
-def test_range_peak_has_as_many_value_copies_as_etcd(
+def test_range_request_keeps_as_many_copies_of_each_value_in_memory_as_etcd(
     options, copies_in_3_6, copies_in_3_7
 ):
     for release, copies in ("3.6", copies_in_3_6), ("3.7", copies_in_3_7):
@@ -160,7 +160,7 @@ def overwrite_until_reallocated(node):
         lambda node: node.delete("hot/", prefix=True),
     ],
 )
-def test_etcd_estimate_keeps_revision_array_capacity_until_etcd_would_free_it(
+def test_key_index_estimate_includes_spare_capacity_until_etcd_would_free_it(
     node, free
 ):
     write_versions(node, 500)
@@ -187,7 +187,7 @@ def drawn_writes(seed):
 @pytest.mark.traced
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(6))
-def test_compaction_bookkeeping_uses_at_most_a_tenth_of_the_memory_freed(node, seed):
+def test_compaction_allocates_at_most_a_tenth_as_much_memory_as_it_frees(node, seed):
     node.memory()  # the model's first call allocates 256 bytes in the interpreter
     tracemalloc.stop()
     for key_count in drawn_writes(seed):
@@ -212,7 +212,7 @@ def test_compaction_bookkeeping_uses_at_most_a_tenth_of_the_memory_freed(node, s
 
 @pytest.mark.traced
 @pytest.mark.parametrize("version_count", [3, 10, 40])
-def test_etcd_estimate_of_short_revision_arrays_does_not_shrink_on_compaction(
+def test_compaction_does_not_lower_the_etcd_estimate_for_keys_with_few_revisions(
     node, version_count
 ):
     tracemalloc.stop()
@@ -291,6 +291,8 @@ def test_error_without_tracemalloc_suggests_starting_it():
 
 
 @pytest.mark.compiled
-def test_compiled_build_error_suggests_miniet_interpreted(node):
+def test_memory_method_suggests_the_miniet_interpreted_env_var_in_a_compiled_build(
+    node,
+):
     with pytest.raises(RuntimeError, match="MINIET_INTERPRETED=1"):
         node.memory()

@@ -26,7 +26,7 @@ def run(tmp_path):
     return run
 
 
-def test_experiment_uses_no_grpcio_sockets_or_late_imports(run):
+def test_using_a_node_opens_no_socket_and_imports_no_further_module(run):
     run("""
         import sys, tracemalloc
         events = []
@@ -236,7 +236,7 @@ def test_full_disk_is_reported_by_every_later_call(run, tmp_path_factory):
 
 
 @pytest.mark.traced
-def test_table_mentions_another_node_only_while_that_node_is_alive(run):
+def test_memory_table_mentions_another_node_until_that_node_is_garbage_collected(run):
     run("""
         import tracemalloc
         from miniet import ToyNode

@@ -96,6 +96,6 @@ def play(endpoint, history):
 @settings(max_examples=settings().max_examples // 10)
 @given(st.lists(CALLS, min_size=40, max_size=80))
 @example([("Put", {"key": b"a", "value": bytes(n)}) for n in (1_500_000, 1_600_000)])
-def test_responses_and_events_are_equal(history):
+def test_toy_node_and_full_server_return_the_same_responses_and_events(history):
     with TemporaryDirectory() as files, ToyNode(files) as toy, miniet.Server() as full:
         assert list(play(toy.endpoint, history)) == list(play(full.endpoint, history))

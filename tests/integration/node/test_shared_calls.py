@@ -36,7 +36,7 @@ def test_txn_lease_applies_to_the_puts_of_both_branches(member):
     assert campaign("b")
 
 
-def test_revision_and_ttl_reflect_lease_expiry(member):
+def test_lease_expiry_increments_the_revision_and_sets_the_ttl_to_minus_one(member):
     client, advance = member
     lease = client.lease(10)
     assert (client.revision(), client.put("key", lease=lease)) == (1, 2)

@@ -98,7 +98,7 @@ def wait_for_change(node, column, before, sign):
 @pytest.mark.parametrize(
     "release", [pytest.param("3.4", marks=pytest.mark.slow), "3.6"]
 )
-def test_docstring_experiments_make_each_output_column_grow_and_shrink(
+def test_experiments_in_the_docstring_change_each_output_column_as_described(
     release, tmp_path
 ):
     if not (etcdctl := find_binary("etcdctl", release)):

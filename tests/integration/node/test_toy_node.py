@@ -45,7 +45,7 @@ def changed_copy(directory, changes, name="my_node.py"):
     return ToyNode(directory, [sys.executable, copy])
 
 
-def test_only_the_error_table_of_the_full_server_is_imported():
+def test_toy_node_imports_only_the_error_table_from_the_full_server():
     script = "import sys, miniet.node.grpc_server; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", script], text=True)
     loaded = re.findall(r"miniet\.((?:server|wire|wal|embedded)\S*)", modules)
@@ -147,7 +147,7 @@ def test_malformed_request_is_rejected(client):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("protobuf", ["default", "python"])
-def test_responses_column_counts_unread_ranges_even_if_the_script_is_renamed(
+def test_unread_range_responses_are_measured_even_if_the_script_is_renamed(
     protobuf, tmp_path, monkeypatch
 ):
     if protobuf == "python":

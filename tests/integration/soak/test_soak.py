@@ -46,7 +46,7 @@ def history() -> tuple[Ledger, list[kv_pb2.Event]]:
     return ledger, events
 
 
-def test_complete_history_has_no_faults() -> None:
+def test_checker_accepts_a_watcher_that_receives_every_event() -> None:
     ledger, events = history()
     cursor = ledger.follow(b"a", b"z", 2)
     cursor.take(events[:2])
@@ -68,7 +68,7 @@ def test_complete_history_has_no_faults() -> None:
         ([], "is lost"),
     ],
 )
-def test_write_ledger_detects_watch_events_that_contradict_acknowledged_writes(
+def test_checker_detects_watch_events_that_contradict_acknowledged_writes(
     events: list[kv_pb2.Event], fault: str
 ) -> None:
     ledger = Ledger()
@@ -101,7 +101,9 @@ def test_compaction_may_cancel_only_watchers_behind_its_revision() -> None:
 
 
 @pytest.mark.parametrize("compacted", [4, 3])
-def test_only_deletions_at_the_compact_revision_may_be_missing(compacted: int) -> None:
+def test_checker_allows_a_watcher_to_miss_a_delete_only_at_the_compact_revision(
+    compacted: int,
+) -> None:
     ledger, events = history()
     ledger.is_compacted = lambda revision: revision <= compacted
     cursor = ledger.follow(b"k", b"", 4)
@@ -112,7 +114,7 @@ def test_only_deletions_at_the_compact_revision_may_be_missing(compacted: int) -
     assert cursor.spared_count == (1 if compacted == 4 else 0)
 
 
-def test_put_at_the_compact_revision_may_not_be_missing() -> None:
+def test_checker_reports_a_missed_put_even_at_the_compact_revision() -> None:
     ledger, events = history()
     ledger.is_compacted = lambda revision: True
     cursor = ledger.follow(b"k", b"", 3)
@@ -121,7 +123,7 @@ def test_put_at_the_compact_revision_may_not_be_missing() -> None:
     assert "was told" in ledger.faults[0]
 
 
-def test_two_writes_with_the_same_revision_are_a_fault() -> None:
+def test_checker_reports_two_writes_that_have_the_same_revision() -> None:
     ledger, _ = history()
     ledger.acknowledge(5, Acknowledged(((b"k", crc32(b"v")),)))
     assert "given to two writes" in ledger.faults[0]
@@ -197,7 +199,7 @@ def test_resources_left_by_disconnected_clients_fail_the_run(name: str) -> None:
     ]
 
 
-def test_soak_fails_if_the_write_ledger_recorded_an_inconsistency() -> None:
+def test_soak_fails_if_the_write_checker_found_an_inconsistency() -> None:
     ledger, _ = history()
     ledger.fault("it rains")
     assert len(failures(run_of(ledger), ledger)) == 1

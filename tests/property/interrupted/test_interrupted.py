@@ -34,7 +34,7 @@ def test_interrupted_snapshot_transfer_can_be_repeated(interruptions):
     require_repeatable(works.SNAPSHOT_TRANSFER, interruptions)
 
 
-def test_killed_first_snapshot_transfer_can_be_repeated():
+def test_first_snapshot_transfer_can_be_repeated_after_the_process_is_killed():
     require_repeatable(works.FIRST_TRANSFER, kills)
 
 
@@ -48,5 +48,5 @@ def test_canceled_defragmentation_can_be_repeated_immediately():
 
 
 @pytest.mark.parametrize("name", works.STARTUPS)
-def test_killed_startup_can_be_repeated(name):
+def test_member_can_start_again_after_being_killed_during_startup(name):
     require_repeatable(works.STARTUPS[name], kills)

@@ -56,7 +56,9 @@ def contents(backend):
 )
 @example(counts=[2, _BULK_COUNT, 1], size=16, is_committing=True)
 @example(counts=[15, 1, 1], size=_KEPT_BYTES_MAX // 16, is_committing=True)
-def test_appends_match_a_list(counts, size, is_committing):
+def test_appended_records_are_read_back_in_order_after_reopening(
+    counts, size, is_committing
+):
     """Shortcuts:
 
     backend/batch_tx (_BULK_COUNT): all records are appended in one LMDB call.
@@ -96,7 +98,7 @@ def test_appends_out_of_order_are_rejected(count):
 
 @effort(3)
 @given(HISTORIES)
-def test_background_commits_do_not_change_the_store(history):
+def test_store_matches_the_model_when_commits_run_in_the_background(history):
     with open_member(history) as member:
         member.backend.commit_in_background()
         for now_s, request in enumerate(member.requests):
@@ -231,7 +233,7 @@ def test_snapshot_and_defragmentation_preserve_all_records(history):
 @example(count=3, size=4096 - 31)
 @example(count=230, size=2100)  # two levels of branch pages
 @example(count=6, size=_BATCH_BYTES // 4)  # an import in two batches
-def test_records_at_page_boundaries_are_copied(count, size):
+def test_defragmentation_and_snapshots_preserve_records_at_page_boundaries(count, size):
     """Shortcuts:
 
     backend/bolt (_LEAF_FILL_BYTES): a new leaf page begins.

@@ -34,7 +34,9 @@ PROPERTIES = {
 @pytest.mark.parametrize("name", PROPERTIES)
 @effort(1, shrink=False)
 @given(seed=SEEDS)
-def test_property_holds_with_the_production_batch_size(name, history, seed):
+def test_each_property_test_also_passes_with_the_production_batch_size(
+    name, history, seed
+):
     test, *arguments = PROPERTIES[name]
     test.hypothesis.inner_test(replace(history, seed=seed), *arguments)
 

@@ -130,7 +130,7 @@ def test_lessor_promotion_and_demotion_match_the_model(history, count):
 @effort(2)
 @given(HISTORIES, COUNTS)
 @example(History(), CHECKPOINT_BATCH + 10)
-def test_expiry_and_checkpoint_batches_contain_each_due_lease_once(history, count):
+def test_each_due_lease_is_expired_or_checkpointed_in_exactly_one_batch(history, count):
     """Shortcuts:
 
     lease/lessor (CHECKPOINT_BATCH): checkpoints in several batches.

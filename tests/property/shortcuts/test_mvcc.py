@@ -201,7 +201,7 @@ def test_ranges_match_the_model(history):
 @example(History(step_items=4))  # the logs of created and deleted keys overflow
 @example(History(seed=1, key_count=9, step_items=2))
 @example(History(key_count=40))  # the logs do not overflow; narrow ranges are scanned
-def test_counts_match_the_model(history):
+def test_key_counts_of_range_requests_match_the_model(history):
     """Shortcuts:
 
     mvcc/counting (_LOGGED_PER_ITEM): keys are counted from the logs of created and

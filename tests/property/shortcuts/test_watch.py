@@ -206,7 +206,7 @@ def test_watchers_that_catch_up_together_match_the_model(history, limits):
 @example(History(), 3, 1000, 1 << 20)
 @example(History(), 1000, 3, 1 << 20)
 @example(History(), 1000, 1000, 300)
-def test_catch_up_pass_stops_after_the_revision_that_reaches_a_limit(
+def test_catch_up_batch_ends_with_the_revision_that_reaches_its_size_limit(
     history, revisions_max, events_max, bytes_max
 ):
     """Shortcuts:

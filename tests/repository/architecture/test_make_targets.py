@@ -105,7 +105,7 @@ def test_long_running_checks_print_usage_for_help():
     ],
 )
 @pytest.mark.parametrize("marked", ["test_it.py", "conftest.py", "helper.py"])
-def test_make_target_covers_a_slow_file_only_if_it_runs_the_whole_file(
+def test_file_with_slow_tests_is_reported_unless_a_make_target_runs_all_of_it(
     tmp_path, marked, arguments, is_run
 ):
     (tmp_path / "Makefile").write_text(f"check:\n\t@python -m pytest {arguments}\n")

@@ -304,7 +304,7 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
     [case[1:] for case in CASES],
     ids=[case[0] for case in CASES],
 )
-def test_rule_reports_only_its_own_violation(
+def test_each_rule_reports_violating_code_and_accepts_similar_valid_code(
     rule: Rule, files: dict[str, str], place: str | None, tmp_path: Path
 ) -> None:
     for name, source in files.items():

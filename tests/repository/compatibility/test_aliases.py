@@ -106,7 +106,7 @@ def test_toy_program_runs_by_its_old_path():
     assert old == new
 
 
-def test_observer_logs_under_its_released_name():
+def test_moved_observer_module_keeps_its_old_logger_name():
     from miniet.tools.observer.observer import logger
 
     assert logger.name == "miniet.observer.observer"

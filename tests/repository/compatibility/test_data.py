@@ -70,7 +70,7 @@ def test_cluster_version_is_upgraded_only_by_the_emulate_option(states):
 
 @pytest.mark.parametrize("states", WITH_CLUSTER, indirect=True)
 @pytest.mark.extended
-def test_cluster_keeps_its_ports_data_and_users(states, saved_ports):
+def test_saved_cluster_restarts_with_the_same_ports_and_contents(states, saved_ports):
     with (
         miniet.Cluster(3, "cluster") as cluster,
         connect(cluster.endpoints[0]) as client,
@@ -82,7 +82,7 @@ def test_cluster_keeps_its_ports_data_and_users(states, saved_ports):
         assert client.state() == states["cluster"]
 
 
-def test_snapshot_file_has_the_captured_counts(states):
+def test_snapshot_file_yields_the_same_counts_as_the_saved_memory_capture(states):
     captured = json.loads(Path("capture.json").read_text())["counts"]
     found = dict(walk(json.loads(run("memory ./snapshot.db --json").stdout)))
     for name in ("key_count", "lease_count", "index_revision_count"):
@@ -100,7 +100,7 @@ def test_loading_a_capture_or_lab_run_preserves_every_value(states):
 
 
 @pytest.mark.extended
-def test_lab_run_renders(states):
+def test_saved_lab_results_can_be_rendered_as_html_and_plots(states):
     saved = data.load("run.json")
     assert saved.question in unescape(html.render(saved))
     assert "resident" in dict(plot.drawings(saved))

@@ -38,7 +38,7 @@ def test_moved_module_is_found_after_the_finders_were_cleared(monkeypatch):
         import_module("miniet.report.units")
 
 
-def test_compiled_package_with_a_moved_module_sets_its_own_path():
+def test_compiled_package_that_lost_a_module_overrides_its_import_path():
     for package in {old.split(".")[1] for old in MOVED_MODULES} & {*COMPILED_PACKAGES}:
         source = (ROOT / "miniet" / package / "__init__.py").read_text("utf-8")
         assert "__path__ = PackagePath(__path__)" in source, package
@@ -50,7 +50,7 @@ def test_pkgutil_lists_only_the_current_modules():
     assert "records" not in names
 
 
-def test_unknown_names_still_fail():
+def test_unknown_modules_and_attributes_still_raise_errors():
     with pytest.raises(ImportError):
         import_module("miniet.server.unknown")
     assert not hasattr(import_module("miniet.engine"), "unknown")
@@ -110,7 +110,9 @@ def test_deprecated_profile_setting_accepts_the_flags_of_every_etcd_release(prof
 
 
 @pytest.mark.parametrize("emulate", [None, "3.6"])
-def test_removed_metrics_remain_unless_emulate_is_set(emulate):
+def test_metrics_removed_from_etcd_are_still_served_unless_a_release_is_emulated(
+    emulate,
+):
     with miniet.Server(emulate=emulate) as server, connect(server.endpoint) as client:
         metrics = client.http("/metrics")
     assert ("etcd_debugging_mvcc_put_total" in metrics) == (emulate is None)

@@ -39,7 +39,7 @@ def test_first_example_passes_and_its_buggy_variant_fails_as_documented(tmp_path
 
 
 @pytest.mark.extended
-def test_recipe_passes_for_a_cache_that_lists_again_after_a_compaction(etcd):
+def test_documented_test_passes_for_a_cache_that_relists_after_a_compaction(etcd):
     run(RECIPE, etcd, max_examples=5)
 
 
@@ -68,7 +68,9 @@ def test_recipe_fails_for_a_cache_that_skips_compacted_revisions(etcd):
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("attempt", range(10))
-def test_recipe_fails_only_the_buggy_cache_on_random_histories(etcd, attempt):
+def test_documented_test_fails_only_for_the_buggy_cache_on_random_requests(
+    etcd, attempt
+):
     options = {"derandomize": False, "database": None}
     run(RECIPE, etcd, **options)
     with pytest.raises(AssertionError):

@@ -133,7 +133,7 @@ def test_demo_scales_down_on_a_small_machine(monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.timeout(300)
-def test_case_study_matches_the_demo_diagnosis_and_writes_a_report(tmp_path):
+def test_case_study_prints_the_same_diagnosis_as_the_demo_and_writes_a_report(tmp_path):
     line = "miniet lab run case-study --out report --scale=0.05"
     printed = run(line.split(), tmp_path)
     assert_shows(printed, re.search(r"(?s)The raft log is.*?\n\n", DEMO.output)[0])

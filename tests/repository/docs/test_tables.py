@@ -118,7 +118,7 @@ def ranges(text):
         assert float(mib) * 2**20 == pytest.approx(int(calls) * 50 * 100_000, rel=0.05)
 
 
-def test_every_article_claim_in_the_docs_table_has_a_check():
+def test_every_claim_of_the_article_listed_in_the_docs_has_a_check():
     assert WHERE.keys() == CHECKS.keys()
 
 
@@ -132,7 +132,9 @@ def section(link):
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("text", CHECKS, ids=lambda text: CHECKS[text].__name__)
-def test_command_or_section_cited_for_an_article_claim_supports_it(text, tmp_path):
+def test_each_claim_of_the_article_is_supported_by_the_cited_command_or_section(
+    text, tmp_path
+):
     where = WHERE[text]
     if "case-study" in where:
         try:

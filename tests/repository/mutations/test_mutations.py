@@ -84,7 +84,7 @@ def test_compaction_mutants_still_apply_to_the_source() -> None:
     assert len(mutations) > 100
 
 
-def test_generic_mutations_cover_every_kind() -> None:
+def test_generated_mutations_include_every_kind_of_code_change() -> None:
     kinds = {"flip", "negate", "off by one", "drop", "swap"}
     assert {place.kind for place in find_all()} == kinds
 
@@ -102,7 +102,7 @@ def test_generic_mutations_cover_every_kind() -> None:
         (70, "", Verdict.BROKEN),
     ],
 )
-def test_only_failed_tests_count_as_caught(
+def test_mutation_counts_as_caught_only_if_a_test_fails(
     code: int, said: str, verdict: Verdict
 ) -> None:
     assert read_verdict(code, said)[0] is verdict

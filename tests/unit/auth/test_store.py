@@ -223,7 +223,7 @@ def test_no_password_user_stays_passwordless_after_change_password() -> None:
         ("delete role", True),
     ],
 )
-def test_password_change_user_deletion_or_auth_disable_revokes_tokens(
+def test_token_survives_role_changes_but_not_a_password_change_or_user_deletion(
     change: str, survives: bool
 ) -> None:
     rig = filled()
@@ -286,7 +286,9 @@ def test_role_encoding_matches_etcd_protobuf(
         pytest.param(AuthStore.disable, False, id="auth_disabled"),
     ],
 )
-def test_token_survives_a_snapshot_unless_a_skipped_entry_revoked_it(change, is_valid):
+def test_restoring_a_snapshot_keeps_a_token_unless_a_change_in_it_revoked_the_token(
+    change, is_valid
+):
     rig = AuthRig().enabled()
     rig.store.add_user("ann", b"old", False)
     token = rig.store.log_in("ann", "prefix", 7)

@@ -266,7 +266,7 @@ def test_writes_of_the_before_commit_hook_join_the_same_commit(
     assert backend.statistics().uncommitted_operation_count == 0
 
 
-def test_step_commit_commits_only_at_the_batch_interval_or_batch_limit(
+def test_periodic_commit_happens_only_at_the_batch_interval_or_the_batch_limit(
     open_backend: Opener,
 ) -> None:
     backend = open_backend(batch_limit=3, batch_interval_s=0.1)
@@ -429,7 +429,7 @@ def test_file_lock_excludes_other_processes_before_and_after_defragment(
         backend.defragment()
 
 
-def test_replace_with_a_missing_file_fails_and_keeps_the_data(
+def test_replacing_the_database_with_a_missing_file_fails_and_keeps_the_data(
     backend: Backend, path: Path
 ) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"k", b"v")
@@ -650,7 +650,9 @@ def test_last_commit_statistics_exclude_earlier_commits(backend: Backend) -> Non
     assert statistics.last_commit_bytes == len(b"third12")
 
 
-def test_read_bytes_counts_get_and_range_but_not_key_scans(backend: Backend) -> None:
+def test_bytes_read_statistic_includes_get_and_range_calls_but_not_key_scans(
+    backend: Backend,
+) -> None:
     backend.batch_tx.put(KEY_BUCKET, b"a", b"123")
     backend.batch_tx.put(KEY_BUCKET, b"b", b"4567")
     backend.forget_reads()

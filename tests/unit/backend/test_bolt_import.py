@@ -82,7 +82,9 @@ def test_import_copies_every_record_and_keeps_the_original_file(
     assert kept.read_bytes() == file
 
 
-def test_override_records_replace_the_contents_of_a_bucket(path: Path) -> None:
+def test_import_replaces_the_contents_of_a_bucket_with_the_supplied_records(
+    path: Path,
+) -> None:
     write_bolt(path, {MEMBERS_BUCKET: {b"old": b"1"}, KEY_BUCKET: {b"a": b"1"}})
     import_bolt_file(path, {MEMBERS_BUCKET: {b"b": b"2", b"a": b"1"}}, sync=False)
     assert read(path) == {

@@ -22,7 +22,7 @@ class SlowDisk:
         return "next"
 
 
-def test_finish_can_be_retried_after_a_keyboard_interrupt() -> None:
+def test_waiting_for_a_commit_can_be_retried_after_a_keyboard_interrupt() -> None:
     def interrupt(*args: object) -> None:
         raise KeyboardInterrupt
 

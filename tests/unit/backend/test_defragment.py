@@ -117,7 +117,7 @@ def test_failed_copy_leaves_the_old_store_serving(backend: Backend, path: Path) 
     backend.defragment()
 
 
-def test_leftovers_of_etcd_and_earlier_releases_are_removed_at_open(
+def test_opening_the_backend_removes_temporary_files_left_by_etcd_or_older_miniet(
     open_backend: Opener, path: Path
 ) -> None:
     """For this release's own, see `property/compaction/test_crashes.py`."""

@@ -75,7 +75,9 @@ def test_truncation_at_any_page_is_rejected_or_harmless(file: Path) -> None:
     assert refused > len(good) // PAGE // 2
 
 
-def test_valid_file_may_be_shorter_than_its_meta_page_records(path: Path) -> None:
+def test_file_can_be_valid_even_if_it_is_shorter_than_the_size_in_its_meta_page(
+    path: Path,
+) -> None:
     # Found by trying: a large value written and deleted in one transaction leaves
     # pages at the end that were allocated, freed and never written.
     for seed in range(50):
@@ -222,7 +224,9 @@ def test_large_value_longer_than_its_pages_is_rejected(file: Path) -> None:
     assert "too small for its value" in str(error)
 
 
-def test_large_values_sharing_pages_are_rejected(file: Path) -> None:
+def test_file_in_which_two_large_values_share_a_page_is_rejected_as_corrupt(
+    file: Path,
+) -> None:
     content = bytearray(file.read_bytes())
     nodes = leaf_nodes(content, 1)
     (key_bytes,) = struct.unpack_from("<H", content, nodes[0] + 6)

@@ -93,7 +93,7 @@ def test_help_names_every_flag_within_80_columns(
     assert served == []
 
 
-def test_help_of_the_group_names_every_command() -> None:
+def test_top_level_help_lists_every_command() -> None:
     result = invoke("--help")
     assert re.search(r"  serve +Run an etcd v3 server.\n", result.output)
     for name in COMMANDS:

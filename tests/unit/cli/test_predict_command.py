@@ -107,7 +107,9 @@ def test_flags_override_the_workload_file(tmp_path: Path) -> None:
     assert raft["likely"] == pytest.approx(50 * MIB, rel=0.05)
 
 
-def test_counts_option_accepts_plain_counts_or_a_capture(tmp_path: Path) -> None:
+def test_counts_option_accepts_a_json_file_of_counts_or_a_memory_capture(
+    tmp_path: Path,
+) -> None:
     counts = Counts(connection_count=1_000)
     bare, capture = tmp_path / "bare.json", tmp_path / "capture.json"
     bare.write_text(json.dumps({"connection_count": 1_000}))
@@ -302,7 +304,9 @@ def test_huge_number_is_a_usage_error(flag):
 
 
 @pytest.mark.parametrize("prefix", ["", "experimental-"])
-def test_catch_up_entries_are_accepted_under_etcds_names(prefix: str) -> None:
+def test_etcds_snapshot_catchup_entries_flags_are_aliases_of_the_catch_up_option(
+    prefix: str,
+) -> None:
     flag = f"--{prefix}snapshot-catchup-entries=100"
     assert stages("--puts=900", flag) == stages("--puts=900", "--catch-up=100")
     assert stages("--puts=900", flag) != stages("--puts=900")

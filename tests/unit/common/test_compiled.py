@@ -93,7 +93,7 @@ def test_interpreted_program_does_not_restart(directory):
     assert run(directory, RESTART) == (0, "start\nFalse\n", "")
 
 
-def test_bytecode_without_a_source_is_interpreted(directory):
+def test_pyc_file_without_its_source_is_not_treated_as_a_compiled_build(directory):
     source = directory / "miniet/common/protowire.py"
     py_compile.compile(source, source.with_suffix(".pyc"))
     source.unlink()

@@ -129,7 +129,9 @@ def test_malformed_message_is_rejected(encoded: bytes) -> None:
 
 
 @given(st.binary(max_size=40))
-def test_fields_parses_or_rejects_any_bytes(encoded: bytes) -> None:
+def test_arbitrary_bytes_are_either_parsed_or_rejected_with_value_error(
+    encoded: bytes,
+) -> None:
     try:
         walked = list(fields(encoded))
     except ValueError:

@@ -7,7 +7,7 @@ from miniet.common.steps import Sorter, Work, drain, finish
 from tests.support.small_steps import small_steps
 
 
-def test_step_ends_when_its_item_count_reaches_the_step_size():
+def test_incremental_work_pauses_once_it_has_processed_step_size_items():
     done = []
 
     def steps():

@@ -93,7 +93,7 @@ def test_entry_generator_covers_every_raft_request_kind():
 @pytest.mark.parametrize(
     ("writes", "keys", "others"), [(0, 1, 400_000), (99, 1, 105), (20, 128, 3000)]
 )
-def test_no_memory_limit_is_advised_before_100_writes_despite_other_entries(
+def test_no_memory_limit_is_advised_until_100_of_the_raft_entries_are_writes(
     writes, keys, kind, others
 ):
     diagnosis = miniet.diagnose(member(writes, kind, others, keys=keys))
@@ -115,12 +115,12 @@ def test_raft_log_estimate_uses_the_mean_write_size_unless_the_log_is_much_small
     assert facts.undiluted_bytes(round(share * SIZE * facts.log_count)) == expected
 
 
-def test_time_series_estimate_assumes_a_raft_log_full_of_writes():
+def test_estimate_from_two_scrapes_assumes_that_writes_will_fill_the_raft_log():
     old, new = (Facts(member(n, "probes", 9 * n)) for n in (100, 5000))
     assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
 
 
-def test_advised_limit_needs_raft_log_flags_even_if_most_entries_are_health_probes():
+def test_advised_limit_depends_on_raft_log_flags_even_if_most_entries_are_probes():
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
     evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
     assert "depends on the raft log flags" in page(evidence)
@@ -151,14 +151,16 @@ def with_log(evidence, revisions, *, age_s=0):
 
 
 @pytest.mark.parametrize("revisions", [[301], [301, 9000]])
-def test_revision_at_startup_gives_the_number_of_writes(revisions):
+def test_doctor_derives_the_number_of_writes_from_the_revision_logged_at_startup(
+    revisions,
+):
     evidence = member(100, "failed txns", 3000, keys=20, **{RECEIVED: 0})
     assert "latest startup" in miniet.diagnose(evidence).notes[0]
     assert full_log_bytes(with_log(evidence, revisions)) == FULL_LOG
     assert not miniet.diagnose(with_log(evidence, revisions, age_s=900)).limits
 
 
-def test_delete_revisions_are_not_counted_as_writes():
+def test_revisions_created_by_deletes_are_not_counted_as_writes():
     series = {RECEIVED: 0, "etcd_mvcc_delete_total": 200}
     evidence = member(20, "failed txns", 3000, keys=20, **series)
     assert Facts(with_log(evidence, [101])).write_count_min == 20
@@ -183,7 +185,7 @@ def test_wal_or_server_log_distinguishes_read_only_txns_from_batches(tmp_path):
     assert full_log_bytes(replace(evidence, wal=wal)) == FULL_LOG
 
 
-def test_single_batched_txn_does_not_make_all_txns_count_as_batches(tmp_path):
+def test_one_txn_with_many_puts_barely_lowers_the_estimated_number_of_writes(tmp_path):
     evidence = member(5000, "failed txns", 50, **revoked(100, key_count=900))
     wal = wal_of(tmp_path, [guarded({"key": b"k"})] * 5049 + [guarded(*[PUT] * 100)])
     assert Facts(replace(evidence, wal=wal)).write_count_min == 5000 - 127
@@ -204,7 +206,7 @@ def test_wal_shows_whether_txns_or_leases_deleted_the_keys(tmp_path, delete_coun
     "evidence",
     [member(0, "deletes of nothing", 400), member(9, "probes", 400, keys=99)],
 )
-def test_restart_is_detected_despite_non_write_entries(evidence):
+def test_doctor_detects_a_restart_even_if_some_raft_entries_are_not_writes(evidence):
     assert Facts(evidence).is_restarted
 
 
@@ -225,7 +227,7 @@ def test_restart_is_detected_despite_non_write_entries(evidence):
         ({"header": {"username": "u" * 64, "ID": 1 << 63}, "alarm": {}}, (0, 0, 0)),
     ],
 )
-def test_wal_scan_counts_writes_conditional_writes_and_large_entries(
+def test_wal_scan_counts_how_many_entries_are_writes_and_of_which_kind(
     tmp_path, request_, counts
 ):
     writes = wal_of(tmp_path, [request_]).writes
@@ -245,7 +247,7 @@ def test_writes_from_before_a_restart_are_found_in_the_wal(tmp_path, writes, kin
         assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_sustained_entry_size_ignores_health_probes_before_and_after_the_writes(
+def test_average_entry_size_ignores_health_probes_before_and_after_the_writes(
     tmp_path,
 ):
     probes = [{"alarm": {}}] * 600

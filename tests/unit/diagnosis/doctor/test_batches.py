@@ -53,18 +53,18 @@ def test_evenly_spread_large_values_are_not_treated_as_consecutive(live, old):
     assert needed_bytes(scanned(live, old)) < sum(LARGE) / 2
 
 
-def test_largest_defragmentation_batch_of_equal_sized_values_has_10000_records():
+def test_defragmentation_is_assumed_to_copy_at_most_10000_records_per_batch():
     batch = Facts(scanned([4000] * 30_000, [4000] * 30_000)).batch_bytes_max
     assert batch == pytest.approx(10_000 * pair_bytes(len(KEY) + 4000), rel=0.01)
 
 
-def test_api_scan_assumes_that_large_values_are_consecutive():
+def test_advised_limit_assumes_large_values_are_adjacent_if_scanned_via_the_api():
     evidence = scanned([100], SPREAD, estimated={"old_revision_bytes": "versions"})
     assert needed_bytes(evidence) > 2 * sum(LARGE)
 
 
 @pytest.mark.extended
-def test_advised_limit_covers_large_values_that_the_advised_deletes_make_adjacent():
+def test_advised_limit_allows_for_large_values_becoming_adjacent_after_deletes():
     report = page(scanned(SPREAD * 5, heap_mib=230))
     assert "Delete the keys" in report
     assert int(DEMAND.search(report)[1]) * MIB > 2 * 5 * sum(LARGE)
@@ -111,13 +111,13 @@ def test_report_asks_for_a_new_snapshot_if_many_large_values_were_written_since(
     assert ("a new snapshot file" not in report) == is_covered
 
 
-def test_no_memory_limit_is_advised_if_estimated_history_may_hide_large_values():
+def test_no_memory_limit_is_advised_if_old_revisions_may_contain_large_values():
     """One key has grown to 4 kB, and another has shrunk from 1 MiB."""
     guess = scanned([4000, 1], [4000] * 200_000, estimated={"old_revision_bytes": "-"})
     assert WITHHELD in page(replace(scanned([4000, 1], SMALL + LARGE), keys=guess.keys))
 
 
-def test_lease_growth_does_not_assume_zero_leases_after_a_restart():
+def test_reported_lease_growth_does_not_assume_zero_leases_after_a_restart():
     before = scraped(entries=120_000)
     after = scraped(entries=220_000, granted=100_000, live=120)
     cases = [Case(capture=each.capture, collected=each) for each in (before, after)]

@@ -146,7 +146,7 @@ def test_profile_that_fits_the_heap_takes_precedence_over_estimates(scrape, size
 @settings(max_examples=20)
 @given(scrape=scrapes | leaks, log=logs)
 @pytest.mark.parametrize("source", ["log", "flags", "profile", "cgroup"])
-def test_adding_a_source_keeps_certain_findings_except_unexplained_memory(
+def test_adding_evidence_removes_a_certain_finding_only_by_explaining_its_memory(
     scrape, log, source
 ):
     """The only reason here is that the source explains what was unexplained."""

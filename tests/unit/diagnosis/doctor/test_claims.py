@@ -68,7 +68,7 @@ def test_report_without_findings_names_the_largest_component_and_key_prefix():
     ) in page(replace(scraped(db=190), keys=keys), is_brief=True)
 
 
-def test_headline_lists_history_as_not_checked_on_etcd_33():
+def test_report_lists_uncompacted_history_as_not_checked_on_etcd_3_3():
     scrape = SCRAPE.replace("3.5.14", "3.3.10").replace("1.073741824e+09", "2.2e+08")
     for name in ("size_in_bytes", "size_in_use_in_bytes"):
         scrape += f"etcd_mvcc_db_total_{name} 1.8e+08\n"
@@ -102,7 +102,7 @@ def test_profile_overrides_a_raft_log_estimate_larger_than_the_heap():
     assert entry(evidence, Part.RAFT_LOG).size_bytes == 5 * MIB
 
 
-def test_size_from_a_heap_profile_is_labelled_sampled_and_garbage_estimated():
+def test_profiled_size_is_labelled_as_sampled_and_garbage_is_labelled_as_estimated():
     evidence = profiled(scraped(live=110), 100, FRAMES[Part.LEASES])
     assert entry(evidence, Part.LEASES).method is Method.SAMPLED
     assert entry(evidence, Part.GARBAGE).method is Method.ESTIMATED
@@ -132,7 +132,7 @@ def test_raft_log_size_from_pprof_top_is_marked_estimated(row, log_mib):
     ],
     ids=["file", "package", "size"],
 )
-def test_profile_of_another_process_changes_nothing(profile, tmp_path):
+def test_doctor_skips_a_heap_profile_that_comes_from_another_process(profile, tmp_path):
     scraped(live=40).save(tmp_path / "member.json")
     before = miniet.diagnose(tmp_path)
     (tmp_path / "top.txt").write_text(profile)
@@ -149,7 +149,7 @@ def test_profile_of_a_program_that_embeds_etcd_is_read(tmp_path):
         collect(tmp_path / "top")
 
 
-def test_lazily_freed_heap_adds_a_madvdontneed_finding_after_its_cause():
+def test_doctor_advises_madvdontneed_if_lazily_freed_heap_inflates_rss():
     evidence = scraped(**RANGES, rss=720)
     process = replace(evidence.capture.process, lazy_free_bytes=600 * MIB)
     cgroup = Cgroup(
@@ -168,7 +168,7 @@ def test_lazily_freed_heap_adds_a_madvdontneed_finding_after_its_cause():
     assert diagnosis.ledger.container.unreclaimable_bytes == 60 * MIB
 
 
-def test_no_memory_limit_is_advised_after_an_oom_kill_at_an_unknown_size():
+def test_no_memory_limit_is_advised_if_the_memory_usage_at_an_oom_kill_is_unknown():
     evidence = limited(scraped(), None, is_killed=True)
     assert not miniet.diagnose(evidence).limits
     assert "depends on the size at the OOM kill" in page(evidence, is_brief=True)
@@ -193,7 +193,9 @@ GO = st.fixed_dictionaries(
 @example(scraped(live=1150), {}, 2048, None, False)
 @example(scraped(), {}, 8192, 508, False)
 @example(scraped(series=GOGC_OFF), {}, None, None, False)
-def test_advice_agrees_with_all_evidence(scrape, go, limit_mib, kill_mib, is_killed):
+def test_advice_contradicts_neither_itself_nor_the_evidence(
+    scrape, go, limit_mib, kill_mib, is_killed
+):
     evidence = with_capture(scrape, flags={**scrape.capture.flags, **go})
     evidence = limited(evidence, limit_mib, kill_mib=kill_mib, is_killed=is_killed)
     diagnosis, brief = miniet.diagnose(evidence), page(evidence, is_brief=True)

@@ -35,13 +35,13 @@ def test_heap_and_stacks_are_attributed_to_open_calls(method):
     assert miniet.diagnose(evidence).ledger.size(Part.OPEN_CALLS) > 120 * MIB
 
 
-def test_profile_does_not_count_open_calls_as_connections_too():
+def test_profiled_memory_of_open_calls_is_not_also_attributed_to_connections():
     frame = "grpc/internal/transport.(*http2Server).operateHeaders"
     evidence = profiled(calling("LeaseKeepAlive", 10_000), 48, frame)
     assert miniet.diagnose(evidence).ledger.size(Part.CONNECTIONS) < 4 * MIB
 
 
-def test_watches_of_waiting_lock_calls_are_not_blamed_on_a_watch_leak():
+def test_watchers_created_by_blocked_lock_calls_are_not_reported_as_a_leak():
     evidence = calling("Lock", 3_000, streams=1, watchers=3_000, live=30)
     assert causes(evidence) == [("open-calls", "certain")]
     assert "Find the holder" in page(evidence)
@@ -65,7 +65,7 @@ def test_many_small_responses_are_not_diagnosed_as_large_ranges(count, kind):
     assert causes(profiled(evidence, 290, ENCODED, count=count)) == [(kind, "certain")]
 
 
-def test_advice_from_pprof_top_mentions_both_pagination_and_stalled_clients():
+def test_advice_based_on_pprof_top_output_mentions_pagination_and_stalled_clients():
     table = f"""Showing nodes accounting for 290MB, 99% of 291MB total
       flat  flat%   sum%        cum   cum%
      290MB    99%    99%      290MB    99%  {ENCODED}

@@ -37,7 +37,7 @@ def contained(evidence=None, *, tmpfs=0, processes=1, kills=0, **mib):
     return replace(evidence or scraped(), process=process)
 
 
-def test_working_set_is_split_and_its_difference_from_rss_is_explained():
+def test_report_breaks_down_the_working_set_and_explains_why_it_exceeds_rss():
     evidence = contained(usage=900, inactive_file=200, kernel=4, limit=1000)
     container = miniet.diagnose(evidence).ledger.container
     assert container.working_set_bytes == 700 * MIB
@@ -63,7 +63,7 @@ def test_files_on_tmpfs_count_against_the_container_memory_limit():
     assert [kind for kind, _ in causes(evidence)] == ["memory-limit", "tmpfs"]
 
 
-def test_kill_counter_of_the_members_own_cgroup_is_reported():
+def test_doctor_reports_oom_kills_counted_by_the_cgroup_of_the_member():
     finding = first(contained(usage=50, limit=500, peak=500, kills=2))
     assert finding.title == "The member was OOM-killed"
     assert "OOM-killed 2 processes" in " ".join(finding.evidence)
@@ -119,7 +119,7 @@ def test_excess_garbage_is_attributed_to_a_high_gogc(evidence, title):
 
 
 @pytest.mark.parametrize("collections", [0, 1])
-def test_heap_profiled_before_the_second_gc_is_attributed_to_gogc(collections):
+def test_high_gogc_is_blamed_if_the_heap_was_profiled_before_the_second_gc(collections):
     evidence = collecting(
         340, go_gc_gogc_percent=2000, go_gc_duration_seconds_count=collections
     )
@@ -172,7 +172,7 @@ def test_html_report_shows_container_usage_and_working_set():
     assert "container working set" in html_page(evidence, evidence)
 
 
-def test_html_report_names_the_largest_keys_once():
+def test_text_and_html_reports_list_the_largest_key_exactly_once():
     keys = KeyFacts(
         live_bytes=MIB,
         history_bytes=0,

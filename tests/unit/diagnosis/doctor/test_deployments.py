@@ -62,7 +62,7 @@ def test_kubernetes_is_detected_from_the_prometheus_job_label(
 
 
 @pytest.mark.parametrize("name", ["rke2", "k3s"])
-def test_rancher_advice_uses_etcd_arg(name, tmp_path):
+def test_advice_for_rancher_sets_flags_through_its_etcd_arg_setting(name, tmp_path):
     command = ["etcd", f"--config-file=/var/lib/rancher/{name}/server/db/etcd/config"]
     step = findings(tmp_path, command)["raft-log"].steps[0]
     assert f"/etc/rancher/{name}/config.yaml" in step.place
@@ -78,7 +78,7 @@ def test_no_flag_is_advised_if_the_distribution_has_no_way_to_set_it(tmp_path):
     assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
 
 
-def test_druid_advice_uses_only_settings_of_its_custom_resource(tmp_path):
+def test_advice_for_etcd_druid_uses_only_settings_of_its_custom_resource(tmp_path):
     finding = findings(tmp_path, namespace="shoot--garden--aws")["raft-log"]
     assert yaml.safe_load(finding.command) == {
         "spec": {"etcd": {"snapshotCount": 1000}}
@@ -98,7 +98,9 @@ def test_distribution_detected_for_one_member_is_applied_to_its_peers(tmp_path):
     assert [found[n].distribution for n in (0xA1, 0xB2, 0xC3)] == ["k3s", "k3s", None]
 
 
-def test_oom_kill_in_a_rancher_bundle_is_attributed_to_the_nodes_member(tmp_path):
+def test_oom_kill_in_a_rancher_bundle_is_attributed_to_the_member_on_that_node(
+    tmp_path,
+):
     files = {
         "rke2/podlogs/kube-system-etcd-cp0": LOG,
         "rke2/podlogs/kube-system-etcd-cp1": LOG.replace("a1", "b2").replace(

@@ -62,7 +62,7 @@ def test_entry_count_is_derived_from_the_commit_index_at_startup(keys, before):
     assert miniet.diagnose(evidence).limits[0].limit_bytes > 105_000 * 20_000
 
 
-def test_raft_entry_count_uses_the_logged_startup_of_the_scraped_process():
+def test_raft_entries_are_counted_from_the_logged_startup_of_the_current_process():
     startups = {-900: 0, -5: 5000, 1: 6000, 30: 6200, 9000: 6100}
     assert Facts(with_startups(with_txns(), startups)).applied_count == 200
 
@@ -89,7 +89,9 @@ def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_unknown(name):
 
 
 @pytest.mark.parametrize("writes", [{"keys": 1}, {"keys": 1, "size": 100}])
-def test_advised_limit_for_single_key_puts_does_not_depend_on_the_startup_log(writes):
+def test_memory_limit_advised_for_single_puts_is_the_same_without_the_startup_log(
+    writes,
+):
     evidence = with_txns(**writes)
     [limit] = miniet.diagnose(evidence).limits
     assert [limit] == miniet.diagnose(with_startups(evidence, {1: 6000})).limits
@@ -107,18 +109,18 @@ def test_memory_limit_is_advised_for_small_txns_even_without_a_raft_entry_count(
 
 
 @pytest.mark.parametrize("startups", [{}, {0.1: 0}])
-def test_applied_requests_exclude_the_replayed_entries(startups):
+def test_count_of_applied_requests_excludes_entries_replayed_at_startup(startups):
     applies = {f'{APPLIES}{{op="Txn"}}': 200, f'{APPLIES}{{op="unknown"}}': 300}
     facts = Facts(with_startups(with_txns("3.7.1", before=300, **applies), startups))
     assert (facts.applied_count, facts.is_restarted) == (200, True)
 
 
-def test_settings_form_advises_no_limit_without_an_entry_count_or_a_value_size():
+def test_settings_form_needs_an_entry_count_or_value_size_to_advise_a_memory_limit():
     assert WITHHELD in submit(with_txns(), {"snapshot_count": "50000"})["advice"]
     assert WITHHELD not in submit(with_txns(), {"value_bytes": "20kB"})["advice"]
 
 
-def test_predict_suggests_passing_the_startup_log_to_doctor():
+def test_predict_command_suggests_passing_etcds_startup_log_to_the_doctor():
     evidence = configured(with_txns("3.5.33", keys=1), {})
     note = _Captured(evidence, evidence.capture, {}, "a server", None).why_no_limit()
     assert note.endswith("also pass etcd's startup log to `miniet doctor`.")
@@ -182,7 +184,7 @@ def test_doctor_reports_a_raft_log_that_will_outgrow_the_container_memory_limit(
         (LARGE * 400 + SMALL * 100, 256, "A burst of large writes has ended"),
     ],
 )
-def test_raft_log_forecast_is_only_a_note_for_a_small_log_or_a_past_burst(
+def test_raft_log_growth_gets_a_note_and_no_finding_if_it_is_small_or_has_ended(
     sizes, limit, condition
 ):
     evidence = limited(with_puts(sizes, "3.5.33"), limit)
@@ -197,7 +199,7 @@ def test_raft_log_forecast_is_only_a_note_for_a_small_log_or_a_past_burst(
     [(600, 35, []), (200_600, 70, []), (200_600, 1200, ["limit-too-low"])],
     ids=["import after a restart", "import", "usual load"],
 )
-def test_memory_limit_is_called_too_low_for_sustained_load_but_not_for_an_import(
+def test_container_limit_is_reported_too_low_for_steady_load_but_not_a_bulk_import(
     puts, mib, kinds
 ):
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), mib * MIB)
@@ -235,7 +237,7 @@ def test_few_large_writes_produce_no_finding(sizes, version, has_wal):
         (with_puts([30_000] * 400), "Go's settings"),
     ],
 )
-def test_raft_log_is_listed_as_not_checked_if_it_only_might_exceed_the_limit(
+def test_raft_log_is_listed_as_not_checked_if_it_may_or_may_not_fit_in_memory(
     evidence, missing
 ):
     diagnosis = miniet.diagnose(limited(evidence, 256))
@@ -244,7 +246,7 @@ def test_raft_log_is_listed_as_not_checked_if_it_only_might_exceed_the_limit(
 
 
 @pytest.mark.parametrize(("go_limit", "is_found"), [("off", True), ("200MiB", False)])
-def test_forecast_includes_garbage_unless_gomemlimit_bounds_the_heap(
+def test_memory_forecast_includes_garbage_unless_gomemlimit_bounds_the_heap(
     go_limit, is_found
 ):
     evidence = with_puts([30_000] * 900)

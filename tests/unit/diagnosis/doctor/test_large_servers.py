@@ -62,7 +62,7 @@ def test_advised_page_size_is_based_on_the_request_limit_not_the_total_key_count
     assert "smaller pages (limit=50)" in finding.steps[0].text
 
 
-def test_replayed_entries_of_unknown_size_are_only_a_possible_cause():
+def test_raft_log_is_only_a_possible_cause_if_replayed_entry_sizes_are_unknown():
     evidence = scraped("3.5.33", **RESTARTED, live=400, db=120, keys=4000)
     assert dict(causes(evidence))["raft-log"] == "possible"
 
@@ -93,12 +93,14 @@ def test_memory_limit_after_fixing_slow_watchers_still_leaves_room_for_writes():
 
 
 @pytest.mark.parametrize(("version", "wal"), [("3.5.33", 200), ("3.6.14", 100)])
-def test_bytes_seen_in_both_wal_and_network_metrics_are_counted_once(version, wal):
+def test_written_bytes_are_counted_once_if_wal_and_network_metrics_both_show_them(
+    version, wal
+):
     evidence = scraped(version, wal=wal * MIB, received=100 * MIB)
     assert Facts(evidence).written_bytes == 100 * MIB
 
 
-def test_range_size_from_a_heap_profile_is_not_diluted_by_many_small_responses():
+def test_many_small_responses_do_not_lower_the_estimated_size_of_large_ranges():
     frame = "#\t0x1\tetcdserverpb.(*RangeResponse).Marshal+0x1\tf.go:1\n"
     heap = parse_text(
         "heap profile: 0: 0 [2: 2] @ heap/1048576\n"
@@ -113,7 +115,7 @@ def test_defragmentation_spike_is_not_blamed_on_paginated_reads():
     assert first(scraped(**data, defrags=1)).kind == "defragmentation"
 
 
-def test_heap_profile_of_small_pages_rules_out_large_ranges_despite_the_metrics():
+def test_heap_profile_showing_small_responses_rules_out_large_ranges():
     evidence = scraped(**PAGINATING)
     page = HeapStack(
         frames=["etcdserverpb.(*RangeResponse).Marshal"],

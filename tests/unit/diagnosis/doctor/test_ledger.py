@@ -37,7 +37,7 @@ ETCD = "go.etcd.io/etcd/server/v3/"
     st.sampled_from(["3.3.10", "3.4.3", "3.5.14", "3.6.4", "3.7.1"]),
     st.fixed_dictionaries({}, optional=SIZES | COUNTS),
 )
-def test_breakdown_sums_to_rss_and_advised_limit_covers_the_peak_for_any_scrape(
+def test_memory_breakdown_sums_to_rss_and_the_advised_limit_is_at_least_the_peak(
     version, values
 ):
     evidence = scraped(version, **values)
@@ -129,12 +129,14 @@ def test_heap_profile_determines_the_cause(kind, frames):
 
 
 @pytest.mark.parametrize("sources", [(), (None,)])
-def test_diagnose_rejects_arguments_that_are_not_sources(sources):
+def test_diagnose_raises_type_error_for_arguments_that_are_not_evidence_sources(
+    sources,
+):
     with pytest.raises(TypeError):
         miniet.diagnose(*sources)
 
 
-def test_heap_that_a_mismatched_profile_lacks_is_reported_as_unexplained():
+def test_heap_memory_missing_from_the_heap_profile_is_reported_as_unexplained():
     evidence = profiled(scraped(live=500), 3, f"{ETCD}mvcc.(*keyIndex).put")
     assert causes(evidence) == [("unexplained", "certain")]
 
@@ -150,7 +152,7 @@ def test_spike_that_was_returned_to_the_os_is_still_reported():
     assert first(scraped(released=900)).title.startswith("Memory spiked by")
 
 
-def test_data_directory_without_a_wal_prompts_for_wal_dir(tmp_path):
+def test_doctor_suggests_the_wal_dir_option_if_the_data_directory_has_no_wal(tmp_path):
     with miniet.Server(data_dir=tmp_path / "data"):
         pass
     wal = (tmp_path / "data/member/wal").rename(tmp_path / "wal")

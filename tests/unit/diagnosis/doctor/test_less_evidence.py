@@ -30,13 +30,13 @@ def test_removing_evidence_never_lowers_the_advised_limit_or_improves_the_verdic
     assert violations(Member.load(path)) == []
 
 
-def test_advised_limit_assumes_the_worst_case_if_the_likely_case_is_close_to_it():
+def test_advised_limit_uses_the_worst_case_if_it_is_close_to_the_likely_case():
     limit = miniet.diagnose(unscanned(60)).observed_limit
     assert limit.largest.live_bytes > 2 * 60 * MIB
 
 
 @pytest.mark.parametrize("db", [60, 430])
-def test_container_limit_between_likely_and_worst_case_is_listed_as_not_checked(db):
+def test_container_limit_is_listed_as_not_checked_if_only_the_worst_case_exceeds_it(db):
     diagnosis = miniet.diagnose(limited(unscanned(db), 160))
     assert not diagnosis.findings
     assert "the memory limit" in dict(diagnosis.not_judged)
@@ -49,11 +49,11 @@ def test_container_limit_is_reported_too_low_even_if_no_new_limit_can_be_advised
     assert not DEMAND.search(report)
 
 
-def test_limit_raised_after_an_oom_kill_is_not_called_enough_without_value_sizes():
+def test_limit_raised_after_an_oom_kill_is_not_declared_safe_without_value_sizes():
     assert "well above" not in page(limited(unscanned(900), 1500, kill_mib=300))
 
 
-def test_settings_form_advises_no_memory_limit_without_value_sizes():
+def test_settings_form_advises_no_memory_limit_if_value_sizes_are_unknown():
     advice = submit(unscanned(430), {"snapshot_count": "1000"})["advice"]
     assert WITHHELD in advice
     assert "GOMEMLIMIT" not in advice
@@ -72,7 +72,7 @@ def test_member_with_too_little_evidence_is_not_advised_another_members_limit(is
     assert "Give b" not in report
 
 
-def test_leases_from_before_startup_are_not_counted_as_zero():
+def test_lease_count_is_unknown_if_leases_may_have_been_granted_before_startup():
     assert "lease_count" in scraped(entries=120_000).capture.unseen
 
 
@@ -85,13 +85,13 @@ def test_few_grants_since_startup_do_not_rule_out_a_leak_of_older_leases(
     assert ("leases" not in dict(diagnosis.not_judged)) == is_checked
 
 
-def test_lease_leak_is_ruled_out_if_too_few_raft_entries_precede_startup():
+def test_lease_leak_is_ruled_out_if_few_raft_entries_were_written_before_startup():
     evidence = scraped(entries=1050)
     assert "lease_count" in evidence.capture.unseen
     assert "leases" not in dict(miniet.diagnose(evidence).not_judged)
 
 
-def test_raft_index_does_not_bound_the_leases_of_a_restored_snapshot():
+def test_low_raft_index_does_not_rule_out_a_lease_leak_after_a_snapshot_restore():
     heap = {"go_memstats_heap_objects": 600_000}
     evidence = scraped(puts=0, revision=5000, entries=4, series=heap)
     assert "leases" in dict(miniet.diagnose(evidence).not_judged)
@@ -161,7 +161,7 @@ def test_memory_limit_is_advised_for_small_writes_even_if_flags_are_unknown(vers
     assert miniet.diagnose(rewritten(version, 8000, 1000, live=14)).limits
 
 
-def test_brief_report_is_no_longer_when_no_memory_limit_can_be_advised():
+def test_brief_report_does_not_get_longer_when_no_memory_limit_can_be_advised():
     evidence = rewritten("3.5.33", 2000, 5000, live=16)
     known = configured(evidence, {"snapshot-count": "100000"})
     less, full = (page(each, is_brief=True) for each in (evidence, known))
@@ -178,7 +178,7 @@ def test_brief_report_is_no_longer_when_no_memory_limit_can_be_advised():
         ({"before": 8000, "snapshots": 1}, False),
     ],
 )
-def test_wal_from_before_startup_is_not_counted_as_empty(values, is_withheld):
+def test_doctor_does_not_assume_that_the_wal_was_empty_at_startup(values, is_withheld):
     applies = {"etcd_server_apply_duration_seconds_count": 4000}
     values = {"live": 45, "released": 300, "series": applies} | values
     evidence = configured(rewritten("3.6.14", 4000, 75_000, **values), LONG_WAL)
@@ -203,7 +203,9 @@ def test_no_memory_limit_is_advised_if_the_raft_log_is_only_a_suspected_cause(
         (MemberStatus(version="3.6.14", raft_index=9, applied_index=9), True),
     ],
 )
-def test_alarms_are_checked_only_if_a_source_lists_them(status, is_checked):
+def test_alarms_are_checked_only_if_the_evidence_includes_the_alarm_list(
+    status, is_checked
+):
     diagnosis = miniet.diagnose(replace(scraped(), status=status))
     assert ("alarms" not in dict(diagnosis.not_judged)) == is_checked
 
@@ -222,7 +224,9 @@ def test_disarmed_alarm_is_not_reported(value, recorded, is_reported):
 @pytest.mark.parametrize(
     ("snapshots", "is_default"), [(0, False), (1, False), (14, True)]
 )
-def test_rare_snapshots_rule_out_the_default_snapshot_count(snapshots, is_default):
+def test_doctor_does_not_assume_the_default_snapshot_count_if_snapshots_are_rare(
+    snapshots, is_default
+):
     evidence = rewritten("3.6.14", 140_000, 8000, live=50, snapshots=snapshots)
     wal = WalFacts(
         first_index=100_001,

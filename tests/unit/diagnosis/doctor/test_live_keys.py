@@ -26,7 +26,7 @@ def assert_asks_before_the_quota(finding):
     assert " del " not in finding.command
 
 
-def test_metrics_only_advice_lists_prefixes_before_raising_the_quota():
+def test_doctor_advises_listing_key_prefixes_before_raising_the_quota():
     finding = first(read(FULL))
     assert_asks_before_the_quota(finding)
     assert finding.command.index("miniet keys") < finding.command.index("--quota")
@@ -34,7 +34,7 @@ def test_metrics_only_advice_lists_prefixes_before_raising_the_quota():
 
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCD is None, reason="needs etcd")
-def test_leaking_prefix_is_identified_from_each_source(tmp_path):
+def test_doctor_finds_the_leaking_prefix_from_each_kind_of_evidence(tmp_path):
     named = r"Largest prefixes of the live keys: /leak\x1b$(x)/ ("
     etcd = RealEtcd(tmp_path / "data", f"--quota-backend-bytes={4 << 20}")
     with etcd, EtcdClient(etcd.client_url, timeout_s=60) as client:

@@ -51,7 +51,7 @@ def test_memory_limit_is_advised_after_100_large_entries_even_if_they_store_no_k
 
 
 @pytest.mark.parametrize(("since_startup", "count"), [(99, 0), (100, 100), (250, 200)])
-def test_workload_entry_count_excludes_large_entries_from_before_a_restart(
+def test_large_entries_from_before_a_restart_are_not_counted_as_current_load(
     tmp_path, since_startup, count
 ):
     wal = wal_of(tmp_path, [guarded(PUT)] * 400)
@@ -81,7 +81,7 @@ def test_v2_writes_replayed_at_startup_are_not_counted_as_new_writes():
     assert Facts(member(0, "probes", 50, **series)).write_count_min == 0
 
 
-def test_metrics_alone_reveal_a_raft_log_of_large_failed_txns_but_no_safe_limit():
+def test_large_failed_txns_in_metrics_yield_a_raft_log_finding_but_no_memory_limit():
     sizes = dict.fromkeys(("wal", "received"), 200 * 200_000)
     scrape = scraped("3.5.33", puts=5, put_bytes=500, entries=205, live=45, **sizes)
     diagnosis = miniet.diagnose(limited(with_default_flags(scrape), 256))
@@ -96,7 +96,7 @@ def test_metrics_alone_reveal_a_raft_log_of_large_failed_txns_but_no_safe_limit(
 @pytest.mark.parametrize(
     ("before", "between", "after"), [(0, 9, 0), (900, 0, 0), (0, 0, 900)]
 )
-def test_limit_for_unchanged_traffic_counts_small_entries_only_between_writes(
+def test_raft_log_estimate_ignores_small_entries_before_and_after_the_writes(
     tmp_path, kind, other, before, between, after
 ):
     load = [{"put": PUT}, *[other] * between] * 100
@@ -128,7 +128,7 @@ def test_report_without_findings_states_whether_action_is_needed(
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
-def test_cluster_report_shows_the_highest_member_limit_for_unchanged_traffic(is_brief):
+def test_cluster_report_shows_the_highest_memory_need_among_the_members(is_brief):
     evidence = readings_of("probes_between_writes")["On the host"]
     first = miniet.diagnose(evidence)
     busier = replace(
@@ -141,7 +141,7 @@ def test_cluster_report_shows_the_highest_member_limit_for_unchanged_traffic(is_
     assert "fills the raft log, the member needs 800 MiB" in report
 
 
-def test_writes_in_batches_are_averaged_with_the_pauses_between_them(tmp_path):
+def test_raft_log_estimate_averages_write_bursts_with_the_probes_between_them(tmp_path):
     wal = wal_of(tmp_path, ([{"put": PUT}] * 120 + [PROBE] * 2400) * 3)
     evidence = replace(member(360, "probes", 7200, before=0), wal=wal)
     log_bytes = miniet.diagnose(evidence).same_traffic_limit.terms[Term.RAFT_LOG]
@@ -155,7 +155,9 @@ def test_memory_limit_for_unchanged_traffic_is_advised_only_if_the_wal_was_read(
 
 
 @pytest.mark.parametrize("size", [10, 300])
-def test_failed_txn_size_does_not_replace_the_size_of_earlier_writes(tmp_path, size):
+def test_size_of_recent_failed_txns_does_not_change_the_estimated_write_size(
+    tmp_path, size
+):
     wal = wal_of(tmp_path, [guarded(KEY | {"value": bytes(size)})] * 125)
     evidence = replace(member(300, "failed txns", 200_000, before=0), wal=wal)
     assert full_log_bytes(evidence) == FULL_LOG
@@ -168,7 +170,7 @@ def test_small_failed_txns_do_not_lower_the_worst_case_memory_limit(tmp_path):
     assert full_log_bytes(evidence) == FULL_LOG
 
 
-def test_memory_limit_during_fixes_covers_a_raft_snapshot_of_the_v2_history():
+def test_memory_limit_advised_during_fixes_leaves_room_for_a_v2_store_snapshot():
     """With the advised flags and little garbage, this load peaked at 509 MiB."""
     diagnosis = miniet.diagnose(readings_of("v2_writes")["On the host"])
     assert 509 * MIB < diagnosis.limit_during_fixes.limit_bytes < 2 * 509 * MIB

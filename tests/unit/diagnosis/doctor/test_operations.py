@@ -78,7 +78,7 @@ def test_spike_is_attributed_to_the_only_method_that_was_called(calls, kind):
     )
 
 
-def test_profile_separates_deletes_from_ranges():
+def test_doctor_distinguishes_deletes_from_range_reads_in_a_heap_profile():
     frames = [
         f"{MVCC}(*storeTxnCommon).rangeKeys",
         "server/v3/etcdserver/txn.deleteRange",
@@ -88,7 +88,7 @@ def test_profile_separates_deletes_from_ranges():
     ]
 
 
-def test_pprof_top_finds_the_callers_in_its_cumulative_column():
+def test_doctor_uses_the_cumulative_column_of_pprof_top_to_find_callers():
     table = """Showing nodes accounting for 9GB, 99% of 9.10GB total
       flat  flat%   sum%        cum   cum%
        5GB    55%    55%        5GB    55%  etcdserverpb.(*InternalRaftRequest).Marshal
@@ -254,7 +254,7 @@ def test_cumulative_allocations_identify_a_finished_operation(caller, values, ki
     [(20, 0, "slow-peer"), (20, 1, "snapshot-send"), (0, 0, "snapshot-send")],
     ids=["slow", "restarted", "new"],
 )
-def test_peer_metrics_determine_the_cause_of_a_snapshot_send(
+def test_doctor_uses_peer_metrics_to_explain_why_the_leader_sends_a_snapshot(
     sent_mib, disconnects, kind
 ):
     series = {

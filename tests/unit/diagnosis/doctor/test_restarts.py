@@ -92,7 +92,7 @@ def test_report_advises_another_restart_if_the_peak_came_from_the_old_wal(
     assert ("restart once more" in page(evidence, is_brief=is_brief)) == is_explained
 
 
-def test_failed_txns_among_puts_do_not_imply_a_long_wal_replay():
+def test_doctor_does_not_mistake_failed_txns_for_entries_replayed_from_the_wal():
     puts = {'grpc_server_started_total{grpc_method="Put"}': 2500}
     values = {"txns": 2500, "series": puts, "snapshots": 5, "freed": 400}
     spike = first(written(2500, 1000, before=7400, flags=SHORT_LOG, **values))
@@ -100,7 +100,7 @@ def test_failed_txns_among_puts_do_not_imply_a_long_wal_replay():
     assert not any(step.restarts for step in spike.steps)
 
 
-def test_finding_notes_if_the_current_flags_already_shorten_the_log():
+def test_finding_mentions_that_the_current_flags_already_shorten_the_raft_log():
     finding = first(written(1900, 90_000, flags=SHORT_LOG))
     assert finding.flags
     assert "already shorten the log" in finding.evidence[0]
@@ -149,7 +149,7 @@ def test_counters_reset_by_a_restart_are_not_mistaken_for_uncompacted_history(
 @pytest.mark.parametrize(("snapshots", "is_first_startup"), [(9, True), (3, False)])
 @pytest.mark.parametrize("uptime_s", [60, 86_400])
 @pytest.mark.parametrize("heap", ["freed", "released"])
-def test_spike_after_lowering_raft_log_flags_names_wal_replay_as_a_possible_cause(
+def test_wal_replay_is_a_suspected_cause_of_a_spike_after_lowering_raft_log_flags(
     snapshots, is_first_startup, uptime_s, heap
 ):
     values = {"before": 7400, "flags": SHORT_LOG, "snapshots": snapshots}
@@ -196,7 +196,7 @@ def test_ranges_are_blamed_for_a_restart_spike_only_if_responses_are_large(
         ("3.6.14", "", False),
     ],
 )
-def test_retention_in_a_config_file_needs_a_mode_before_3_6(
+def test_doctor_advises_a_compaction_mode_if_a_config_file_lacks_one_before_3_6(
     tmp_path, version, mode, is_ignored
 ):
     file = f'snapshot-count: 10000\nauto-compaction-retention: "1"\n{mode}'

@@ -82,7 +82,7 @@ def test_v2_store_advice_also_clears_the_v2_event_history():
         ("3.6.8", "3.6.9", {"pending": 5000, "slow": 5, "db": 300}),
     ],
 )
-def test_known_leak_is_reported_only_for_affected_release_with_symptom(
+def test_known_leak_is_reported_only_if_an_affected_etcd_version_shows_its_symptom(
     broken, fixed, values
 ):
     assert "release-leak" in dict(causes(scraped(broken, live=300, **values)))
@@ -180,7 +180,7 @@ def test_memory_limit_advised_below_the_peak_lists_the_fix_it_depends_on():
     assert reduced.depends_on == ["large-ranges"]
 
 
-def test_advised_limit_covers_a_raft_log_full_of_entries_like_the_newest():
+def test_advised_limit_assumes_that_the_raft_log_fills_with_entries_like_the_newest():
     evidence = with_default_flags(scraped(live=60, puts=5000, keys=5000))
     wal = WalFacts(
         first_index=1,
@@ -264,7 +264,7 @@ def test_promised_raft_log_saving_does_not_exceed_what_the_advised_flags_free(se
         assert finding.at_stake_bytes <= 1.1 * freed
 
 
-def test_only_a_flag_change_is_advised_for_a_long_raft_log_of_even_writes():
+def test_only_a_flag_change_is_advised_for_a_long_raft_log_under_steady_writes():
     finding = raft_finding("3.4.23", [0.5] * 900)
     assert (finding.command, finding.condition) == ("--snapshot-count=1000", "")
     assert finding.at_stake_bytes > 400 * MIB
@@ -278,7 +278,7 @@ def test_promised_raft_log_saving_carries_a_caveat_about_bursts_of_large_writes(
     assert finding.condition == "except during a burst of large writes"
 
 
-def test_raft_log_forecast_notes_when_it_is_based_on_the_newest_entries():
+def test_finding_states_when_its_raft_log_forecast_is_based_on_the_newest_entries():
     begun, steady = [30] * 5 + [0.02] * 45, [3] * 50
     assert "like the newest" in raft_finding("3.6.14", begun).evidence[0]
     assert "like the newest" not in raft_finding("3.6.14", steady).evidence[0]
@@ -291,13 +291,13 @@ def test_memory_limit_advised_for_a_shorter_raft_log_covers_a_write_burst():
     assert lowest.go_limit_bytes > 400 * MIB // 2
 
 
-def test_no_lower_limit_is_advised_if_the_raft_log_may_hide_a_large_range_peak():
+def test_no_lower_memory_limit_is_advised_if_large_ranges_may_have_caused_the_peak():
     diagnosis = after_a_burst(sent=900 * MIB)
     assert [finding.kind for finding in diagnosis.findings] == ["raft-log"]
     assert diagnosis.limit_after_remedies is None
 
 
-def test_memory_limit_after_compaction_leaves_room_for_a_hot_key_in_the_raft_log():
+def test_limit_advised_after_compaction_leaves_raft_log_room_for_hot_key_writes():
     evidence = with_keys(scraped(db=260, puts=5000), 2, 250)
     hot = KeySize(
         key="/hot",
