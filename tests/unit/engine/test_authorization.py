@@ -243,7 +243,7 @@ def test_entry_header_encodes_the_user_as_etcd_does(kind: AuthKind) -> None:
     assert request.kind == kind
 
 
-def test_the_hash_of_a_password_is_base64_in_the_log() -> None:
+def test_password_hash_is_base64_encoded_in_the_raft_entry() -> None:
     message = rpc_pb2.AuthUserAddRequest(
         name="ann", hashedPassword=b64encode(b"$2a$").decode()
     )

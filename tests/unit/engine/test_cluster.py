@@ -77,7 +77,7 @@ def test_new_leader_accepts_writes_after_the_old_leader_stops() -> None:
     assert cluster.settle()["revision"] == 3
 
 
-def test_deposed_leader_releases_requests_whose_entries_were_lost() -> None:
+def test_deposed_leader_frees_the_requests_whose_log_entries_were_overwritten() -> None:
     cluster = EngineCluster().serve()
     first = cluster.leader_id
     engine = cluster.rigs[first].engine
@@ -288,7 +288,7 @@ def test_restarted_member_recovers_a_learner_promotion_missing_from_its_backend(
     assert [each.member_id for each in engine.membership.voters] == [1, 2, 3, 4]
 
 
-def test_rejected_add_as_voter_does_not_promote_a_learner_on_restart():
+def test_learner_stays_a_learner_on_restart_if_adding_it_as_a_voter_was_rejected():
     cluster = EngineCluster().serve()
     voter = Member(4, ("http://m4:2380",))
     change(cluster, lambda i: addition_of_member(i, replace(voter, is_learner=True)))

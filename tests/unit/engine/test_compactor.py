@@ -58,7 +58,7 @@ def test_failed_compaction_is_retried_at_the_next_sample() -> None:
     assert bench.run(230) == [(130, 30), (230, 130)]
 
 
-def test_samples_are_taken_while_another_member_leads() -> None:
+def test_periodic_compactor_samples_revisions_even_on_a_follower() -> None:
     bench = PeriodicBench(100)
     assert bench.run(355, is_leader=False) == []
     assert bench.run(360) == [(360, 260)]
@@ -74,12 +74,14 @@ def test_periodic_compactor_samples_the_revision_only_once_per_interval() -> Non
 
 
 @pytest.mark.parametrize("period_s", [1, 7, 59, 100, HOUR_S, 5400, 86400, 7 * 86400])
-def test_sample_count_covers_exactly_one_period(period_s: float) -> None:
+def test_periodic_compactor_keeps_just_enough_samples_to_span_its_retention(
+    period_s: float,
+) -> None:
     samples = round(period_s / (min(period_s, HOUR_S) / 10)) + 1
     assert samples_kept(period_s) == samples
 
 
-def test_one_day_period_keeps_241_samples() -> None:
+def test_periodic_compactor_keeps_241_samples_for_a_one_day_retention() -> None:
     assert samples_kept(86400) == 241
 
 

@@ -124,7 +124,7 @@ def test_rejected_change_has_no_effect_and_does_not_block_later_changes() -> Non
         ),
     ],
 )
-def test_rejected_change_becomes_a_no_op_unless_the_backend_already_has_it(
+def test_raft_gets_a_no_op_for_a_rejected_change_unless_it_is_already_in_effect(
     change: ConfChange, is_told: bool
 ) -> None:
     told = refused_change(change, membership_of(FIRST, SECOND))

@@ -44,7 +44,7 @@ def test_raft_state_is_written_as_etcd_writes_it() -> None:
     assert state == b'{"voters":[3,5],"learners":[7],"auto_leave":false}'
 
 
-def test_committed_index_is_restored_after_a_crash() -> None:
+def test_last_saved_consistent_index_is_restored_after_a_crash() -> None:
     backend = MemoryBackend()
     index = ConsistentIndex(backend, with_raft_state=False)
     index.value = 7

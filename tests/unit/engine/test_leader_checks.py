@@ -55,7 +55,7 @@ def test_pending_check_fails_on_timeout_and_on_stop(cluster):
     assert list(map(type, first + second)) == [RequestTimeoutError, StoppedError]
 
 
-def test_follower_fails_leader_checks_and_unknown_lease_renewals_with_not_primary(
+def test_follower_cannot_confirm_leadership_or_renew_an_unknown_lease(
     cluster,
 ):
     follower = next(rig for rig in cluster.rigs.values() if not rig.engine.is_leader)

@@ -23,7 +23,7 @@ def log_bytes(rig):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("line", ["3.4", "3.6"])
-def test_raft_log_stays_within_the_byte_limit_and_a_restart_loads_at_most_half(line):
+def test_raft_log_stays_within_its_byte_limit_and_within_half_of_it_on_restart(line):
     release, random = release_of(line), Random(1)
     rig = EngineRig(
         log_bytes_max=LIMIT, memory_snapshot_count=release.memory_snapshot_count
@@ -46,7 +46,7 @@ def test_replayed_entries_count_towards_the_next_snapshot():
         assert log_bytes(rig) <= LIMIT // 2
 
 
-def test_small_entries_are_dropped_by_count_only():
+def test_byte_limit_does_not_affect_a_raft_log_of_small_entries():
     counts = {"memory_snapshot_count": 10, "catchup_entries": 50}
     limited = EngineRig(log_bytes_max=LIMIT, **counts).started()
     unlimited = EngineRig(**counts).started()

@@ -84,7 +84,7 @@ def test_large_delete_neither_blocks_lease_renewals_nor_times_out(rig):
 
 
 @pytest.mark.parametrize("others_per_step", [0, 50])
-def test_a_watcher_created_at_any_step_gets_all_events_in_one_response(
+def test_watcher_created_during_a_large_delete_gets_all_events_in_one_response(
     rig, others_per_step
 ):
     watch, streams = rig.engine.watch, []

@@ -49,7 +49,7 @@ def test_already_decoded_request_is_not_decoded_again() -> None:
     assert rig.engine.store.index.entry(b"as decoded") is not None
 
 
-def test_different_entry_at_the_proposed_index_is_decoded_from_its_data() -> None:
+def test_cached_request_is_not_used_if_another_entry_takes_its_log_index() -> None:
     rig = EngineRig().started()
     proposals = rig.engine._proposals
     index = rig.engine.applied_index + 1

@@ -60,7 +60,9 @@ def test_read_index_response_with_an_unknown_context_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("stage", ["waiting", "asked", "confirmed"])
-def test_stop_fails_readers_at_every_stage(stage: str) -> None:
+def test_stopping_fails_a_pending_read_however_far_it_has_progressed(
+    stage: str,
+) -> None:
     points = ReadPoints(7.0)
     answers = add(points)
     if stage != "waiting":

@@ -233,7 +233,7 @@ _pieces = st.one_of(
 @example(b"\x0a\x01k\x12\x81\x80\x00v", 0)  # lengths may be longer than they must
 @example(b"\x0a\x01k\x12" + b"\x81" * 10 + b"v", 0)  # but not by any measure
 @example(b"\x0a\x01k\x12" + varint(2**64 - 1), 0)
-def test_read_put_matches_the_protobuf_parser(body: bytes, cut: int) -> None:
+def test_put_request_parser_matches_the_protobuf_parser(body: bytes, cut: int) -> None:
     body = body[: len(body) - cut]
     try:
         message = rpc_pb2.PutRequest.FromString(body)
@@ -283,7 +283,7 @@ def test_decode_of_a_put_entry_matches_the_protobuf_parser(
 
 @pytest.mark.parametrize("key_bytes", [1, 16, 127, 128, 300])
 @pytest.mark.parametrize("value_bytes", [0, 1, 127, 128, 256, 16_383, 16_384, 2**20])
-def test_read_put_handles_any_key_and_value_size(
+def test_put_request_parser_handles_any_key_and_value_size(
     key_bytes: int, value_bytes: int
 ) -> None:
     key, value = b"k" * key_bytes, b"v" * value_bytes

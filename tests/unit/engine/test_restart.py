@@ -261,7 +261,7 @@ def state(rig: EngineRig) -> dict[str, object]:
 @pytest.mark.extended
 @settings(deadline=None)
 @given(st.lists(st.tuples(MESSAGES, EVENTS), max_size=25))
-def test_state_with_restarts_at_any_point_equals_the_state_without_restarts(
+def test_restarting_at_any_point_does_not_change_the_final_state(
     history: list[tuple[Message, str]],
 ) -> None:
     straight = EngineRig().started()

@@ -25,7 +25,7 @@ def put_until(rig: EngineRig, applied_index: int) -> None:
         rig.put(b"k%d" % number)
 
 
-def test_snapshot_is_taken_one_entry_after_snapshot_count() -> None:
+def test_snapshot_is_taken_once_the_new_entries_exceed_snapshot_count() -> None:
     rig = EngineRig(snapshot_count=20).started()
     put_until(rig, 20)
     assert rig.engine.statistics().snapshot_index == 0
@@ -148,7 +148,7 @@ def test_memory_log_is_compacted_every_100_entries_without_disk_snapshot() -> No
     assert rig.engine.statistics().raft.storage.first_index == 198
 
 
-def test_log_of_3_6_keeps_the_catchup_entries_plus_at_most_100() -> None:
+def test_raft_log_keeps_at_most_100_entries_beyond_the_catchup_entries_in_3_6() -> None:
     rig = EngineRig(
         snapshot_count=1_000, memory_snapshot_count=100, catchup_entries=500
     ).started()
@@ -157,7 +157,7 @@ def test_log_of_3_6_keeps_the_catchup_entries_plus_at_most_100() -> None:
     assert 1_001 <= rig.log.snapshot.index <= 1_010
 
 
-def test_log_of_3_4_keeps_all_entries_until_a_disk_snapshot() -> None:
+def test_raft_log_keeps_all_entries_until_a_disk_snapshot_as_in_etcd_3_4() -> None:
     rig = EngineRig().started()
     put_batches(rig, 20, 100)
     storage = rig.engine.statistics().raft.storage

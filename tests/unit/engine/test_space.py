@@ -43,7 +43,7 @@ def test_write_one_byte_below_the_quota_passes_the_quota_check() -> None:
         rig.engine.check_quota(QUOTA_BYTES)
 
 
-def test_zero_cost_request_passes_when_the_quota_is_exhausted() -> None:
+def test_request_that_needs_no_space_is_allowed_when_the_quota_is_exhausted() -> None:
     full_rig().engine.check_quota(0)
 
 

@@ -285,7 +285,9 @@ def test_invalid_operations_in_the_branch_not_taken_cause_no_error(
     assert bench.execute(TxnRequest(failure=bad)) == TxnResult(4, True, [])
 
 
-def test_ranges_are_checked_before_anything_is_written(bench: Bench) -> None:
+def test_txn_with_an_invalid_range_revision_fails_before_it_writes_anything(
+    bench: Bench,
+) -> None:
     compact(bench.store, 3)
     put = PutRequest(b"other")
     bench.refuse(FutureRevisionError, put, RangeQuery(b"b", revision=5))

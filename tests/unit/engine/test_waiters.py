@@ -81,7 +81,7 @@ def test_stop_fails_all_waiters() -> None:
     assert len(waiters) == 0
 
 
-def test_deadlines_are_freed_with_their_requests() -> None:
+def test_deadline_is_freed_as_soon_as_its_request_is_resolved_or_removed() -> None:
     """Otherwise, a trace that ends before the next tick would count them."""
     waiters = Waiters(7.0)
     for request_id in range(3):

@@ -13,7 +13,7 @@ KEYS = [b"k%02d" % number for number in range(STEP // 2)]  # alone, less than on
 
 
 @pytest.mark.parametrize("change", ["one delete", "many puts"])
-def test_few_events_for_many_watchers_are_applied_incrementally(change):
+def test_small_write_with_many_watchers_is_applied_incrementally(change):
     rig = EngineRig().started()
     engine, watch = rig.engine, rig.engine.watch
     for key in KEYS:

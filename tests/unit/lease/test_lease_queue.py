@@ -44,7 +44,7 @@ def test_sift_down_prefers_the_left_child_on_a_tie() -> None:
     assert [lease_id for lease_id, _ in drain(notifier)] == [1, 2, 3, 4]
 
 
-def test_unregister_last_keeps_the_heap_valid() -> None:
+def test_removing_the_last_element_keeps_the_heap_valid() -> None:
     notifier = LeaseExpiredNotifier()
     for lease_id, time_s in [(1, 3.0), (2, 1.0), (3, 2.0)]:
         notifier.register_or_update(lease_id, time_s)

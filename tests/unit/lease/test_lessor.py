@@ -26,7 +26,9 @@ from tests.unit.lease.support import Bench, DictLeaseStore
     ("asked_s", "granted_s"),
     [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3), (LEASE_TTL_S_MAX, LEASE_TTL_S_MAX)],
 )
-def test_grant_raises_ttl_to_the_minimum(asked_s: int, granted_s: int) -> None:
+def test_grant_rounds_a_short_ttl_up_to_the_minimum(
+    asked_s: int, granted_s: int
+) -> None:
     bench = Bench()
     lease = bench.lessor.grant(7, asked_s)
     check_invariants(bench.lessor)
@@ -142,7 +144,7 @@ def test_revoked_lease_stays_in_the_heap_until_it_reaches_the_top() -> None:
     check_invariants(bench.lessor)
 
 
-def test_regranted_id_reuses_its_heap_element() -> None:
+def test_granting_a_revoked_lease_id_again_reuses_its_expiry_heap_element() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.lessor.revoke(1)
@@ -479,7 +481,7 @@ def test_take_checkpoints_returns_at_most_the_requested_number() -> None:
     assert len(bench.lessor.take_checkpoints(limit=3)) == 2
 
 
-def test_promote_continues_from_the_checkpoint() -> None:
+def test_promoted_lessor_resumes_a_lease_from_its_checkpointed_ttl() -> None:
     bench = Bench(primary=False, checkpoints=True)
     bench.lessor.grant(7, 1000)
     bench.lessor.checkpoint(7, 400)
@@ -546,7 +548,7 @@ def test_restore_loads_leases_without_an_expiry() -> None:
     } == {-3: (60, 0, inf), 5: (2, 0, inf), 6: (600, 50, inf)}
 
 
-def test_reset_forgets_everything_but_the_store_and_the_totals() -> None:
+def test_reset_clears_leases_but_keeps_stored_records_and_cumulative_counters() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(1, 600)
     bench.lessor.attach(1, b"k")

@@ -39,7 +39,7 @@ def run(steps, lessor):
     return work.result
 
 
-def test_incremental_promote_list_and_demote_process_every_lease(lessor):
+def test_lessor_reaches_every_lease_when_it_works_incrementally(lessor):
     run(lessor.promote_steps(1.0), lessor)
     leases = run(lessor.leases_steps(), lessor)
     assert [lease.id for lease in leases] == list(range(COUNT, 0, -1))
@@ -49,7 +49,7 @@ def test_incremental_promote_list_and_demote_process_every_lease(lessor):
     assert lessor.statistics().heap_element_count == 0
 
 
-def test_stepped_restore_reloads_every_lease(lessor):
+def test_incremental_restore_reloads_every_lease(lessor):
     before = [(lease.id, lease.ttl_s) for lease in lessor.leases()]
     run(lessor.restore_steps(), lessor)
     assert [(lease.id, lease.ttl_s) for lease in lessor.leases()] == before
@@ -63,7 +63,9 @@ def test_expired_lease_is_found_behind_many_revoked_leases(lessor, clock):
     assert run(lessor.take_expired_steps(), lessor) == [1]
 
 
-def test_a_demotion_at_any_step_cancels_the_promotion(lessor, clock):
+def test_demoting_the_lessor_at_any_point_of_a_promotion_cancels_the_promotion(
+    lessor, clock
+):
     for steps_before in range(1, 1000):
         work = Work(lessor.promote_steps(0))
         if any(work.step() for _ in range(steps_before)):

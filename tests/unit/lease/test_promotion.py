@@ -18,7 +18,7 @@ def test_expiries_are_not_delayed_for_fewer_leases_than_the_revoke_rate() -> Non
     assert set(expiries_after(leases_of(REVOKE_RATE - 1))) == {0.0}
 
 
-def test_first_750_simultaneous_leases_keep_their_expiry() -> None:
+def test_only_the_first_750_leases_that_expire_together_are_not_delayed() -> None:
     later_s = expiries_after(leases_of(REVOKE_RATE))
     assert set(later_s[:750]) == {0.0}
     assert later_s[750] == pytest.approx(751 / 750)
@@ -32,7 +32,7 @@ def test_expiries_per_second_never_exceed_the_revoke_rate() -> None:
     assert later_s[-1] == pytest.approx(10_000 / 750)
 
 
-def test_expiry_delay_is_measured_from_the_start_of_the_window() -> None:
+def test_expiry_is_delayed_relative_to_the_start_of_the_rate_limit_window() -> None:
     # 800 at 10 s, 200 at 11 s: still the first window, which ends a second after
     # its beginning, so the later ones need a second less of delay.
     later_s = expiries_after(leases_of(800) + leases_of(200, ttl_s=11))
@@ -40,18 +40,18 @@ def test_expiry_delay_is_measured_from_the_start_of_the_window() -> None:
     assert later_s[800] == pytest.approx(801 / 750)
 
 
-def test_leases_expiring_after_the_window_start_a_new_window() -> None:
+def test_leases_that_expire_in_separate_rate_limit_windows_are_not_delayed() -> None:
     later_s = expiries_after(leases_of(700) + leases_of(700, ttl_s=12))
     assert later_s == [0.0] * 700 + [2.0] * 700
 
 
-def test_first_lease_of_a_new_window_counts_towards_the_rate_limit() -> None:
+def test_lease_that_starts_a_rate_limit_window_counts_towards_its_limit() -> None:
     later_s = expiries_after(leases_of(700) + leases_of(751, ttl_s=12))
     assert later_s[700:1450] == [2.0] * 750
     assert later_s[1450] == pytest.approx(2 + 751 / 750)
 
 
-def test_delayed_expiries_extend_the_window() -> None:
+def test_backlog_of_delayed_expiries_also_delays_a_later_lease() -> None:
     # The last one ends 2 s after the window's beginning; the 2000 before it have moved
     # the window's end beyond that.
     leases = leases_of(2000) + leases_of(1, ttl_s=12)

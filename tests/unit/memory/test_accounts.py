@@ -76,7 +76,7 @@ def test_mapped_file_pages_are_not_double_counted_in_the_baseline() -> None:
     assert by_name(made)["unexplained"].bytes == 0
 
 
-def test_negative_unexplained_memory_is_shown_with_its_reason() -> None:
+def test_breakdown_explains_why_its_remainder_is_negative_if_it_exceeds_rss() -> None:
     made = capture(process=ProcessMemory(resident_bytes=3_000))
     remainder = by_name(made)["unexplained"]
     assert remainder.bytes == -900

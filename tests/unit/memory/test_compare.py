@@ -68,7 +68,7 @@ def test_growth_by_source_line_adds_up_to_the_growth_of_the_component() -> None:
     assert found.growth_bytes == sum(line.bytes for line in found.lines) == 550
 
 
-def test_growth_counts_from_zero_if_tracing_began_between_captures() -> None:
+def test_growth_is_measured_from_zero_if_tracing_began_between_captures() -> None:
     after = traced(raft=400)
     for before in (None, replace(traced(raft=300), since_s=1.0)):
         found = compare(capture(traced=before), capture(traced=after))
@@ -87,12 +87,12 @@ def test_growth_by_component_is_reported_unavailable_without_tracing() -> None:
     )
 
 
-def test_etcd_captures_get_no_note_about_tracing() -> None:
+def test_comparison_of_real_etcd_captures_has_no_note_about_tracemalloc() -> None:
     etcd = capture(go=go_memory())
     assert compare(etcd, etcd).notes == ()
 
 
-def test_comparing_different_products_adds_a_note() -> None:
+def test_comparison_notes_when_captures_come_from_different_server_versions() -> None:
     found = compare(capture(product="etcd 3.4.23"), capture())
     assert (
         "the captures are from different server versions, etcd 3.4.23 and miniet 0.1.0"

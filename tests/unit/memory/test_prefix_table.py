@@ -95,7 +95,7 @@ def test_explicit_depth_splits_every_prefix_at_that_depth() -> None:
         "no text", "few kinds", "ids below a directory",
     ],
 )  # fmt: skip
-def test_rows_group_keys_by_kind_instead_of_by_name(
+def test_table_groups_keys_by_common_prefix_instead_of_listing_each_id(
     keys: list[bytes], rows: dict[str, int]
 ) -> None:
     assert _rows(_table(keys)) == rows

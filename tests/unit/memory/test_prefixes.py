@@ -85,7 +85,7 @@ def test_prefix_count_is_bounded_for_high_cardinality_directories(shape: bytes) 
     assert len([*tally.root.walk()]) <= 1001
 
 
-def test_collapsing_one_large_prefix_keeps_other_prefixes_separate() -> None:
+def test_merging_the_children_of_a_large_prefix_leaves_other_prefixes_intact() -> None:
     keys = [b"/registry/ids/%d/x" % n for n in range(3000)]
     keys += [b"/registry/%d/%d/x" % (n % 30, n % 7) for n in range(3000)]
     found = _keys_by_prefix(_tally(keys, prefixes_max=1000))

@@ -181,7 +181,7 @@ def test_rss_is_read_from_ps_when_proc_is_missing(
     [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")],
     ids=["IPv4", "IPv6"],
 )
-def test_connections_are_counted_once_each_by_the_servers_port(
+def test_each_connection_to_a_given_port_is_counted_once(
     family: socket.AddressFamily, address: str
 ) -> None:
     with socket.socket(family) as server:

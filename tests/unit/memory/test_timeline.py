@@ -59,7 +59,7 @@ def test_timeline_records_one_point_per_period(
     assert [point.time_s for point in timeline.points] == [0.0, 2.0]
 
 
-def test_full_period_elapses_after_a_slow_reading(
+def test_timeline_waits_a_full_period_after_a_slow_sample(
     clock: ManualClock, source: Source
 ) -> None:
     source.read_s = 3.0
@@ -97,7 +97,7 @@ def test_timeline_remembers_the_peak_after_downsampling_drops_its_point(
     assert 9_000 not in [point.resident_bytes for point in timeline.points]
 
 
-def test_growth_compares_the_points_within_a_time_range(
+def test_growth_is_measured_between_the_first_and_last_samples_of_a_time_range(
     clock: ManualClock, source: Source
 ) -> None:
     timeline = Timeline(source.read, clock)

@@ -57,7 +57,9 @@ def restored(backend, step_items):
 
 
 @pytest.mark.parametrize("position", [0, 4, 8])
-def test_batched_and_unbatched_restore_agree_on_every_bit_flip(position):
+def test_restore_of_a_corrupt_record_has_the_same_result_with_or_without_batching(
+    position,
+):
     records = [
         KeyValue(b"k%d" % number, 2, 2 + number, 1, b"val", number % 2).encode()
         for number in range(9)

@@ -130,7 +130,9 @@ def test_finished_compaction_records_finished_compact_rev(store: Store) -> None:
     assert store.finished_compact_revision == 12
 
 
-def test_each_full_batch_is_committed(store: Store) -> None:
+def test_compaction_commits_the_backend_after_each_full_batch_of_deletes(
+    store: Store,
+) -> None:
     store.compact(12)
     commits = backend_of(store).commit_count
     finish_compactions(store, 5)

@@ -37,7 +37,7 @@ def test_range_at_a_revision_from_before_a_restart_counts_keys_by_scanning(store
     assert sum(store.read().range_steps(page(4))) < 10
 
 
-def test_key_log_drops_whole_revisions_when_it_is_full():
+def test_full_log_of_key_changes_evicts_whole_revisions():
     log = KeyLog(range(500_000))
     log.add_all([b"a"] * 40_000, 2)
     log.add_all([b"b"] * 30_000, 3)

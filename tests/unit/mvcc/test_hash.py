@@ -67,7 +67,7 @@ def test_hash_does_not_depend_on_compaction_progress() -> None:
     assert len(hashes) == 1
 
 
-def test_hash_reports_its_hashed_current_and_compact_revisions() -> None:
+def test_hash_result_includes_the_hashed_revision_and_the_stores_revisions() -> None:
     store = new_store()
     real_server_history(store)
     compact(store, 5)
@@ -100,7 +100,7 @@ def test_negative_revision_returns_the_hash_of_an_empty_store() -> None:
 
 
 @pytest.mark.parametrize("revision", [0, 11, 13])
-def test_prepared_hash_ignores_changes_after_its_read_transaction(
+def test_hash_job_ignores_changes_made_after_its_read_transaction_opened(
     revision: int,
 ) -> None:
     store = new_store()

@@ -48,7 +48,9 @@ def test_read_result_stays_valid_after_overwrite_and_compaction(
 
 
 @pytest.mark.parametrize("put_count", [3, 40])  # a long history changes in place
-def test_returned_generations_are_unaffected_by_later_changes(store, put_count):
+def test_generations_read_from_the_key_index_are_unaffected_by_later_changes(
+    store, put_count
+):
     for _ in range(put_count):
         put(store, b"a")
     store.delete_keys([b"a"])

@@ -87,7 +87,7 @@ def ask(store: Store, **options: Any) -> tuple[str, int, bool]:
         ({"min_mod_revision": 99}, "", False),
     ],
 )
-def test_limit_and_filters_select_keys_without_changing_the_count(
+def test_limit_and_filters_affect_the_returned_keys_but_not_the_total_count(
     store: Store, options: dict[str, Any], keys: str, more: bool
 ) -> None:
     assert ask(store, **options) == (keys, 4, more)

@@ -43,7 +43,7 @@ def test_history_is_read_in_order(first: int, last: int, events: list[str]) -> N
     assert read(store, first, last) == events
 
 
-def test_read_events_match_the_events_sent_to_watchers() -> None:
+def test_events_read_from_history_match_the_events_sent_to_watchers() -> None:
     store = new_store(lessor=LeaseStub(7))
     heard: list[Event] = []
     store.on_changes = lambda revision, events: heard.extend(events)
@@ -76,7 +76,7 @@ def test_delete_keys_deletes_all_keys_in_one_revision() -> None:
     assert store.current_revision == 5
 
 
-def test_reset_empties_the_store_and_keeps_its_totals() -> None:
+def test_reset_empties_the_store_but_keeps_its_cumulative_counters() -> None:
     store = new_store()
     real_server_history(store)
     store.compact(10)

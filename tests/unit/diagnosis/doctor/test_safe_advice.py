@@ -38,7 +38,7 @@ HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
 CATCH_UP = "snapshot-catchup-entries"
 
 
-def test_reduced_memory_limit_allows_for_sending_a_snapshot_to_a_peer():
+def test_memory_limit_advised_after_the_fixes_allows_for_sending_a_snapshot():
     diagnosis = miniet.diagnose(
         with_default_flags(scraped(**LARGE_WRITES, peers=2, uptime_s=100))
     )
@@ -48,7 +48,7 @@ def test_reduced_memory_limit_allows_for_sending_a_snapshot_to_a_peer():
     assert Situation.SNAPSHOT_SEND in [n.situation for n in diagnosis.limits[0].needs]
 
 
-def test_advice_for_a_busy_cluster_changes_the_client_instead_of_catch_up_entries():
+def test_doctor_advises_a_client_change_not_fewer_catch_up_entries_under_heavy_load():
     finding = first(scraped(**LARGE_WRITES, peers=2, uptime_s=4))
     assert CATCH_UP not in finding.command
     assert "only limits what a restart reads" in finding.price
@@ -85,7 +85,7 @@ def test_member_is_assumed_to_have_peers_if_only_its_endpoint_status_is_known():
 
 
 @pytest.mark.parametrize("version", ["", "3.5", "3.9.0"])
-def test_catch_up_flag_is_not_advised_for_an_unknown_etcd_release(version):
+def test_catch_up_entries_flag_is_not_advised_for_an_unknown_etcd_version(version):
     assert "catch" not in first(scraped(version, **LARGE_WRITES)).command
 
 
@@ -171,7 +171,9 @@ def test_diagnosis_has_memory_limits_for_the_worst_case_and_the_observed_load():
 
 
 @pytest.mark.parametrize("limit_mib", range(100, 2600, 250))
-def test_too_low_memory_limit_is_never_reported_as_no_findings(limit_mib):
+def test_report_warns_instead_of_showing_no_findings_if_the_memory_limit_is_too_low(
+    limit_mib,
+):
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
     evidence = replace(scraped(db=800), configuration=limited)
     assert ("No findings" in page(evidence)) == (limit_mib > 1650)
@@ -215,7 +217,7 @@ def test_raft_entry_size_is_not_overestimated_just_after_a_log_truncation():
     assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
 
 
-def test_no_memory_limit_is_advised_from_a_guessed_count_of_few_raft_entries():
+def test_no_memory_limit_is_advised_if_the_raft_entry_count_is_a_low_guess():
     """A startup has read 1 MiB of entries, and the guess is that there is one."""
     restarted = {"puts": 0, "put_bytes": 0, "wal": 0, "revision": 40_001}
     evidence = scraped(**restarted, entries=40_005, db=150, keys=40_000, live=20)
@@ -251,7 +253,7 @@ def test_raising_the_memory_limit_is_advised_first_if_the_wal_does_not_fit(
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
 
 
-def test_advice_from_endpoint_status_compacts_before_it_raises_the_quota():
+def test_doctor_given_endpoint_status_advises_compaction_before_a_higher_quota():
     row = "db:2379, a1, 3.6.14, 3.6.0, 2.1 GB, 2.1 GB, 0%, 2.1 GB, true, false, 4, 9, 9"
     for errors in ("", "memberID:161 alarm:NOSPACE"):
         finding = first(read(f"{row}, {errors}"))
@@ -266,7 +268,7 @@ def quota_step(finding):
 
 
 @pytest.mark.parametrize("old", [10, 500])
-def test_advice_from_metrics_compacts_before_it_raises_the_quota(old):
+def test_doctor_given_metrics_advises_compaction_before_a_higher_quota(old):
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=9000, puts=9000 + old, series=series))
     assert finding.command.index(" compact ") < finding.command.index("--quota")
@@ -377,7 +379,7 @@ def test_doctor_advises_waiting_if_lowered_raft_flags_have_not_taken_effect(peer
         (800, 4, 20_000, True),
     ],
 )
-def test_paginated_lists_are_not_blamed_for_heap_that_a_high_gogc_could_explain(
+def test_doctor_confidently_blames_ranges_only_if_they_are_large_or_gc_is_frequent(
     mean_kib, collections, profiled_kib, is_blamed
 ):
     series = {
@@ -417,7 +419,7 @@ def test_stopping_a_stalled_backup_is_advised_before_the_quota_fix():
 
 
 @pytest.mark.parametrize(("backups", "in_use_mib"), [(0, 230), (1, 200)])
-def test_running_backup_is_not_reported_while_the_database_has_free_pages(
+def test_running_backup_produces_no_finding_while_the_database_has_free_pages(
     backups, in_use_mib
 ):
     series = {"etcd_mvcc_db_total_size_in_use_in_bytes": in_use_mib * MIB}
@@ -431,7 +433,7 @@ OF_MINIET = {
 }
 
 
-def test_miniet_metrics_give_the_exact_raft_log_size_and_advise_max_raft_log_bytes():
+def test_doctor_reports_miniets_exact_raft_log_size_and_advises_a_byte_limit():
     evidence = scraped(live=200, series=OF_MINIET)
     assert page(evidence).startswith("miniet as etcd 3.6.14")
     assert first(evidence).title.startswith("The raft log holds 190.0 MiB")
@@ -445,7 +447,7 @@ def test_report_notes_that_etcd_lacks_max_raft_log_bytes():
 
 
 @pytest.mark.parametrize(("put_kib", "confidence"), [(1, "possible"), (30, "likely")])
-def test_history_finding_has_lower_confidence_if_writes_since_startup_are_small(
+def test_doctor_is_less_confident_in_blaming_old_revisions_if_puts_are_small(
     put_kib, confidence
 ):
     evidence = scraped(

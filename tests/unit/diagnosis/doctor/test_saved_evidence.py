@@ -54,14 +54,18 @@ def test_logged_alarm_is_reported_until_it_is_disarmed(tmp_path, write, alarm, k
 @pytest.mark.parametrize(
     ("logs", "kind"), [([], "quota"), ([zap(1, "raised", "NOSPACE")], "no-space")]
 )
-def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
+def test_advice_for_a_full_database_ends_by_listing_and_disarming_alarms(
+    tmp_path, logs, kind
+):
     *_, check, disarm, _ = findings(tmp_path, FULL, *logs)[kind].steps
     assert check.text.endswith("alarm list")
     assert disarm.text.endswith("alarm disarm")
     assert "no other alarm" in disarm.precondition
 
 
-def test_nospace_advice_from_a_log_checks_the_db_size_and_restarts_only_once(tmp_path):
+def test_advice_for_a_logged_nospace_alarm_has_a_db_size_check_and_one_restart(
+    tmp_path,
+):
     steps = findings(tmp_path, text(1, "raised", "NOSPACE"))["no-space"].steps
     *_, status, _keys, _leak, quota, restart, _, disarm = steps
     assert status.text.endswith("endpoint status --write-out=table")

@@ -132,7 +132,7 @@ def test_settings_outside_the_config_file_are_ignored_with_a_note(
     assert any(note.endswith(f"no effect: {ignored}.") for note in evidence.notes)
 
 
-def test_flags_still_apply_when_a_config_file_is_only_passed_as_evidence(tmp_path):
+def test_config_file_does_not_override_flags_unless_etcd_was_started_with_it(tmp_path):
     sources = "etcd --snapshot-count=7", "quota-backend-bytes: 9000000\n"
     evidence = collected(tmp_path, SCRAPE, *sources)
     assert Facts(evidence).snapshot_count == 7

@@ -72,7 +72,7 @@ def test_restart_needs_no_higher_memory_limit_if_gomemlimit_is_set():
     assert "need more memory" not in page(evidence)
 
 
-def test_advice_asks_to_check_an_unknown_memory_limit_before_a_restart():
+def test_doctor_advises_checking_the_memory_limit_before_a_restart_if_it_is_unknown():
     assert "first check that any memory limit is at least" in page(long_wal())
 
 
@@ -169,7 +169,9 @@ def test_report_explains_why_revisions_outlive_the_advised_retention():
 
 
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
-def test_precondition_is_added_to_advice_by_its_effect_not_its_wording(effect):
+def test_advice_gets_a_precondition_based_on_its_declared_effect_not_its_wording(
+    effect,
+):
     finding = miniet.diagnose(long_wal()).findings[0]
     steps = by_hand("Restart the server; defragment."), by_hand("Go.", **{effect: True})
     found = with_precondition([replace(finding, steps=[s]) for s in steps], "First.")

@@ -77,7 +77,7 @@ def test_findings_are_unaffected_by_unrelated_files_duplicates_and_repacking(
 
 
 @pytest.mark.parametrize("name", bundles.UNRELATED)
-def test_unrelated_file_is_listed_and_adds_nothing(name):
+def test_unrelated_file_is_named_in_a_note_but_not_used_as_evidence(name):
     (member,) = read({"metrics": texts.SCRAPE, name: bundles.UNRELATED[name]})
     assert len(member.origins) == 1
     assert name in " ".join(member.notes)
@@ -88,12 +88,12 @@ def test_every_file_type_is_recognized_in_a_bundle(text):
     assert read({"file": text})[0].origins
 
 
-def test_oom_kill_on_another_node_is_noted_but_not_attributed():
+def test_oom_kill_on_another_node_is_noted_but_not_assigned_to_a_member():
     notes = " ".join(read(bundles.must_gather())[0].notes)
     assert "nodes/worker/dmesg shows an OOM kill, but it could not be matched" in notes
 
 
-def test_oom_kill_matching_several_members_is_not_attributed():
+def test_oom_kill_that_could_belong_to_several_members_is_assigned_to_none():
     members = read({"a": scrape(1), "b": scrape(2), "dmesg": KILL("etcd")})
     assert [member.log for member in members] == [None, None]
     assert "dmesg shows an OOM kill" in " ".join(members[0].notes)
@@ -106,7 +106,7 @@ def test_metrics_of_another_member_are_not_merged_with_an_oom_killed_pod():
     assert any(member.configuration.was_oom_killed for member in members)
 
 
-def test_endpoint_status_table_matches_a_config_file_to_a_members_metrics():
+def test_config_file_is_matched_to_its_member_through_the_endpoint_status_table():
     table = texts.STATUS + "| two:2379 | a2 | 3.5.14 | 5 MB | false | |\n"
     config = "advertise-client-urls: http://two:2379\nsnapshot-count: 7\n"
     one, two = read({"a": scrape(1), "b": scrape(2), "status": table, "etcd": config})
@@ -152,7 +152,7 @@ def test_gzip_bomb_log_is_rejected_early(tmp_path, monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("form", ["gzip", "zip", "tar.gz"])
-def test_text_that_expands_just_beyond_the_maximum_ratio_is_rejected(
+def test_file_just_above_the_maximum_compression_ratio_is_rejected(
     form, tmp_path, monkeypatch
 ):
     text = texts.line("x", padding="y" * 9000).encode() * 8000

@@ -67,7 +67,7 @@ def test_backend_in_use_size_is_unavailable_on_etcd_3_3() -> None:
     assert result.counts.raft_snapshot_index > 1_900_000
 
 
-def test_unknown_counts_are_zero_and_marked_unavailable() -> None:
+def test_counts_that_etcd_did_not_report_are_zero_and_listed_as_unavailable() -> None:
     result = seen(2_000)
     for name in (
         "connection_count", "key_count", "lease_count", "put_total",
@@ -78,6 +78,6 @@ def test_unknown_counts_are_zero_and_marked_unavailable() -> None:
         assert name not in result.estimated
 
 
-def test_raft_payload_size_is_unavailable_for_entries_before_startup() -> None:
+def test_raft_payload_size_is_unavailable_if_the_entries_predate_startup() -> None:
     result = seen(1900, metrics={PUTS: 1, PUT_BYTES: 5, KEYS: 1})
     assert "raft_payload_bytes" in result.unseen

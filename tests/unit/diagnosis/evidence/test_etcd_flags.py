@@ -85,7 +85,7 @@ CATCH_UP_NAMES = [
 
 
 @pytest.mark.parametrize(("release", "name", "counts"), CATCH_UP_NAMES)
-def test_catch_up_setting_is_read_only_under_the_releases_flag_name(
+def test_catch_up_entries_setting_applies_only_under_the_name_its_version_uses(
     release: str, name: str, counts: bool
 ) -> None:
     variable = f"ETCD_{name.upper().replace('-', '_')}"

@@ -42,7 +42,7 @@ def test_first_log_index_is_derived_from_the_applied_index(
     assert rule(release, flags).guess(applied, snapshots).first_index == first
 
 
-def test_truncation_rule_names_the_flag_or_default_that_it_comes_from() -> None:
+def test_raft_log_estimate_names_the_flag_or_default_that_it_is_based_on() -> None:
     assert rule("3.4", {"snapshot-count": "777"}).basis == "--snapshot-count=777"
     assert rule("3.4").basis == "the default of --snapshot-count (100,000)"
     assert rule("3.6").basis == "etcd 3.6's raft log compaction interval (101 entries)"

@@ -99,7 +99,7 @@ def test_scrapes_are_sorted_by_time_regardless_of_input_order():
         ]
 
 
-def test_pod_manifest_flags_correct_the_raft_entry_count_estimated_from_metrics():
+def test_raft_entry_count_is_estimated_using_the_flags_in_a_pod_manifest():
     assert read(SCRAPE).capture.counts.raft_entry_count == 25_000
     evidence = read(POD, SCRAPE, LOG)
     assert evidence.capture.counts.raft_entry_count == 25_000 - 2 * 10_001 + 5000
@@ -145,7 +145,7 @@ def test_templated_setting_is_unknown_not_default():
     assert "snapshot-count" not in read(POD.replace("10000", "$(N)")).capture.flags
 
 
-def test_bytes_omitted_from_pprof_top_output_are_kept_under_an_empty_stack():
+def test_bytes_not_listed_in_pprof_top_output_are_attributed_to_an_empty_stack():
     assert {s.frames: s.in_use_bytes >> 20 for s in read(texts.TOP).heap.stacks} == {
         ("mvccpb.(*KeyValue).Unmarshal", "main.main"): 1024,
         ("bytes.growSlice",): 512,
@@ -319,7 +319,7 @@ def test_backup_without_meta_pages_is_reported_as_corrupt(monkeypatch, limit):
         "etcd_mvcc_put_total 1.25",
     ],
 )
-def test_truncated_last_value_is_skipped_with_a_note(line, end):
+def test_metric_cut_off_at_the_end_of_a_file_is_skipped_with_a_note(line, end):
     evidence = read(f"etcd_debugging_mvcc_keys_total 12\n{line}{end}")
     assert evidence.metric(line.split()[0]) is None
     assert any("looks truncated" in note for note in evidence.notes)

@@ -141,7 +141,7 @@ def test_sampled_sizes_are_scaled_up_per_stack() -> None:
     assert sizes["lease"] == pytest.approx(16384 / 0.03077, rel=0.001)
 
 
-def test_every_component_has_a_size() -> None:
+def test_heap_profile_reports_a_size_for_every_component_even_if_it_is_zero() -> None:
     sizes = GoProfile.parse(PROFILE).bytes_by_component
     assert tuple(sizes) == tuple(GoComponent)
     assert sizes["backend"] == 0

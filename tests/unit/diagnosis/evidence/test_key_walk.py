@@ -60,7 +60,7 @@ def test_walk_finds_every_key_once(keys: set[bytes], limit: int) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("shape", SHAPES)
-def test_walk_with_small_pages_bounds_the_requests_sent_and_the_keys_counted(
+def test_key_scan_stays_cheap_for_the_server_even_with_small_pages(
     shape: str, seed: int
 ) -> None:
     keys = generate_keys(shape, 20_000, seed)
@@ -82,7 +82,9 @@ def test_walk_with_small_pages_bounds_the_requests_sent_and_the_keys_counted(
     ],
     ids=["kubernetes", "names with numbers", "binary numbers", "long directory"],
 )
-def test_walk_bounds_the_keys_counted_and_the_requests_sent(keys: list[bytes]) -> None:
+def test_key_scan_sends_few_requests_and_makes_the_server_count_few_keys(
+    keys: list[bytes],
+) -> None:
     answers = Answers(keys)
     assert _read(answers, 100) == sorted(keys)
     # Pages to the end of all keys would count each 50 times and more.
@@ -90,7 +92,7 @@ def test_walk_bounds_the_keys_counted_and_the_requests_sent(keys: list[bytes]) -
     assert answers.asked < 10 * len(keys) / 100
 
 
-def test_walk_resumes_in_order_after_keys_change() -> None:
+def test_key_scan_continues_in_order_after_keys_are_deleted_midway() -> None:
     answers = Answers(_KUBERNETES)
     walk = KeyWalk()
     found: list[bytes] = []

@@ -105,7 +105,7 @@ def test_nospace_alarm_is_parsed_from_each_format(read, text):
     assert [alarm.kind for alarm in read(text).capture.health.alarms] == ["NOSPACE"]
 
 
-def test_order_of_lines_decides_whether_an_undated_alarm_was_cleared(read):
+def test_line_order_decides_whether_an_alarm_was_cleared_if_timestamps_cannot(read):
     raised, cleared = (
         f"Jan 01 00:00:00 n etcd: alarm {text}\n"
         for text in ("NOSPACE raised by peer a1", "disarmed memberID:161 alarm:NOSPACE")
@@ -124,7 +124,9 @@ def test_oom_kill_is_counted_once_in_each_format(read, text):
     assert kills(read(text)) == 1
 
 
-def test_explicitly_passed_oom_excerpt_needs_no_container_name(tmp_path):
+def test_oom_kill_without_a_container_name_is_counted_if_its_file_is_given_directly(
+    tmp_path,
+):
     (tmp_path / "x").write_text("Last State:  Terminated\n  Reason:    OOMKilled\n")
     assert kills(collect(tmp_path / "x")) == 1
 
@@ -195,7 +197,7 @@ def test_alarm_list_of_another_cluster_is_not_applied(tmp_path):
     assert "shows a NOSPACE alarm, but it describes another cluster" in member.notes[0]
 
 
-def test_alarm_in_both_a_status_and_a_recording_is_reported_once(tmp_path):
+def test_alarm_in_both_endpoint_status_and_recorded_metrics_is_reported_once(tmp_path):
     (tmp_path / "metrics").write_text(SCRAPE)
     evidence, text = collect(str(tmp_path / "metrics")), "memberID:7 alarm:NOSPACE"
     recorded = {series_name(ALARM, {"alarm": text}): 1}

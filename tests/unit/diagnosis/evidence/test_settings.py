@@ -257,7 +257,9 @@ def pod(script):
     ],
     ids=["export", "prefix", "unit"],
 )
-def test_variables_of_a_script_or_unit_are_applied(members, text):
+def test_environment_variables_are_read_from_a_shell_script_or_systemd_unit(
+    members, text
+):
     [member] = members(text)
     assert summary(member) == (None, COUNT | GO)
 
@@ -271,7 +273,9 @@ def test_variables_of_a_script_or_unit_are_applied(members, text):
         (f"docker run -m 2g {IMAGE}\ndocker update --memory 1g etcd", "docker update"),
     ],
 )
-def test_settings_from_an_external_source_are_noted_as_not_read(members, text, name):
+def test_parser_notes_that_it_did_not_read_settings_defined_elsewhere(
+    members, text, name
+):
     [member] = members(text)
     assert any(name in note and "not read" in note for note in member.notes)
 
@@ -290,7 +294,9 @@ def test_settings_from_an_external_source_are_noted_as_not_read(members, text, n
         ("image: {repository: bitnami/etcd}\nresources: {}\n", "384 MiB"),
     ],
 )
-def test_setting_without_effect_is_not_applied_but_noted(members, text, note):
+def test_parser_skips_an_ineffective_setting_and_explains_why_in_a_note(
+    members, text, note
+):
     [member] = members(text)
     assert summary(member) == (None, {})
     assert any(note in each for each in member.notes)
@@ -316,6 +322,6 @@ PAST_A_LIMIT = {
 
 @pytest.mark.extended
 @pytest.mark.parametrize("limit", PAST_A_LIMIT)
-def test_settings_exceeding_a_parser_limit_are_rejected(members, limit):
+def test_oversized_settings_file_is_rejected(members, limit):
     with pytest.raises(EvidenceError, match=f"more than .*{limit}"):
         members(PAST_A_LIMIT[limit])

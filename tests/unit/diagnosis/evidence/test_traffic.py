@@ -30,14 +30,14 @@ RESTARTED = traffic(puts=1, put_bytes=2, revision=3002, entries=3005, last=3005)
 
 
 @pytest.mark.parametrize("profiled", [None, 3 * MIB])
-def test_untruncated_log_size_is_the_total_size_of_all_writes(profiled):
+def test_size_of_an_uncompacted_raft_log_is_the_total_size_of_all_writes(profiled):
     assert estimate_payload(WHOLE, profiled) == (
         34 * MIB,
         "the total size of all writes",
     )
 
 
-def test_truncated_log_size_is_estimated_from_the_mean_write_size():
+def test_size_of_a_compacted_raft_log_is_estimated_from_the_mean_write_size():
     assert estimate_payload(TRUNCATED, None) == (10 * MIB, "the mean size of writes")
 
 
@@ -52,6 +52,8 @@ def test_raft_log_size_is_unknown_if_entries_predate_a_restart():
 
 
 @given(st.integers(0, 1 << 36), st.integers(1, 10**6))
-def test_payload_to_heap_conversion_round_trips(payload, count):
+def test_raft_payload_size_can_be_recovered_from_its_estimated_heap_size(
+    payload, count
+):
     heap = WHOLE.log_heap_bytes(payload, count)
     assert abs(WHOLE.payload_of_heap(heap, count) - payload) <= 1

@@ -65,7 +65,9 @@ def test_endpoint_list_never_downgrades_to_plaintext():
         ("http://a", "http://b", True),
     ],
 )
-def test_password_is_not_sent_over_a_less_secure_transport(given, advertised, is_sent):
+def test_password_is_not_sent_to_an_advertised_url_less_secure_than_the_given_one(
+    given, advertised, is_sent
+):
     credentials = Credentials(user="root", password="pw")
     other = credentials.for_advertised(advertised, Endpoint.parse(given))
     assert bool(other.password) is is_sent

@@ -14,7 +14,7 @@ def test_text_bars_are_proportional_and_mark_estimates():
     ]
 
 
-def test_bars_without_notes_get_a_legend():
+def test_chart_ends_with_a_legend_if_an_estimated_bar_has_no_note():
     chart = BarChart("RSS", [BARS[0], Bar("rest", 1, False)])
     assert text.write(Document("etcd", [chart])).endswith("~ estimated)\n")
 

@@ -45,7 +45,7 @@ def words(*members):
     return " ".join(text.write(cluster_page(members)).split())
 
 
-def test_page_shows_the_member_with_the_highest_rss_and_its_differing_setting():
+def test_page_names_the_member_with_the_highest_rss_and_shows_settings_that_differ():
     page = words(member("b", 900, "100000"), member("a", 100), member("c", 110))
     assert "b uses 800.0 MiB more than a. Largest difference: raft log" in page
     assert "RSS 100.0 MiB 900.0 MiB 110.0 MiB" in page
@@ -53,7 +53,7 @@ def test_page_shows_the_member_with_the_highest_rss_and_its_differing_setting():
     assert "GOGC" not in page
 
 
-def test_shared_finding_is_shown_once_for_the_worst_member():
+def test_finding_on_several_members_is_shown_once_with_the_largest_values():
     page = words(member("a", 100), member("b", 110))
     assert "1. Log of 110" in page
     assert "Found on a, b." in page

@@ -108,7 +108,7 @@ def test_compaction_is_not_advised_for_an_already_compacted_store() -> None:
     assert "compact" not in steps_of(only(FULL, health=ill))
 
 
-def test_advised_command_requires_a_variable_if_the_endpoint_is_unknown() -> None:
+def test_advised_command_requires_a_shell_variable_if_the_endpoint_is_unknown() -> None:
     [finding] = diagnose(capture(FREE_PAGES)).findings
     assert (
         steps_of(finding)
@@ -164,7 +164,7 @@ def test_unknown_quota_is_listed_as_not_checked() -> None:
     }
 
 
-def test_rule_is_listed_as_not_checked_if_a_count_is_unavailable() -> None:
+def test_doctor_lists_a_check_as_skipped_if_its_input_is_unavailable() -> None:
     reading = capture(IDLE, unseen=("range_response_bytes_max", "wal_pending_bytes"))
     assert diagnose(reading, prediction(0.0, 0.0)).not_judged == [
         *WITHOUT_HOST.items(),

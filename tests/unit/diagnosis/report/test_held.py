@@ -3,7 +3,7 @@ from miniet.memory.counts import Counts
 from tests.unit.diagnosis.report.records import MIB, capture, process
 
 
-def test_table_reports_data_that_a_leader_holds_for_its_peers() -> None:
+def test_table_shows_the_data_that_a_leader_is_still_sending_to_its_peers() -> None:
     held = Counts(
         raft_entry_count=1,
         raft_inflight_bytes=3 * MIB,

@@ -28,7 +28,7 @@ def words(release: str, *, counts: Counts = LOADED, listing_clients: int = 1) ->
     return " ".join(page.split())
 
 
-def test_verdict_states_the_limit_and_the_cause_of_the_peak() -> None:
+def test_summary_states_the_memory_limit_and_the_cause_of_peak_usage() -> None:
     limit = memory_limit(LOADED, profile_of("3.6"), listing_clients=4)
     said = limit_verdict(limit, listing_clients=4)
     assert f"limit of {limit.limit_bytes // MIB} MiB, with GOMEMLIMIT=" in said
@@ -47,14 +47,14 @@ def test_settings_snippet_is_a_kubernetes_container_spec() -> None:
     assert "GOMEMLIMIT" not in settings(memory_limit(LOADED, profile_of("3.4.9")))
 
 
-def test_flags_that_lower_the_limit_use_release_specific_names() -> None:
+def test_advised_flags_use_the_names_that_the_etcd_version_accepts() -> None:
     count, catch_up = "--snapshot-count=300", "snapshot-catchup-entries"
     assert f"With {count} --{catch_up}=200, once" in words("3.7")
     assert f"--experimental-{catch_up}=100, once" in words("3.5.14")
     assert "With --snapshot-count=1000, once" in words("3.5.13")
 
 
-def test_pagination_is_advised_when_list_requests_determine_the_limit() -> None:
+def test_pagination_is_advised_when_list_requests_determine_the_memory_limit() -> None:
     assert "per page) or use RangeStream." in words("3.7", listing_clients=9)
     assert "per page)." in words("3.6", listing_clients=9)
     assert "keys per page" not in words("3.6", listing_clients=0)
@@ -68,7 +68,7 @@ def test_still_growing_raft_log_is_reported() -> None:
     assert "still growing" not in words("3.6")
 
 
-def test_page_states_the_reduced_memory_limit_exactly_with_its_gomemlimit() -> None:
+def test_page_states_the_exact_memory_limit_needed_with_a_shorter_raft_log() -> None:
     """A rounded saving, subtracted from a large limit, leaves too little."""
     flags = {"snapshot-count": "1000"}
     profile = profile_of("3.5.13")

@@ -74,7 +74,7 @@ def _texts(run):
 
 
 @pytest.mark.extended
-def test_deprecated_functions_figures_and_split_warn_and_still_work():
+def test_deprecated_plotting_functions_emit_a_warning_but_still_work():
     loaded = real_run().variants[0].stages[1].capture
     with pytest.deprecated_call():
         assert ">loaded<" in plot.figures(real_run())[0].svg
@@ -128,7 +128,7 @@ def test_capture_without_process_data_is_left_out_of_the_time_series() -> None:
     assert moments(Variant(name="", stages=[stage])) == []
 
 
-def test_component_growth_comes_from_tracemalloc_if_both_ends_were_traced() -> None:
+def test_growth_comes_from_tracemalloc_if_the_first_and_last_captures_have_it() -> None:
     first, *_, last = run().variants[0].stages
     stages = [
         replace(first, capture=replace(first.capture, traced=traced(log_mib=2))),

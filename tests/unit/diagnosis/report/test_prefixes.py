@@ -52,7 +52,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         "hashes", "spread",
     ],
 )  # fmt: skip
-def test_verdict_names_the_largest_prefix_and_how_to_shrink_it(
+def test_summary_names_the_largest_prefix_and_explains_how_to_shrink_it(
     held: dict[bytes, dict[str, int]], said: str
 ) -> None:
     assert said in _verdict(held)

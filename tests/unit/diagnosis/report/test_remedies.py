@@ -60,7 +60,9 @@ def advice(kind, cluster, *alarms, counts=IDLE):
         ((7, 6, 8, 8, 8), ["m1", "m2"], "m3"),
     ],
 )
-def test_corrupt_minority_is_replaced_from_the_majority(hashes, replaced, source):
+def test_doctor_advises_replacing_members_whose_hash_differs_from_the_majority(
+    hashes, replaced, source
+):
     found = [
         step for step in advice("corrupt", members(*hashes), CORRUPT) if step.arguments
     ]
@@ -79,7 +81,7 @@ def test_corrupt_minority_is_replaced_from_the_majority(hashes, replaced, source
     "hashes",
     [(), (7,), (7, 8), (6, 7, 8), (7, 7, 8, 8), (7, None, 7), (7, 8, 8, 8, None)],
 )
-def test_corruption_advice_is_read_only_without_a_proven_majority(hashes):
+def test_corruption_advice_changes_no_data_unless_a_majority_of_hashes_agree(hashes):
     found = advice("corrupt", members(*hashes), CORRUPT)
     assert {step.arguments[4] for step in found[:-1]} == {"save", "hashkv"}
 
@@ -136,7 +138,7 @@ ONLINE = (
         (Source.SNAPSHOT, "", None, ONLINE),
     ],
 )
-def test_defragmentation_advice_depends_on_the_kind_of_files_examined(
+def test_offline_defragmentation_is_advised_only_for_a_data_directory_not_in_use(
     source, data_dir, is_in_use, expected
 ):
     files = Files(
@@ -148,7 +150,7 @@ def test_defragmentation_advice_depends_on_the_kind_of_files_examined(
     assert steps("free-pages", reading, "")[-1].text == expected
 
 
-def test_advice_keeps_each_settings_existing_name_and_flag_or_variable_form():
+def test_advice_changes_a_setting_under_the_flag_or_variable_already_in_use():
     current = {
         "experimental-snapshot-catchup-entries": Setting("9", Form.VARIABLE),
         "GODEBUG": Setting("gctrace=1,madvdontneed=0", Form.VARIABLE),

@@ -22,15 +22,15 @@ def test_peak_between_two_captures_is_drawn():
     assert drawn_mib((50, 50), (85, 319)) == [50, 319, 85]
 
 
-def test_peak_is_drawn_once_although_later_captures_repeat_it():
+def test_chart_shows_an_rss_peak_once_even_if_later_captures_report_it_again():
     assert drawn_mib((50, 50), (60, 300), (70, 300)) == [50, 300, 60, 70]
 
 
-def test_lower_peak_is_drawn_after_the_peak_rss_counter_is_reset():
+def test_chart_shows_a_second_lower_rss_peak_after_the_peak_counter_is_reset():
     assert drawn_mib((50, 50), (60, 300), (70, 200)) == [50, 300, 60, 200, 70]
 
 
-def test_peak_from_before_the_experiment_is_not_drawn():
+def test_chart_omits_an_rss_peak_from_before_the_experiment():
     assert drawn_mib((50, 900), (60, 900)) == [50, 60]
 
 
@@ -42,7 +42,7 @@ def ledger(sizes):
     return Ledger(entries=[Entry(p, n, Method.MEASURED, "") for p, n in sizes.items()])
 
 
-def test_reuse_of_freed_heap_is_subtracted_from_unexplained_growth_first():
+def test_unexplained_growth_is_reduced_by_the_freed_heap_that_was_reused():
     idle = ledger({Part.RUNTIME: 50, Part.FREED_HEAP: 10})
     loaded = ledger({Part.RUNTIME: 50, Part.RAFT_LOG: 30, Part.UNEXPLAINED: 12})
     assert growth_above(idle, loaded) == {Part.RAFT_LOG: 30, Part.UNEXPLAINED: 2}

@@ -93,6 +93,6 @@ def test_rolling_restart_begins_with_the_member_that_is_down():
     assert all(each.startswith("Start m3 first") for each in orders)
 
 
-def test_lost_quorum_ranks_above_an_alarm():
+def test_lost_quorum_is_reported_before_a_nospace_alarm():
     first, second, *_ = full("up down down", has_leader=False)
     assert (first.kind, second.kind) == ("no-leader", "no-space")

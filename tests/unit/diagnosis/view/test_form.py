@@ -29,7 +29,7 @@ def advice(evidence, **fields):
         ({"release": "3.4", "catch_up_count": "500"}, 105_000),
     ],
 )
-def test_predicted_raft_log_size_depends_on_the_settings_and_the_release(
+def test_predicted_raft_log_size_depends_on_the_settings_and_the_etcd_version(
     fields, entries
 ):
     found = predicted_mib(scraped("3.5.33"), "raft-log", value_bytes="1Mi", **fields)
@@ -68,7 +68,7 @@ def test_form_warns_if_the_advised_memory_limit_is_below_the_observed_peak():
     assert "already used 2000.0 MiB" in text
 
 
-def test_only_a_changed_scenario_gets_its_own_memory_limit():
+def test_form_advises_a_memory_limit_only_after_the_user_changes_an_input():
     for unchanged in ({}, {"list_count": "0"}, {"release": "3.6.14"}):
         assert "container memory limit" not in advice(scraped(), **unchanged)
     text = advice(scraped(), list_count="1")
@@ -87,7 +87,7 @@ def test_retention_advice_for_kubernetes_sets_the_apiserver_flag():
     assert "auto-compaction" not in text
 
 
-def test_upgrade_advice_replaces_the_experimental_catch_up_flag():
+def test_advice_for_an_upgrade_renames_the_experimental_catch_up_entries_flag():
     old = "experimental-snapshot-catchup-entries"
     configuration = Configuration(settings={old: Setting("500", Form.FLAG)})
     member = replace(scraped("3.5.33"), configuration=configuration)
@@ -96,7 +96,7 @@ def test_upgrade_advice_replaces_the_experimental_catch_up_flag():
     assert "<pre>--snapshot-catchup-entries=200</pre>" in text
 
 
-def test_both_ends_of_every_slider_and_every_shown_value_are_accepted():
+def test_form_accepts_the_extremes_of_every_slider_and_the_values_it_displays():
     member = scraped()
     controls = submit(member, {})["controls"]
     least, most = ({c["name"]: c["stops"][end] for c in controls} for end in (0, -1))
@@ -140,7 +140,7 @@ def test_advice_also_states_the_memory_limit_needed_without_gomemlimit(gogc):
     assert "backend" not in result["advice"]
 
 
-def test_advice_explains_a_memory_limit_below_the_peak_by_reclaimable_db_pages():
+def test_form_explains_why_the_advised_memory_limit_is_below_the_predicted_peak():
     load = {"value_bytes": "10K", "writes_per_s": "100", "retention_s": "1h"}
     text = advice(scraped(), **load)
     assert "of backend, which the kernel reclaims" in text

@@ -106,7 +106,7 @@ def test_member_stays_listed_when_a_lagging_peer_omits_it():
 
 
 @pytest.mark.parametrize("name", "ax", ids=["same member ID", "other member ID"])
-def test_new_cluster_at_the_given_url_replaces_the_unreachable_cluster(name):
+def test_view_switches_to_a_new_cluster_that_takes_over_the_given_url(name):
     watched = followed()
     for _ in range(2):
         (new,) = watched.read(a=member(name, name, cluster_id=8)).members[-1:]
@@ -155,7 +155,7 @@ def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
     assert reading.ages[0].reason == "only its metrics respond"
 
 
-def test_finding_of_a_stale_member_gets_a_badge_and_leaves_the_headline():
+def test_finding_of_an_unreachable_member_is_labelled_stale_and_not_in_the_headline():
     watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
     title = watched.page.findings[0].title
     assert title in watched.page.headline

@@ -36,7 +36,7 @@ def test_timeline_records_a_gap_and_a_restart_for_a_member_outage():
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
 
 
-def test_member_keeps_its_previous_key_scan_when_it_misses_a_scan():
+def test_monitor_keeps_the_last_key_scan_of_a_member_that_was_unreachable():
     watched = Watched(600, a=scraped(), b=scraped())
     watched.read(after_s=600, b=scraped())
     assert watched.scans == [1000, 1000, 1600]
@@ -74,7 +74,7 @@ def test_key_scan_is_repeated_when_the_store_is_recreated():
     assert watched.scans == [1000, 1020]
 
 
-def test_reading_after_the_clock_was_set_back_is_shown():
+def test_monitor_shows_the_newest_sample_even_if_the_clock_was_set_back():
     watched = Watched(a=scraped(rss=50))
     watched.wall_offset_s = -3600
     (member,) = watched.read(a=scraped(rss=60)).members

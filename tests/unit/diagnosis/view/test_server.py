@@ -41,7 +41,9 @@ def source(tmp_path):
         ("POST", "{root}/what-if", "localhost", 501),
     ],
 )
-def test_only_local_gets_with_the_token_are_served(server, method, path, host, status):
+def test_server_accepts_only_local_get_requests_that_carry_the_token(
+    server, method, path, host, status
+):
     assert server.server_address[0] == "127.0.0.1"
     with closing(HTTPConnection(*server.server_address)) as connection:
         connection.request(method, path.format(root=server.root), None, {"Host": host})
@@ -53,7 +55,7 @@ def test_only_local_gets_with_the_token_are_served(server, method, path, host, s
 @pytest.mark.parametrize(
     "query", ["member=1", "list_count=x", "release=" + "9" * 2000], ids=len
 )
-def test_invalid_what_if_query_returns_an_error_message(server, query):
+def test_invalid_prediction_request_returns_an_error_message(server, query):
     assert get_json(f"{server.url}what-if?{query}")["error"].startswith("No prediction")
 
 

@@ -26,7 +26,7 @@ def test_first_poll_reports_only_the_leader() -> None:
     assert told(events, sight("one"), sight("two")) == []
 
 
-def test_stop_election_and_restart_are_reported_in_order() -> None:
+def test_events_are_reported_in_order_when_the_leader_stops_and_restarts() -> None:
     events = Events()
     told(events, sight("one"), sight("two"), sight("three"))
     stopped = sight("one", state="stopped")

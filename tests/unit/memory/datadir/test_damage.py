@@ -110,7 +110,7 @@ def test_randomly_corrupted_file_is_read_or_rejected(backend_file: Path) -> None
 
 
 @pytest.mark.extended
-def test_corrupt_wal_is_counted_up_to_the_corruption(
+def test_entries_of_a_corrupt_wal_are_counted_up_to_the_damaged_record(
     make_member: Callable[..., Path],
 ) -> None:
     data_dir = make_member()

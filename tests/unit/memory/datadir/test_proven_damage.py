@@ -100,7 +100,7 @@ def test_snapshot_path_in_the_filesystem_root_is_resolved(monkeypatch):
     assert (place.log, place.below("/backup.db")) == (None, "backup.db")
 
 
-def test_wal_that_lags_the_database_only_on_the_first_read_is_not_damaged(
+def test_wal_that_is_briefly_behind_the_database_is_not_reported_as_damaged(
     data_dir, monkeypatch
 ):
     def before_the_last_write(*_):

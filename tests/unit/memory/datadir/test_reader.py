@@ -36,7 +36,7 @@ def snapshot_of(data_dir: Path, path: Path) -> Path:
 
 
 @pytest.mark.parametrize("snapshot_count", [100, 10_000])
-def test_counts_match_a_server_started_on_the_same_files(
+def test_counts_read_from_files_match_those_of_a_server_started_on_the_files(
     make_member: Callable[..., Path], snapshot_count: int
 ) -> None:
     data_dir = make_member(snapshot_count=snapshot_count)
@@ -48,7 +48,7 @@ def test_counts_match_a_server_started_on_the_same_files(
     assert (capture.counts.raft_snapshot_index > 0) == (snapshot_count == 100)
 
 
-def test_capture_records_its_source_product_and_unavailable_counts(
+def test_capture_of_a_data_directory_records_its_origin_and_what_is_unavailable(
     data_dir: Path,
 ) -> None:
     capture = read(data_dir, label="dead")
@@ -69,7 +69,7 @@ def test_capture_records_its_source_product_and_unavailable_counts(
     assert Capture.from_json(capture.to_json()) == capture
 
 
-def test_snapshot_file_has_the_counts_of_its_data_dir_except_the_wal(
+def test_snapshot_and_its_data_directory_give_the_same_counts_apart_from_the_wal(
     data_dir: Path, tmp_path: Path
 ) -> None:
     of_directory = read(data_dir)

@@ -52,7 +52,7 @@ def test_prediction_for_a_complete_capture_has_no_unknown_components() -> None:
     assert prediction.unknown == ()
 
 
-def test_raft_log_size_comes_from_the_heap_profile_if_counts_are_missing() -> None:
+def test_raft_log_size_comes_from_the_heap_profile_without_an_entry_count() -> None:
     """Measured: 291 MiB of log after a restart, where 23 to 34 MiB RSS were said."""
     prediction = predict_capture(replace(RESTARTED, go=heap(raft=291 * MIB)))
     assert prediction.components[GoComponent.RAFT].likely == 291 * MIB
@@ -68,13 +68,13 @@ def test_raft_log_size_is_unknown_without_entry_counts_or_a_heap_profile() -> No
     )
 
 
-def test_component_absent_from_the_profile_is_zero_not_unknown() -> None:
+def test_component_absent_from_the_heap_profile_is_predicted_to_use_no_memory() -> None:
     prediction = predict_capture(replace(RESTARTED, go=heap(mvcc=MIB)))
     assert prediction.components[GoComponent.RAFT].likely == 0
     assert prediction.unknown == ()
 
 
-def test_prediction_for_another_release_uses_its_default_flags() -> None:
+def test_prediction_for_another_etcd_version_uses_its_default_flags() -> None:
     thrifty = replace(CAPTURE, flags={"GOGC": "25"})
     other = profile_of("3.6")
     expected = GoModel(other).step(CAPTURE.counts)

@@ -58,13 +58,13 @@ def test_etcd_version_that_uses_madv_free_keeps_freed_pages_resident() -> None:
     assert rested[1] < 1_300
 
 
-def test_madvdontneed_overrides_the_release_default() -> None:
+def test_madvdontneed_lowers_the_predicted_rss_of_etcd_3_4_9() -> None:
     model = GoModel(profile_of("3.4.9"), madvdontneed=1)
     model.step(LOADED)
     assert model.step(DEFRAGMENTED, idle_s=480).resident.likely < 1_300 * MIB
 
 
-def test_range_predicted_from_one_reading_contains_the_measured_live_heap() -> None:
+def test_measured_live_heap_is_within_the_bounds_predicted_from_one_sample() -> None:
     """Measured after a forced collection: 1,012."""
     prediction = GoModel(profile_of("3.4")).step(DEFRAGMENTED)
     live, resident = prediction.live_heap, prediction.resident
@@ -72,7 +72,7 @@ def test_range_predicted_from_one_reading_contains_the_measured_live_heap() -> N
     assert resident.low < resident.likely < resident.high
 
 
-def test_rss_range_never_exceeds_the_maximum_width() -> None:
+def test_ratio_of_the_upper_to_the_lower_rss_estimate_is_capped() -> None:
     model = GoModel(profile_of("3.4"))
     for counts in (Counts(), LOADED, COMPACTED, Counts()):
         resident = model.step(counts).resident

@@ -68,7 +68,7 @@ def test_append_beyond_double_capacity_allocates_only_the_needed_size() -> None:
     )
 
 
-def test_mean_capacity_interpolates_between_integer_lengths() -> None:
+def test_mean_slice_capacity_is_interpolated_for_a_fractional_length() -> None:
     assert mean_capacity(0, 4.25, 16, GO_1_19) == 5  # three in four 4, one 8
 
 
@@ -77,7 +77,7 @@ def test_string_map_size_matches_the_measured_size(count: int, taken: int) -> No
     assert map_bytes(count, 16, 0, GO_1_19) == taken
 
 
-def test_map_of_go_1_24_doubles_its_groups_at_seven_eighths() -> None:
+def test_go_1_24_map_doubles_its_capacity_when_more_than_seven_eighths_full() -> None:
     full, one_more = (map_bytes(n, 8, 8, GO_1_24) for n in (14, 15))
     assert (full, one_more) == (48 + 288, 48 + 576)
 

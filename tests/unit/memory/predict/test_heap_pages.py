@@ -83,7 +83,7 @@ def test_restart_resets_resident_pages() -> None:
     assert step(pages, 10).likely == 10 * MIB
 
 
-def test_lower_bound_allows_for_an_unobserved_gc() -> None:
+def test_lower_bound_of_resident_heap_assumes_that_an_unobserved_gc_ran() -> None:
     """Measured: 1,262 to 1,394 right after a defragmentation."""
     pages = heap()
     step(pages, LIVE, churn=7_000)
@@ -101,7 +101,7 @@ def test_stack_pages_stay_resident_after_clients_disconnect() -> None:
     assert step(pages, 5).likely == 70 * MIB
 
 
-def test_go_memory_limit_caps_garbage_but_not_the_live_heap() -> None:
+def test_gomemlimit_caps_the_garbage_but_not_the_live_heap() -> None:
     pages = HeapPages(100, keeps_freed=False, kept_share=0.5, limit_bytes=1_200 * MIB)
     assert step(pages, LIVE, churn=7_000).likely == 1_200 * MIB
     assert step(pages, 1_300, churn=7_000).likely == 1_300 * MIB

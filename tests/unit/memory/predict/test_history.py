@@ -50,7 +50,7 @@ def test_revision_array_is_not_reallocated_until_it_is_full() -> None:
     assert [slots(counts(100), now) for now in (still, grown)] == [128, 64]
 
 
-def test_predicted_array_capacity_does_not_depend_on_intermediate_readings() -> None:
+def test_predicted_revision_array_capacity_is_independent_of_earlier_samples() -> None:
     late = counts(1 + 28, cut=99, left=1, compacted=True)
     assert slots(late) == slots(counts(40), counts(100), late)
 
@@ -78,7 +78,7 @@ def test_log_compaction_shrinks_capacity_to_the_remaining_entries() -> None:
     assert history.log_slots == 5_001  # and the dummy
 
 
-def test_log_capacity_grows_by_a_quarter_after_compaction() -> None:
+def test_raft_log_array_grows_by_a_quarter_after_compaction() -> None:
     history = History(profile_of("3.4"))
     history.see(log(5_003, 10_003, 10_002), is_restarted=False, rested_s=0.0)
     assert 6_250 <= history.log_slots <= 6_600
@@ -108,7 +108,7 @@ def test_commit_without_puts_frees_stale_key_values_in_the_write_buffer() -> Non
     assert history.stale_count == 0
 
 
-def test_stale_write_buffer_contents_stay_freed_until_the_next_write() -> None:
+def test_write_buffer_freed_by_compaction_stays_empty_until_the_next_write() -> None:
     """Counts go on to tell of the last commit, as a defragmentation makes none."""
     history = History(profile_of("3.4"))
     put = Counts(
@@ -132,7 +132,7 @@ def batch(total: int, count: int, size: int) -> Counts:
 @pytest.mark.parametrize(
     ("count", "size", "stale_bytes"), [(20, 200, 200), (5, 50, 5_050), (10, 100, 100)]
 )
-def test_new_commit_frees_only_the_stale_write_buffer_slots_that_it_overwrites(
+def test_commit_frees_only_the_old_write_buffer_values_that_it_overwrites(
     count: int, size: int, stale_bytes: int
 ) -> None:
     history = History(profile_of("3.4"))

@@ -60,7 +60,7 @@ def test_container_limit_leaves_headroom_above_gomemlimit() -> None:
     assert limit.without_go_limit_bytes > 1.5 * limit.limit_bytes
 
 
-def test_release_without_gomemlimit_needs_a_higher_limit() -> None:
+def test_etcd_version_without_gomemlimit_support_needs_a_higher_memory_limit() -> None:
     load = Workload(puts=300, value_size=MIB)
     old, new = (limit_after(load, release) for release in ("3.4.9", "3.4.25"))
     assert old.go_limit_bytes is None
@@ -84,7 +84,7 @@ def test_memory_limit_assumes_that_the_raft_log_regrows_to_its_maximum_length() 
     assert old.longest_log is new.longest_log is None
 
 
-def test_restart_of_3_6_needs_more_memory_than_a_running_member() -> None:
+def test_etcd_3_6_needs_more_memory_to_restart_than_to_run() -> None:
     load, restart, *_ = memory_limit(CYCLED, profile_of("3.6")).needs
     assert restart.live_bytes > 1.5 * load.live_bytes
 
@@ -97,7 +97,7 @@ def test_maximum_size_is_projected_for_a_raft_log_that_was_never_compacted() -> 
     assert limit.longest_log.live_bytes > 1_000 * MIB
 
 
-def test_advised_flags_lower_the_limit_by_the_reported_saving() -> None:
+def test_advised_flags_lower_the_memory_limit_by_the_reported_amount() -> None:
     limit = memory_limit(CYCLED, profile_of("3.5"))
     (saving,) = limit.savings
     names = {name.removeprefix("experimental-"): n for name, n in saving.flags.items()}
@@ -108,7 +108,7 @@ def test_advised_flags_lower_the_limit_by_the_reported_saving() -> None:
     assert changed.savings == ()
 
 
-def test_flags_are_still_advised_when_an_observed_peak_sets_the_limit() -> None:
+def test_flags_are_still_advised_if_the_observed_peak_sets_the_memory_limit() -> None:
     observed = Observed(other_bytes=10 * MIB, entry_bytes=20_000, data_bytes=MIB)
     plain = memory_limit(CYCLED, profile_of("3.6"), observed=observed)
     observed = replace(observed, peak_resident_bytes=plain.limit_bytes + 64 * MIB)

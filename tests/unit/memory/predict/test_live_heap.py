@@ -42,7 +42,9 @@ def test_one_mib_entry_is_rounded_up_to_whole_pages() -> None:
 
 
 @pytest.mark.parametrize(("profile", "slot"), [("3.4", 72), ("3.5", 48)])
-def test_raft_log_slot_is_smaller_since_3_5(profile: str, slot: int) -> None:
+def test_raft_log_overhead_per_entry_is_smaller_since_etcd_3_5(
+    profile: str, slot: int
+) -> None:
     """Cut to 5,000 entries, the array is exactly as long."""
     counts = Counts(
         raft_entry_count=5_000,

@@ -79,7 +79,7 @@ def test_page_out_drops_resident_mapped_pages_to_zero() -> None:
     assert (now.low, now.high) == (0, 0)
 
 
-def test_defragmentation_in_one_commit_also_maps_the_preallocated_space() -> None:
+def test_preallocated_space_is_resident_after_a_single_commit_defragmentation() -> None:
     """Measured on 3.6.14: 32.1 MiB for 16 values of 1 MiB."""
     size = 16 * MIB
     counts = Counts(backend_size_bytes=size, backend_opened_bytes=size)

@@ -49,7 +49,7 @@ def test_raft_log_size_is_the_same_after_any_number_of_full_compaction_cycles(
     assert few.counts().raft_payload_bytes == many.counts().raft_payload_bytes
 
 
-def test_log_of_3_6_keeps_the_catchup_entries_plus_at_most_100() -> None:
+def test_raft_log_keeps_at_most_100_entries_beyond_the_catchup_entries_in_3_6() -> None:
     plan = member("3.6")
     put(plan, 50_000)
     assert 5_000 <= plan.counts().raft_entry_count <= 5_100
@@ -64,7 +64,7 @@ def test_large_entries_are_freed_when_the_log_is_compacted() -> None:
     assert plan.counts().raft_payload_bytes < 2 * MIB
 
 
-def test_raft_log_compaction_is_uncertain_if_it_falls_due_near_the_last_write() -> None:
+def test_model_is_unsure_of_a_raft_log_compaction_due_near_the_last_write() -> None:
     plan = member(snapshot_count=5_000)
     put(plan, 8_000)
     assert not plan.is_cut_open

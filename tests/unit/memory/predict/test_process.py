@@ -62,7 +62,7 @@ def test_unsynced_watcher_temporarily_decodes_the_remaining_history() -> None:
     assert moment(in_sync, Counts()) == NOTHING
 
 
-def test_bytes_freed_by_raft_log_compaction_are_based_on_the_peak_log_length() -> None:
+def test_bytes_freed_by_raft_log_compaction_are_computed_from_its_peak_length() -> None:
     before = Counts(
         raft_entry_count=100_000,
         raft_payload_bytes=100 * MIB,
@@ -83,7 +83,7 @@ def test_bytes_freed_by_raft_log_compaction_are_based_on_the_peak_log_length() -
     assert dropped(after, after, PROFILE.release.truncation()) == NOTHING
 
 
-def test_restart_allocates_twice_the_log_payload() -> None:
+def test_restart_allocates_twice_the_size_of_the_raft_log_entries() -> None:
     counts = Counts(raft_payload_bytes=1_000 * MIB)
     assert churn(counts, Counts(), is_restarted=True).likely == 2_000 * MIB
     assert churn(counts, Counts(), is_restarted=False) == NOTHING

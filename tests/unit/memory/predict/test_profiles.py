@@ -16,7 +16,9 @@ from miniet.memory.predict import GoModel, profile_of
         ("3.7", "3.7.1", "1.24"),
     ],
 )
-def test_every_release_has_a_profile(version: str, name: str, go: str) -> None:
+def test_each_etcd_version_maps_to_its_memory_model_and_go_version(
+    version: str, name: str, go: str
+) -> None:
     profile = profile_of(version)
     assert (profile.name, profile.go.version) == (name, go)
 
@@ -27,12 +29,12 @@ def test_explicit_go_version_overrides_the_release_default() -> None:
         profile_of("3.4.23", go="2.0")
 
 
-def test_unknown_release_is_rejected() -> None:
+def test_unknown_etcd_version_is_rejected() -> None:
     with pytest.raises(ValueError, match="unknown etcd release"):
         profile_of("3.2")
 
 
-def test_newer_unknown_release_uses_the_newest_profile_with_a_note() -> None:
+def test_future_etcd_version_is_modelled_as_the_newest_known_one_with_a_note() -> None:
     profile = profile_of("3.8.2")
     assert profile.name == "3.7.1"
     assert profile.note.startswith("etcd 3.8.2 is newer than this version")
@@ -40,7 +42,7 @@ def test_newer_unknown_release_uses_the_newest_profile_with_a_note() -> None:
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.1", "3.5.36", "3.6.14", "3.7.4"])
-def test_release_equivalent_to_a_measured_release_has_no_note(version: str) -> None:
+def test_etcd_version_equivalent_to_a_measured_one_gets_no_caveat(version: str) -> None:
     assert profile_of(version).note == ""
 
 
@@ -53,7 +55,7 @@ def test_release_equivalent_to_a_measured_release_has_no_note(version: str) -> N
         ("3.6.5", "3.6.14"),
     ],
 )
-def test_unmeasured_release_has_a_note_naming_the_release_used(
+def test_note_names_the_etcd_version_whose_measurements_are_used_instead(
     version: str, near: str
 ) -> None:
     note = profile_of(version).note

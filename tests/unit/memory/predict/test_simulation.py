@@ -69,7 +69,7 @@ def test_small_writes_after_large_writes_lower_rss():
     assert rss(simulation) < before - 20 * MIB
 
 
-def test_range_adds_twice_its_size_to_rss_until_a_long_idle_period():
+def test_range_response_adds_twice_its_size_to_rss_until_etcd_has_idled_for_minutes():
     simulation = loaded(1, KIB)
     before = rss(simulation)
     simulation.read(100 * MIB, 100 * MIB)
@@ -81,7 +81,7 @@ def test_range_adds_twice_its_size_to_rss_until_a_long_idle_period():
     assert rss(simulation) < before + 5 * MIB
 
 
-def test_short_idle_periods_equal_one_long_idle_period():
+def test_several_short_idle_periods_give_the_same_rss_as_one_long_period():
     at_once, in_steps = loaded(), loaded()
     at_once.idle(300)
     for seconds in (200, 50, 50):
@@ -100,9 +100,7 @@ def test_frequent_commits_make_more_of_the_file_resident():
 
 
 @pytest.mark.parametrize(("size", "mapped"), [(1.1, 2), (9, 16), (20, 36)])
-def test_resident_size_after_defragmentation_includes_the_files_unused_end(
-    size, mapped
-):
+def test_unused_end_of_the_db_file_is_resident_after_defragmentation(size, mapped):
     """Measured with bbolt 1.4.3."""
     file = BoltFile(release_of("3.6"))
     file.replace(size * MIB, is_defragmented=True)
@@ -118,7 +116,7 @@ def test_resident_size_after_defragmentation_includes_the_files_unused_end(
         ("3.7.1", [16, 16, 16]),
     ],
 )
-def test_only_etcd_35_extends_its_file_at_the_first_growth_after_a_restart(
+def test_only_etcd_3_5_preallocates_when_its_db_file_first_grows_after_a_restart(
     version, lengths
 ):
     """Measured in MiB: after 2 puts of 1 MiB, a restart, and 1 more put."""
@@ -135,7 +133,7 @@ def test_only_etcd_35_extends_its_file_at_the_first_growth_after_a_restart(
 
 
 @pytest.mark.parametrize(("version", "most"), [("3.5", 22), ("3.6", 16)])
-def test_upper_bound_of_resident_pages_allows_for_any_commit_growing_the_file(
+def test_upper_bound_of_resident_pages_assumes_that_any_commit_may_grow_the_file(
     version, most
 ):
     """The small value may or may not fit into free pages."""

@@ -10,7 +10,7 @@ def names(workload: Workload) -> list[str]:
     return [stage.name for stage in workload.stages(profile_of("3.4"))]
 
 
-def test_stages_include_only_the_requested_operations() -> None:
+def test_workload_has_phases_only_for_the_requested_operations() -> None:
     assert names(Workload(puts=10)) == ["empty", "loaded"]
     assert names(Workload(puts=10, compact=True, defragment=True, rest=True)) == [
         "empty",
@@ -22,7 +22,7 @@ def test_stages_include_only_the_requested_operations() -> None:
     ]
 
 
-def test_every_workload_operation_has_a_stage() -> None:
+def test_workload_lists_a_named_phase_for_each_kind_of_operation() -> None:
     everything = Workload(
         puts=10,
         keys=5,

@@ -65,7 +65,7 @@ def test_adding_operations_or_load_never_lowers_the_memory_limit(seed):
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_limit_covers_each_printed_stage(seed):
+def test_advised_memory_limit_fits_the_live_heap_throughout_the_workload(seed):
     load, words = drawn(random.Random(seed))
     advised = predict(load, *words, "--limit")["limit"]
     for stage in predict(load, *words)["stages"]:
@@ -80,7 +80,7 @@ def test_restart_at_the_end_of_a_workload_does_not_change_the_memory_limit():
 
 
 @pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
-def test_catch_up_flag_is_advised_only_with_the_snapshot_count(release):
+def test_catch_up_entries_flag_is_advised_only_together_with_snapshot_count(release):
     words = ["--puts=2000", "--value-size=256KiB", f"--emulate={release}"]
     page = " ".join(CliRunner().invoke(command, words).output.split())
     assert page.count("catchup-entries") == 1
