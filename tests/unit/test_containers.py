@@ -133,7 +133,7 @@ def test_mappings_support_dict_items_values_and_reversed(store):
         assert list(reversed(structure)) == list(reversed(expected))
 
 
-def test_watchers_behave_like_a_list_with_lookup_by_key(store):
+def test_watchable_store_behaves_like_a_list_of_watchers_with_lookup_by_key(store):
     watchers = WatchableStore(store, ManualClock(), Random(0))
     first, second = (watchers.new_stream(lambda: None) for _ in range(2))
     first.create(WatchCreate(b"a"))

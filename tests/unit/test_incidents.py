@@ -59,7 +59,7 @@ def reading(**mib):
 
 
 @pytest.mark.parametrize("first", [0, 7 * BLOCK])
-def test_block_of_seeds_plans_every_cause_and_one_healthy_incident_in_five(first):
+def test_generated_incidents_include_every_cause_and_one_in_five_is_healthy(first):
     plans = [plan_incident(seed) for seed in range(first, first + BLOCK)]
     counts = Counter(len(plan.causes) for plan in plans)
     assert (counts[0], set(counts)) == (BLOCK / 5, {0, 1, 2})
@@ -69,7 +69,7 @@ def test_block_of_seeds_plans_every_cause_and_one_healthy_incident_in_five(first
     assert [plan.causes for plan in plans if plan.is_huge] == [[], []]
 
 
-def test_three_blocks_of_seeds_plan_every_variant_of_every_cause():
+def test_generated_incidents_include_every_variant_of_every_cause():
     plans = map(plan_incident, range(3 * BLOCK))
     planted = {
         (p.cause, p.variant) for plan in plans if plan.causes for p in plan.planted
@@ -113,7 +113,9 @@ def test_measured_effect_of_a_cause_includes_only_memory_attributable_to_it(
 
 
 @pytest.mark.parametrize(("collections", "mib"), [(12, 0), (41, 0), (102, 900)])
-def test_gc_counts_as_a_cause_from_four_times_the_default_frequency(collections, mib):
+def test_gc_is_a_true_cause_only_if_it_runs_at_least_four_times_as_often_as_default(
+    collections, mib
+):
     after = replace(reading(allocated=100), collections=collections)
     assert effect("frequent-collections", reading(), after, after) == mib * MIB
 
@@ -132,7 +134,7 @@ def test_gc_counts_as_a_cause_from_four_times_the_default_frequency(collections,
         ({"frequent-collections": 900}, {"raft-log": 40}, 60, False),
     ],
 )
-def test_incident_is_valid_only_if_measurements_confirm_the_plan(
+def test_incident_is_valid_only_if_measurements_confirm_its_injected_causes(
     planted, side_effects, heap, is_valid
 ):
     truth = Truth(in_bytes(planted), in_bytes(side_effects))
@@ -153,7 +155,7 @@ def test_incident_is_valid_only_if_measurements_confirm_the_plan(
         (outcome(HEALTHY, "raft-log"), False, True),
     ],
 )
-def test_scoring_detects_right_findings_and_confidently_wrong_findings(
+def test_scoring_recognizes_correct_diagnoses_and_confidently_wrong_ones(
     result, is_right, is_wrong
 ):
     assert (result.is_right, result.is_certain_and_wrong) == (is_right, is_wrong)
@@ -163,7 +165,7 @@ def test_scoring_detects_right_findings_and_confidently_wrong_findings(
     ("history_mib", "states_residency", "is_wrong"),
     [(200, True, False), (200, False, True), (5, True, True)],
 )
-def test_certain_finding_of_on_disk_history_is_wrong_without_its_resident_size(
+def test_blaming_on_disk_history_is_scored_wrong_unless_its_resident_size_is_given(
     history_mib, states_residency, is_wrong
 ):
     truth = Truth({"raft-log": 200 * MIB}, {}, history_mib * MIB)
@@ -174,7 +176,7 @@ def test_certain_finding_of_on_disk_history_is_wrong_without_its_resident_size(
     assert Outcome(truth, claims).is_certain_and_wrong == is_wrong
 
 
-def test_undetected_container_problem_is_a_miss_even_without_host_evidence():
+def test_missed_page_cache_problem_lowers_the_score_even_without_host_evidence():
     unseen = [outcome(Truth({"page-cache": 300}, {}))]
     host, scrape = rates("host", unseen), rates("scrape-and-log", unseen)
     assert not scrape["Planted cause first"].is_met
@@ -189,7 +191,7 @@ def test_missing_apiserver_error_names_the_package_to_install(monkeypatch, tmp_p
         apiserver.find_apiserver()
 
 
-def test_success_rates_and_confusion_counts_summarize_the_diagnoses():
+def test_benchmark_reports_success_rates_and_what_each_cause_was_diagnosed_as():
     outcomes = [
         *[outcome(TWO_CAUSES, "raft-log")] * 8,
         outcome(TWO_CAUSES, "watchers"),
@@ -213,7 +215,7 @@ def test_success_rates_and_confusion_counts_summarize_the_diagnoses():
 @pytest.mark.parametrize(
     ("hits", "false_alarms", "count"), [(24, 0, 0), (20, 0, 0), (19, 0, 2), (24, 1, 2)]
 )
-def test_regressions_are_measured_against_recorded_scores_instead_of_targets(
+def test_scores_below_target_are_regressions_only_if_below_the_recorded_scores(
     hits, false_alarms, count
 ):
     planted = Truth({"raft-log": 200}, {})
@@ -264,7 +266,7 @@ def test_incident_generation_is_retried_only_after_a_timeout(
     assert run.call_count == attempts
 
 
-def test_advice_scores_only_if_it_frees_about_as_much_memory_as_it_promised():
+def test_advice_passes_only_if_it_frees_about_as_much_memory_as_it_promised():
     results = [Followed("", promised=90, freed=n) for n in (-90, 59, 60, 135, 136)]
     assert [each.freed for each in results if each.is_promise_kept] == [60, 135]
     assert not Followed("no finding").is_promise_kept
@@ -309,7 +311,7 @@ def diagnosis_of(**values):
 
 
 @pytest.mark.parametrize("moment", ["advised-restart", SECOND_RESTART])
-def test_advice_to_restart_is_a_new_problem_only_after_the_second_restart(moment):
+def test_repeated_restart_advice_is_penalized_only_after_the_second_restart(moment):
     evidence = written(2500, 1000, before=7400, flags=SHORT_LOG, snapshots=9, freed=400)
     visits = Visits(Mock(), Mock())
     visits.reports[moment] = miniet.diagnose(evidence)
@@ -318,7 +320,7 @@ def test_advice_to_restart_is_a_new_problem_only_after_the_second_restart(moment
 
 
 @pytest.mark.parametrize("confidence", Confidence)
-def test_simulated_operator_fixes_no_client_for_a_low_confidence_finding(
+def test_simulated_operator_does_not_fix_a_client_if_the_finding_has_low_confidence(
     confidence, monkeypatch
 ):
     monkeypatch.setattr(advice, "fix_client", fix := Mock())
@@ -341,7 +343,7 @@ def test_simulated_operator_fixes_no_client_for_a_low_confidence_finding(
         (2031, 0, set()),  # its free pages are the cause, which the fix must remove
     ],
 )
-def test_expected_side_effects_include_only_those_that_the_harness_caused(
+def test_scoring_expects_only_the_side_effects_that_the_benchmark_itself_caused(
     seed, defragmentations, kinds
 ):
     metrics = {"etcd_disk_backend_defrag_duration_seconds_count": defragmentations}

@@ -16,7 +16,7 @@ from miniet.releases import release_of
         ("3.9.2", "3.9.2"),
     ],
 )
-def test_release_of_parses_etcd_version_strings(version: str, name: str) -> None:
+def test_etcd_version_string_is_mapped_to_its_release(version: str, name: str) -> None:
     assert release_of(version).name == name
 
 
@@ -53,7 +53,7 @@ def test_catchup_entries_flag_name_depends_on_the_release(
         ("3.8.0", True),
     ],
 )
-def test_backported_change_starts_at_its_patch_in_each_minor_release(
+def test_backported_behavior_applies_from_the_patch_release_that_introduced_it(
     version: str, keeps: bool
 ) -> None:
     assert release_of(version).keeps_deletes_at_compaction is keeps
@@ -63,7 +63,7 @@ def test_backported_change_starts_at_its_patch_in_each_minor_release(
     ("version", "in_memory", "on_disk"),
     [("3.3", 0, 100_000), ("3.5", 0, 100_000), ("3.6", 100, 10_000)],
 )
-def test_snapshot_counts_depend_on_the_release(
+def test_default_snapshot_intervals_depend_on_the_etcd_release(
     version: str, in_memory: int, on_disk: int
 ) -> None:
     release = release_of(version)

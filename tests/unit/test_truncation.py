@@ -79,7 +79,7 @@ def test_every_prediction_of_raft_log_truncation_agrees_with_the_engine(
 @pytest.mark.parametrize(
     ("version", "snapshot_count"), [("3.6", 12), *((each, 150) for each in CURRENT)]
 )
-def test_etcd_truncates_its_log_where_the_rule_predicts(
+def test_real_etcd_truncates_its_raft_log_at_the_predicted_indexes(
     version, snapshot_count, tmp_path
 ):
     if not (binary := find_binary("etcd", version)):

@@ -17,7 +17,7 @@ def _eight_of_many_cpus(monkeypatch):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8), raising=False)
 
 
-def test_worker_count_uses_only_cpu_affinity_without_proc(tmp_path):
+def test_worker_count_falls_back_to_cpu_affinity_if_procfs_is_missing(tmp_path):
     assert worker_count(tmp_path) == 9
 
 

@@ -67,7 +67,7 @@ def test_index_stores_its_own_copy_of_each_key() -> None:
     assert index.put(b"key", 3, 0) is entry
 
 
-def test_only_the_first_restore_sets_create_revision_and_version() -> None:
+def test_restoring_a_key_preserves_its_create_revision_and_versions() -> None:
     index = TreeIndex()
     index.restore(b"key", 5, 1, created_main=3, version=2)
     index.restore(b"key", 7, 0, created_main=3, version=3)
@@ -93,7 +93,7 @@ def test_deleting_an_unknown_key_raises_invariant_error(index: TreeIndex) -> Non
     check_invariants(index)
 
 
-def test_counts_follow_each_change() -> None:
+def test_index_statistics_are_updated_by_every_write_and_compaction() -> None:
     index = TreeIndex()
 
     def counts() -> tuple[int, int, int, int, int]:

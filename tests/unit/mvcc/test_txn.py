@@ -76,7 +76,7 @@ def test_transaction_without_change_keeps_the_revision(store: Store) -> None:
     assert stored_revisions(store) == ["2"]
 
 
-def test_empty_delete_returns_the_revision_of_earlier_changes(
+def test_delete_that_matches_no_key_returns_the_current_revision_of_the_txn(
     store: Store,
 ) -> None:
     with store.write() as txn:
@@ -115,7 +115,9 @@ def test_find_reads_only_the_index(store: Store) -> None:
     assert store.range_total == 3
 
 
-def test_next_revision_is_unreadable_before_the_first_change(store: Store) -> None:
+def test_write_txn_cannot_read_its_new_revision_before_its_first_change(
+    store: Store,
+) -> None:
     with store.write() as txn, pytest.raises(FutureRevisionError):
         txn.range(RangeQuery(b"a", revision=2))
 
@@ -153,7 +155,9 @@ def test_read_view_below_the_compact_revision_raises_compacted_error(
 # Pairs and events
 
 
-def test_put_counts_versions_within_a_generation(store: Store) -> None:
+def test_put_increments_the_version_which_restarts_at_1_after_a_delete(
+    store: Store,
+) -> None:
     def state() -> tuple[int, int, int]:
         (pair,) = decoded(store.read().range(RangeQuery(b"a")).kvs)
         return pair.create_revision, pair.mod_revision, pair.version
@@ -238,7 +242,7 @@ def lessor_of(store: Store) -> LeaseStub:
         ("comes back", [7, 0, 7], 7),
     ],
 )
-def test_key_follows_the_lease_of_its_last_put(
+def test_key_is_attached_to_the_lease_of_its_last_put(
     store: Store, name: str, leases: list[int], holder: int
 ) -> None:
     for lease in leases:

@@ -37,7 +37,7 @@ assert rpc_pb2.AlarmType.Name(rpc_pb2.NOSPACE) == "NOSPACE"
 
 @pytest.mark.parametrize("implementation", ["upb", "python"])
 @pytest.mark.parametrize("script", [CLASH + OURS, OURS + CLASH], ids=["1st", "2nd"])
-def test_client_with_the_same_proto_names_imports_in_either_order(
+def test_client_with_the_same_proto_names_can_be_imported_before_or_after_miniet(
     script: str, implementation: str
 ) -> None:
     # A process of its own: the default pool cannot forget.

@@ -46,7 +46,7 @@ def test_initial_state_has_the_snapshots_membership() -> None:
     assert storage.initial_state() == (HardState(1, 1, 2), ConfState((1,)))
 
 
-def test_statistics_follow_append_overwrite_and_compact() -> None:
+def test_statistics_are_updated_when_entries_are_overwritten_or_compacted() -> None:
     storage = _filled(10)
     assert storage.statistics().entry_payload_bytes == 100
     storage.append([Entry(2, 6, data=b"y")])

@@ -172,7 +172,7 @@ def test_append_ack_from_an_earlier_term_leaves_entries_unstable() -> None:
     assert "ignored entry appends" in member.logger.lines[-1]
 
 
-def test_leader_ignores_ticks_and_campaigns() -> None:
+def test_ticking_or_campaigning_has_no_effect_on_a_single_node_leader() -> None:
     member = Member().elect()
     for _ in range(100):
         member.node.tick()
@@ -548,7 +548,7 @@ def test_commit_beyond_the_log_is_an_error() -> None:
         RawNode(RaftConfig(1, Random(1)), storage)
 
 
-def test_pending_snapshot_blocks_campaigns_and_committed_entries() -> None:
+def test_node_with_a_pending_snapshot_neither_campaigns_nor_applies_entries() -> None:
     member = Member().elect()
     log = member.node._raft.log
     log.restore(Snapshot(9, 2, ConfState((1,))))
@@ -657,7 +657,7 @@ def test_proposed_entry_contains_the_encoded_conf_change() -> None:
 # Other nodes
 
 
-def test_conf_change_older_than_a_pending_snapshot_keeps_the_membership() -> None:
+def test_older_conf_change_does_not_override_the_voters_of_a_pending_snapshot() -> None:
     member = Member().elect()
     newer = ConfState((1, 2), voters_outgoing=(1, 2, 3))
     member.node._raft.become_follower(3, 2)

@@ -171,7 +171,7 @@ def backlogs(etcd, monkeypatch):
 
 @pytest.mark.parametrize("value", ["v1", "custom"])
 @pytest.mark.parametrize("write", WITHOUT_EFFECT.values(), ids=WITHOUT_EFFECT)
-def test_check_cache_neither_counts_nor_repeats_a_put_that_had_no_effect(
+def test_check_cache_ignores_a_no_op_put_when_it_builds_the_watch_backlog(
     etcd, second, backlogs, write, value
 ):
     def read():
@@ -191,7 +191,7 @@ def test_check_cache_neither_counts_nor_repeats_a_put_that_had_no_effect(
         [Put(b"/app/a", b"v1"), Put(b"/app/a", b"v2")],
     ],
 )
-def test_writes_chosen_for_the_watch_backlog_account_for_preexisting_keys(
+def test_check_cache_considers_preexisting_keys_when_it_builds_the_watch_backlog(
     etcd, second, backlogs, history
 ):
     etcd.load({"/app/a": "v1"})
@@ -337,7 +337,9 @@ LEASED = {
 
 
 @pytest.mark.parametrize("writes", LEASED.values(), ids=LEASED)
-def test_keys_end_with_the_leases_that_the_history_gave_them(etcd, second, writes):
+def test_check_cache_leaves_each_key_with_the_lease_that_the_history_gave_it(
+    etcd, second, writes
+):
     history, model = [Grant(1), Grant(2), *writes], Model()
     for request in history:
         model.apply(request)
@@ -426,7 +428,9 @@ def test_short_lease_of_a_deleted_key_does_not_mask_a_cache_bug(
     assert_fails(etcd, second, history, SkipsCompactedEvents, monkeypatch)
 
 
-def test_check_with_a_short_lease_passes_on_a_follower(etcd_cluster):
+def test_check_cache_passes_on_a_follower_if_the_history_has_a_short_lease(
+    etcd_cluster,
+):
     def read():
         etcd_cluster.advance(3)
         return cache.data
@@ -482,7 +486,9 @@ def test_history_accepts_str_keys_and_values(etcd, second):
     assert cache.data == {b"/app/a": "é".encode()}
 
 
-def test_dropped_connection_is_not_probed_for_tls(etcd, monkeypatch):
+def test_client_does_not_probe_for_a_tls_mismatch_after_a_dropped_connection(
+    etcd, monkeypatch
+):
     probes = []
     monkeypatch.setattr(
         "miniet.client.etcd.why_unreachable", lambda *to: probes.append(to)
@@ -530,7 +536,9 @@ def test_failure_message_shows_the_differing_keys_and_the_last_requests(
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_first_outage_compacts_nothing(etcd, second, monkeypatch, seed):
+def test_check_cache_does_not_compact_during_its_first_simulated_outage(
+    etcd, second, monkeypatch, seed
+):
     monkeypatch.setattr(caches, "eventually", lambda is_true, _: is_true())
     with (
         running(Resuming, second.endpoint),
@@ -612,7 +620,7 @@ def test_generated_puts_use_the_given_keys_and_values(options):
     check()
 
 
-def test_padding_writes_for_a_default_history_are_outside_the_watched_prefix():
+def test_filler_puts_added_by_check_cache_are_outside_the_watched_prefix():
     assert caches._fillers(history_of(0)) == [Put(b"-")]
 
 

@@ -52,7 +52,7 @@ LOST_EVENT = [
 ]
 
 
-def test_after_callback_runs_after_each_request(etcd):
+def test_check_history_calls_the_callback_after_each_request(etcd):
     seen = []
     check_history(LOST_EVENT, etcd, after=lambda n: seen.append((n, len(etcd.dump()))))
     assert seen == [(0, 1), (1, 0), (2, 0), (3, 1), (4, 1)]
@@ -76,7 +76,9 @@ def test_reference_model_matches_the_etcd_release_that_the_server_emulates(
 @pytest.mark.etcd
 @pytest.mark.extended
 @pytest.mark.parametrize("release", CURRENT)
-def test_model_follows_the_release_of_a_real_etcd(etcd_cluster_factory, release):
+def test_reference_model_matches_the_behavior_of_each_real_etcd_release(
+    etcd_cluster_factory, release
+):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     [member] = etcd_cluster_factory(1, command=[binary]).members
     check_history(LOST_EVENT + BY_RELEASE + ERRORS, member)
@@ -123,7 +125,9 @@ def test_invalid_request_raises_value_error(etcd, request_):
 
 
 @pytest.mark.parametrize(("key", "begin"), [(b"a", (6, 3)), (b"b", (1, -1))])
-def test_outage_spans_the_last_compaction_and_a_surviving_write(etcd, key, begin):
+def test_client_outage_includes_the_last_compaction_and_a_write_that_survives_it(
+    etcd, key, begin
+):
     seen = []
 
     @contextmanager

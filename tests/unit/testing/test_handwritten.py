@@ -320,7 +320,7 @@ def test_preexisting_lease_is_an_error_only_if_the_history_uses_its_id(etcd):
 
 
 @pytest.mark.parametrize("last", [HashKV(), Compact(1)], ids=repr)
-def test_compaction_at_revision_1_by_an_earlier_history_raises_value_error(
+def test_check_history_rejects_a_server_that_was_already_compacted_at_revision_1(
     member, last
 ):
     check_history([Compact(1)], member)
@@ -329,9 +329,7 @@ def test_compaction_at_revision_1_by_an_earlier_history_raises_value_error(
 
 
 @pytest.mark.parametrize("last", [HashKV(2), Compact(1)], ids=repr)
-def test_external_compaction_at_revision_1_is_detected_after_one_at_revision_0(
-    member, last
-):
+def test_compaction_by_another_client_is_detected_even_at_revision_1(member, last):
     compact = once(0, lambda: client_of(member).compact(1))
     with pytest.raises(ValueError, match="has compacted more than the history"):
         check_history([Compact(0), PUT, last], member, after=compact)

@@ -278,7 +278,7 @@ def test_db_size_check_detects_each_kind_of_leaked_record(leaked):
 
 
 @pytest.mark.parametrize(("size", "is_exercised"), [(10, False), (10**7, True)])
-def test_db_size_property_counts_as_exercised_only_if_enough_was_compacted(
+def test_db_size_property_is_reported_as_tested_only_if_enough_data_was_compacted(
     size, is_exercised
 ):
     history, exercised = (
@@ -312,7 +312,7 @@ def test_correct_server_has_no_violation_and_every_property_is_checked():
         ),
     ],
 )
-def test_property_counts_as_exercised_only_if_a_compaction_affects_it(
+def test_property_is_reported_as_tested_only_if_a_compaction_affected_its_check(
     history, expected
 ):
     exercised = set()
@@ -346,7 +346,7 @@ def test_failures_shrink_to_a_few_requests_in_few_attempts(server, violated, len
     assert max(lengths) <= 8
 
 
-def test_wrong_hash_shrinks_to_a_history_with_a_physical_compaction():
+def test_history_with_a_wrong_hash_is_minimized_to_use_a_physical_compaction():
     class RemembersOnlyRightHashes(Correct):
         remembered = None
 
@@ -452,7 +452,7 @@ EARLY = ProgressAnswer(2, LATE, is_early=True)
         ("3.5.8", [PUT, ReadEvents()], EARLY, None),
     ],
 )
-def test_known_issue_matches_only_if_release_cause_and_symptom_all_match(
+def test_violation_is_a_known_issue_only_with_the_same_version_and_cause_and_symptom(
     release, history, actual, issue
 ):
     model = model_of(history[:-1], release)
@@ -463,7 +463,9 @@ def test_known_issue_matches_only_if_release_cause_and_symptom_all_match(
 
 
 @pytest.mark.parametrize(("start", "issue"), [(1, SKIPPED_EVENTS), (2, None)])
-def test_skipped_event_is_a_known_issue_only_for_a_compacted_watcher(start, issue):
+def test_missed_event_is_a_known_etcd_bug_only_if_the_watch_start_was_compacted(
+    start, issue
+):
     watcher = OpenWatcher(0, b"a", start_revision=start)
     history = [PUT, watcher, Compact(2), StopReading(), PUT, ReadEvents()]
     model = model_of(history)
@@ -472,7 +474,7 @@ def test_skipped_event_is_a_known_issue_only_for_a_compacted_watcher(start, issu
     assert known_issue(history, model, expected, actual) is issue
 
 
-def test_filtered_watch_may_miss_a_compacted_change_that_its_txn_overwrote():
+def test_filtered_watch_may_miss_a_change_overwritten_in_its_txn_after_compaction():
     class KeepsOnlyTheLastChange(Correct):
         def watch(self, request, until):
             return WatchAnswer(self.model.watch(request).events[1:])
@@ -497,7 +499,7 @@ def test_open_watchers_print_as_one_interactive_etcdctl_watch_block():
     ]
 
 
-def test_counterexample_has_the_property_the_commands_and_both_responses():
+def test_counterexample_shows_the_violated_property_with_commands_and_responses():
     history = [PUT, DELETE, Compact(3, True), PUT, Watch(b"a", start_revision=3)]
     [found] = play(history, DropsDeletions())
     assert violation_text(found).splitlines() == [

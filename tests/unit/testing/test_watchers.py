@@ -129,7 +129,7 @@ def test_cleanup_error_does_not_mask_an_earlier_failure(error):
         next(play_with_failing_close([], error, after={}.pop))
 
 
-def test_crash_in_cleanup_is_a_violation_with_its_history():
+def test_server_crash_during_cleanup_is_reported_as_an_availability_violation():
     [found] = play_with_failing_close([Put(b"a")], CrashError("gone"))
     assert (found.property, found.actual) == (Property.AVAILABILITY, ["gone"])
     assert found.history == [OpenWatcher(0, b"a"), Put(b"a")]

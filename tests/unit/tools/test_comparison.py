@@ -43,7 +43,7 @@ def test_table_matches_the_expected_text():
         (0, MIB, True),
     ],
 )
-def test_table_stars_a_difference_only_if_it_is_large_in_ratio_and_over_1_mib(
+def test_table_flags_a_difference_only_if_its_ratio_is_large_and_it_exceeds_1_mib(
     node_bytes, etcd_bytes, is_marked
 ):
     node = replace(NODE, traced_peak_bytes=136 * MIB, file_bytes=node_bytes)
@@ -56,7 +56,9 @@ def test_table_stars_a_difference_only_if_it_is_large_in_ratio_and_over_1_mib(
 @pytest.mark.parametrize(
     ("peak_mib", "is_marked"), [(6, True), (10, False), (100, False), (170, True)]
 )
-def test_peak_is_compared_with_both_rss_growth_and_total_rss(peak_mib, is_marked):
+def test_peak_memory_is_flagged_only_if_far_from_both_etcds_rss_and_its_rss_growth(
+    peak_mib, is_marked
+):
     node = replace(NODE, traced_peak_bytes=peak_mib * MIB, resident_bytes=12 * MIB)
     etcd = replace(ETCD, start_rss_bytes=100 * MIB, peak_rss_bytes=110 * MIB)
     assert ("*" in table(Stage("one", node, etcd))) == is_marked

@@ -46,7 +46,7 @@ def test_tenant_that_differs_from_the_others_is_listed_separately(seed, kind, na
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_newest_batches_of_a_queue_are_not_listed_separately(seed):
+def test_table_lists_a_queue_under_one_prefix_without_rows_for_its_newest_items(seed):
     rng, recorder = Random(seed), Recorder()
     length, waiting = rng.choice([1, 8, 30]), rng.randint(1, 4)
     for n in range(rng.randint(12, 60)):
@@ -81,7 +81,7 @@ def test_table_has_six_rows_at_most_and_orders_them_by_bytes():
     ("large", "small", "count"),
     [(MIB, KIB, 1), (MIB, 20 * KIB, 2), (999 * MIB, 3 * MIB, 2)],
 )
-def test_key_is_not_listed_for_dominating_a_metric_with_a_tiny_total(
+def test_only_written_key_is_not_listed_if_writes_are_tiny_compared_with_reads(
     large, small, count
 ):
     columns = [((b"/read", Kind.KEY), large)], [((b"/written", Kind.KEY), small)]
@@ -110,7 +110,7 @@ def test_leaking_prefix_under_an_applications_common_prefix_is_listed(seed):
 
 
 @pytest.mark.parametrize("count", [4, 5, 7])
-def test_up_to_five_equal_tenants_are_listed_separately(count):
+def test_up_to_five_tenant_prefixes_of_equal_size_are_listed_separately(count):
     recorder = Recorder()
     for team in TEAMS[:count]:
         recorder.put_each(series(b"/t/%b/%%d" % team, 20))

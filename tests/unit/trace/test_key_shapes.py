@@ -125,7 +125,9 @@ def test_prefix_needs_five_new_keys_to_get_a_sparkline(gained, labels):
 
 
 @pytest.mark.parametrize("older_count", [30, 3000])
-def test_net_count_distinguishes_replaced_keys_from_added_keys(older_count):
+def test_new_keys_column_also_shows_the_net_change_if_older_keys_were_deleted(
+    older_count,
+):
     pods = series(b"/pods/a%d;", older_count)
     recorder = Recorder().put_each(pods + series(b"/jobs/a%d", older_count))
     recorder.begin_trace()
@@ -141,7 +143,7 @@ def test_net_count_distinguishes_replaced_keys_from_added_keys(older_count):
     }
 
 
-def test_new_and_live_key_counts_agree_although_puts_are_sampled():
+def test_new_key_count_equals_the_live_key_count_after_most_keys_are_deleted():
     recorder = Recorder().put_each(keys := series(b"/jobs/%d;", 3000))
     for key in Random(0).sample(keys, 2983):
         recorder.delete(key, prefix=True)

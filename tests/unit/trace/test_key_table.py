@@ -140,7 +140,7 @@ def test_prefix_that_is_read_and_written_has_one_row():
 
 
 @pytest.mark.parametrize("new_id", IDS)
-def test_key_that_becomes_hot_late_is_listed_separately_among_thousands(new_id):
+def test_key_that_becomes_hot_late_gets_its_own_row_among_thousands_of_keys(new_id):
     rng = Random(0)
     hot, *keys = (b"/jobs/" + new_id(rng, n) for n in range(6001))
     recorder = Recorder().put_each(keys[:4000])
@@ -208,7 +208,7 @@ def test_shortened_key_names_keep_the_part_that_differs(place):
     assert max(map(len, text.splitlines())) <= 80
 
 
-def test_small_keys_are_counted_after_large_siblings_are_deleted():
+def test_live_key_count_stays_accurate_after_large_keys_in_the_prefix_are_deleted():
     recorder, jobs = Recorder(), random_keys(b"/jobs/", 1000)
     for job in jobs:
         recorder.put_together([(job + b"/input", bytes(9000)), (job + b"/done", b"")])
@@ -231,7 +231,7 @@ def test_combining_and_wide_characters_keep_the_columns_aligned():
 
 
 @pytest.mark.parametrize("digit_count", [0, 2, 4])
-def test_sample_of_deleted_keys_from_before_the_trace_is_bounded(digit_count):
+def test_tracer_keeps_a_bounded_sample_when_preexisting_keys_are_deleted(digit_count):
     keys = series(b"/old/%04d", 10_000)
     recorder = Recorder().put_each(keys)
     recorder.begin_trace()

@@ -48,5 +48,7 @@ def test_totals_by_prefix_add_up_and_each_is_exact_or_marked_uncertain(seed):
         (b"\0", b"\0", (b"", Kind.PREFIX)),
     ],
 )
-def test_range_name_is_derived_from_key_and_range_end(key, range_end, name):
+def test_range_is_classified_as_a_key_or_prefix_from_its_key_and_range_end(
+    key, range_end, name
+):
     assert range_name(key, range_end) == name

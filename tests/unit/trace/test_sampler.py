@@ -92,14 +92,16 @@ def test_incoming_request_data_is_not_attributed_to_the_server(server):
     assert (server.sample_count, server.most(SERVER)) == (1, 0)
 
 
-def test_memory_freed_by_the_caller_does_not_hide_server_growth(server):
+def test_memory_freed_by_client_code_does_not_hide_server_growth(server):
     server.step({"caller": 2 * MIB})
     server.step({"caller": -2 * MIB}, is_idle=False, has_time=True)
     server.step(counts={"response_in_flight_bytes": MIB})
     assert server.most(SERVER) == MIB
 
 
-def test_request_freed_by_client_code_is_still_attributed_to_the_server(server):
+def test_server_growth_is_detected_even_if_client_code_frees_its_request_meanwhile(
+    server,
+):
     server.step({"caller": MIB})
     server.step({"caller": -MIB, SERVER: MIB}, is_idle=False, overlapped_bytes=MIB)
     server.sampler.tick()
@@ -120,7 +122,7 @@ def test_upper_bound_of_a_components_size_allows_for_a_hash_table_resize(server)
 
 
 @pytest.mark.parametrize("has_own_process", [False, True])
-def test_unexplained_growth_is_attributed_to_a_server_only_in_its_own_process(
+def test_unexplained_growth_is_attributed_to_the_server_only_if_it_runs_standalone(
     server, has_own_process
 ):
     server.step({SERVER: MIB}, is_idle=False, has_own_process=has_own_process)
@@ -153,7 +155,7 @@ def test_upper_bound_of_an_idle_servers_size_allows_for_connection_growth(
     assert server.most(SERVER) >= MIB
 
 
-def test_periodic_sample_reassigns_growth_from_client_code_to_the_engine(server):
+def test_periodic_sample_attributes_growth_during_a_put_to_the_engine(server):
     server.step({Component.ENGINE: MIB}, {"put_total": 1}, has_time=True)
     assert server.size(Component.ENGINE) == MIB
 
@@ -166,7 +168,7 @@ def test_repeated_events_are_counted_without_taking_a_sample_for_each(server):
     assert [mark.count for mark in server.sampler.marks.values()] == [100]
 
 
-def test_mapped_size_is_read_before_and_after_a_defragmentation(server):
+def test_resident_size_of_the_db_is_sampled_before_and_after_a_defragmentation(server):
     server.sampler.tick()
     server.step(mapped=9 * MIB, events=Counter({marks.DEFRAGMENTATION: 1}))
     server.step(mapped=MIB)

@@ -106,7 +106,9 @@ def test_write_goes_to_its_offset(tmp_path: Path) -> None:
     assert segment.path.read_bytes() == b"012ab56789"
 
 
-def test_preallocated_space_is_zero_and_without_data(tmp_path: Path) -> None:
+def test_search_for_data_finds_none_in_preallocated_space_until_it_is_written(
+    tmp_path: Path,
+) -> None:
     fd = open_locked(tmp_path / "file", os.O_CREAT)
     try:
         preallocate(fd, 3_000_000)

@@ -239,7 +239,7 @@ def test_segment_after_a_rotation_is_readable_without_earlier_segments(
     assert contents.entries == entries(22, 1)
 
 
-def test_torn_write_of_entries_that_were_committed_elsewhere_is_repaired(
+def test_torn_write_is_dropped_even_if_its_hard_state_commits_its_entries(
     directory: Path,
 ) -> None:
     """A follower may hear in one turn of an entry and that a quorum has it."""
@@ -279,7 +279,9 @@ def test_rotation_after_reopen_carries_over_the_hard_state(directory: Path) -> N
     assert read_log(directory, WalSnapshot(22, 2)).hard_state == state(0)
 
 
-def test_log_opens_at_a_snapshot(directory: Path) -> None:
+def test_wal_opened_at_a_snapshot_returns_only_the_later_entries(
+    directory: Path,
+) -> None:
     wal = create(directory)
     wal.append(state(0), entries(1, 10))
     wal.append(state(10), [])

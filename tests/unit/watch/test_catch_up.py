@@ -43,7 +43,7 @@ def revisions(catch_up: CatchUp, watcher: Watcher) -> list[int]:
     return [event.mod_revision for event in batch.events] if batch else []
 
 
-def test_catch_up_reads_all_history_and_batches_events_per_watcher() -> None:
+def test_catch_up_reads_all_past_revisions_and_groups_the_events_by_watcher() -> None:
     a, b, c = watchers_of(b"a", b"b", b"c")
     history = History(b"a", b"b", b"a")
     catch_up = a_pass([a, b, c])
@@ -88,7 +88,7 @@ def test_event_limit_stops_catch_up_at_a_revision_boundary() -> None:
     assert revisions(catch_up, a) == [2, 2, 2, 3, 3, 3]
 
 
-def test_byte_limit_counts_only_watched_events() -> None:
+def test_unwatched_events_do_not_count_towards_the_catch_up_byte_limit() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"x"] * 10, *[b"a"] * 10, size=100)
     catch_up = a_pass([a], bytes_max=250)

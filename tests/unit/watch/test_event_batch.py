@@ -16,7 +16,7 @@ def delete(key: bytes, revision: int) -> Event:
     return Event(EventType.DELETE, key, revision, 0, encode_deleted(key, revision))
 
 
-def test_put_is_encoded_without_its_zero_type() -> None:
+def test_encoded_put_event_omits_the_type_field() -> None:
     event = put(b"a", 3)
     assert WatchEvent(event).encoded == b"\x12" + bytes([len(event.kv)]) + event.kv
 

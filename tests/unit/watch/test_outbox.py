@@ -101,7 +101,7 @@ def test_progress_response_waits_while_a_watcher_is_behind(made: Made) -> None:
     assert list(outbox) == [WatchResponse(STREAM_WATCH_ID, 7)]
 
 
-def test_shared_events_count_once_as_held_and_per_watcher_as_pending(
+def test_shared_events_count_once_in_memory_bytes_but_per_watcher_in_pending_bytes(
     made: Made,
 ) -> None:
     account, outbox = made.account, made.outbox
@@ -123,7 +123,9 @@ def test_shared_events_count_once_as_held_and_per_watcher_as_pending(
     assert (account.held_event_count, account.events_total) == (2, 2)
 
 
-def test_clear_drops_everything_and_counts_nothing_as_sent(made: Made) -> None:
+def test_clearing_the_outbox_drops_all_responses_without_counting_them_as_sent(
+    made: Made,
+) -> None:
     outbox = made.outbox
     outbox.put(events(0, a_batch(5)))
     outbox.put_control(WatchResponse(0, 1))

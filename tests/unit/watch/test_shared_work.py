@@ -47,7 +47,7 @@ def test_each_revision_gets_its_own_response():
     client.check_complete()
 
 
-def test_writes_use_a_whole_work_budget_while_a_stream_buffer_is_filling_up():
+def test_each_write_uses_up_the_time_slice_while_a_stream_buffer_is_filling_up():
     rig = Rig(buffer_responses_max=6)
     client_of(rig)
     costs = []

@@ -133,7 +133,7 @@ def test_watcher_with_a_future_start_revision_skips_earlier_events(
 
 @pytest.mark.parametrize("start", [-1, -5])
 @pytest.mark.parametrize("compacted_at", [-1, 3])
-def test_negative_start_revision_is_created_then_canceled_as_compacted(
+def test_watcher_with_a_negative_start_revision_is_canceled_as_compacted(
     rig: Rig, client: Client, start: int, compacted_at: int
 ) -> None:
     rig.put_many(b"a", 5)

@@ -108,7 +108,7 @@ def test_one_pass_encodes_an_event_once_for_all_watchers() -> None:
     assert now.pending_event_bytes == 50 * now.held_event_bytes
 
 
-def test_sync_steps_return_false_when_there_is_no_work() -> None:
+def test_syncing_watchers_returns_false_when_none_is_behind() -> None:
     rig = a_busy_rig()
     assert rig.watch.step_unsynced() is False
     assert rig.watch.step_victims() is False
@@ -130,7 +130,7 @@ def test_watch_below_the_compaction_gets_the_compact_revision() -> None:
     assert plain(client, 1) == client.expected(client.heard[1])
 
 
-def test_compaction_during_replay_cancels_the_watcher_without_a_gap() -> None:
+def test_compaction_during_catch_up_cancels_a_watcher_without_skipping_events() -> None:
     rig = Rig(watch_batch_revisions_max=3, buffer_responses_max=2)
     rig.put_many(b"a", 20)
     client = rig.client()
@@ -142,7 +142,7 @@ def test_compaction_during_replay_cancels_the_watcher_without_a_gap() -> None:
     assert client.heard[0].compact_revision == 15
 
 
-def test_replay_is_canceled_if_compaction_removed_the_delete_that_comes_next() -> None:
+def test_unsynced_watcher_is_canceled_if_its_next_event_is_a_compacted_delete() -> None:
     """At 5 a key is deleted; compacted at 5, that is nowhere to be read."""
     rig = Rig(watch_batch_revisions_max=3)
     rig.put_many(b"a", 3)

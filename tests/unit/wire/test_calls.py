@@ -117,7 +117,7 @@ def test_bidirectional_stream_carries_messages_both_ways() -> None:
     assert response.reset_code == ErrorCode.NO_ERROR
 
 
-def test_call_that_fails_has_its_status_and_text() -> None:
+def test_failed_call_returns_its_grpc_status_and_a_percent_encoded_message() -> None:
     client = H2Client()
     stream_id = client.call(b"")
     client.connection.end(stream_id, 11, "50 % gone: größer")

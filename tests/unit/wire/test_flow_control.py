@@ -136,7 +136,7 @@ def test_many_messages_sent_in_one_call_arrive_in_order() -> None:
     assert client.responses[stream_id].data == data
 
 
-def test_messages_stay_pending_once_the_output_queue_is_large() -> None:
+def test_stream_buffers_its_messages_once_the_output_queue_is_large() -> None:
     client = RawClient()
     client.send(frame(SETTINGS, 0, 0, setting(4, 2**30)) + call(1))
     client.send(frame(WINDOW_UPDATE, 0, 0, uint32(2**24)))
@@ -172,7 +172,7 @@ def test_incomplete_message_gets_window_updates_as_data_arrives() -> None:
     assert sum(int.from_bytes(a.payload, "big") for a in given) >= 90 * KIB
 
 
-def test_complete_message_gets_a_window_update_only_when_taken() -> None:
+def test_window_update_waits_until_the_handler_reads_the_complete_message() -> None:
     client = RawClient(Limits(window_bytes=10 * KIB))
     client.send(call(1, None) + frame(DATA, 0, 1, message(bytes(6 * KIB))))
     assert not [a for a in client.of_kind(WINDOW_UPDATE) if a.stream_id == 1]

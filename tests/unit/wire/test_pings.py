@@ -70,7 +70,7 @@ def test_server_ping_is_sent_and_its_ack_updates_last_received() -> None:
     assert client.connection.last_received_s == 7.0
 
 
-def test_drain_accepts_in_flight_calls_and_ignores_later_calls() -> None:
+def test_graceful_shutdown_accepts_in_flight_calls_and_ignores_later_calls() -> None:
     client = RawClient()
     client.send(call(1, None))
     client.connection.drain()

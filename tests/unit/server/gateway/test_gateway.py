@@ -63,7 +63,7 @@ async def nothing(call: Call) -> None:
     """Succeed."""
 
 
-def test_every_method_has_its_own_paths() -> None:
+def test_no_two_grpc_methods_share_an_http_path() -> None:
     paths = [path for paths in PATHS.values() for path in paths]
     assert len(set(paths)) == len(paths)
 

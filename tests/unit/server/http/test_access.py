@@ -48,7 +48,7 @@ def test_cors_header_is_set_only_for_allowed_origins(
     assert headers.get("Access-Control-Allow-Origin") == expected
 
 
-def test_wildcard_allows_all_clients_and_options_returns_200() -> None:
+def test_wildcard_allows_all_clients_and_an_options_request_gets_200() -> None:
     rules = Access(("*",), ("*",))
     assert rules.early_response(request(), is_secure=False) is None
     response = rules.early_response(request("OPTIONS"), is_secure=False)

@@ -34,7 +34,7 @@ def samples(gauges: MemoryGauges | None) -> dict[tuple[str, ...], float]:
     }
 
 
-def test_payload_and_item_gauges_match_the_counts() -> None:
+def test_payload_and_item_gauges_match_the_statistics_of_each_component() -> None:
     shown = samples(GAUGES)
     for component in Component:
         name = ("miniet_memory_payload_bytes", component)
@@ -58,7 +58,7 @@ def test_every_metric_family_has_help_text_and_the_name_prefix() -> None:
         assert family.name.startswith("miniet_memory_")
 
 
-def test_attributed_bytes_are_exported_with_their_timestamp() -> None:
+def test_memory_of_each_component_is_exported_with_the_time_it_was_measured() -> None:
     shown = samples(GAUGES)
     assert shown["miniet_memory_booked_bytes", "raft"] == 7
     assert shown["miniet_memory_booked_bytes", "other"] == 9

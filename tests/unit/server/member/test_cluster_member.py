@@ -141,7 +141,9 @@ def test_corrupt_snapshot_is_rejected_and_the_pending_snapshot_installs(
 
 @needs_proc
 @pytest.mark.patching
-def test_follower_preloads_the_snapshot_of_its_leader(tmp_path, database, monkeypatch):
+def test_follower_preloads_the_pages_of_a_database_received_from_the_leader(
+    tmp_path, database, monkeypatch
+):
     """RSS cannot show this, because rebuilding the index also reads every value."""
 
     async def claim(follower):

@@ -61,7 +61,7 @@ def test_leader_flags_itself_when_its_own_hash_changes() -> None:
         ),
     ],
 )
-def test_compaction_hash_check_flags_the_minority(
+def test_compaction_hash_check_flags_members_that_disagree_with_the_majority(
     others: list[KvHash | None], wrong: list[int]
 ) -> None:
     assert wrong_at_compaction(told(7), dict(enumerate(others, 2)), OWN) == wrong

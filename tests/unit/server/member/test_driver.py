@@ -172,7 +172,7 @@ def test_single_request_after_a_batch_is_flushed_on_the_event_loop() -> None:
     assert log.threads[-2] == threading.current_thread().name
 
 
-def test_batching_does_not_wait_for_clients_with_pending_requests() -> None:
+def test_driver_stops_waiting_for_more_puts_once_every_client_has_sent_one() -> None:
     log = Log()
     log.is_durable = False  # so that all happens on the event loop
 
@@ -232,7 +232,7 @@ def test_a_compaction_runs_although_a_put_arrives_during_every_sync():
     run(claim)
 
 
-def test_entries_are_applied_although_maintenance_is_always_queued():
+def test_continuous_maintenance_work_does_not_starve_a_put():
     async def claim(rig):
         async def maintain():
             while not put.done():

@@ -152,7 +152,7 @@ def test_ca_without_key_usage_is_accepted(tmp_path, monkeypatch):
     assert asyncio.run(connects(tmp_path, peer_tls_of(config, tmp_path)))
 
 
-def test_dial_cancelled_as_its_handshake_ends_logs_nothing(files, caplog):
+def test_cancelling_a_dial_just_as_its_tls_handshake_ends_logs_nothing(files, caplog):
     """The server responds in memory, which is how fast it seems to a starved member."""
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(*files.issue("server", "127.0.0.1"))

@@ -30,7 +30,7 @@ def test_histogram_counts_a_value_in_the_first_matching_bucket(
     assert (histogram.counts, histogram.sum) == (counts, value)
 
 
-def test_doubling_returns_exponential_bucket_bounds() -> None:
+def test_each_exponential_bucket_bound_is_twice_the_previous_one() -> None:
     assert doubling(0.5, 4) == (0.5, 1.0, 2.0, 4.0)
 
 

@@ -187,7 +187,7 @@ def test_unmapped_error_becomes_unknown_with_its_own_message() -> None:
 @pytest.mark.parametrize(
     "kind", [engine.NotCapableError, engine.NotSupportedForLearnerError]
 )
-def test_not_capable_and_learner_errors_are_failed_precondition_in_3_6(
+def test_etcd_3_6_returns_failed_precondition_for_capability_and_learner_errors(
     kind: type[RequestError],
 ) -> None:
     old, new = (status_of(kind(), release_of(name)) for name in ("3.5", "3.6"))

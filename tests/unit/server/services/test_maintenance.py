@@ -117,7 +117,7 @@ def test_later_compactions_do_not_starve_a_defragmentation():
 
 
 @pytest.mark.parametrize("end", ["read", "stop"])
-def test_defragmentation_behind_a_long_read_completes_or_fails_on_stop(end):
+def test_defragmentation_waits_for_a_long_read_and_fails_if_the_server_stops_first(end):
     async def main():
         async with overwritten() as rig:
             with rig.store.pin():
@@ -149,7 +149,7 @@ def test_defragmentation_continues_after_its_client_cancels():
     asyncio.run(main())
 
 
-def test_defragmentation_behind_a_backup_survives_client_cancellation():
+def test_defragmentation_waiting_for_a_backup_still_runs_if_its_client_cancels():
     async def main():
         async with overwritten() as rig:
             await rig.compact()

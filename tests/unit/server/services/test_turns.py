@@ -63,7 +63,7 @@ def test_leases_and_their_keys_are_listed_in_steps():
     asyncio.run(main())
 
 
-def test_time_to_live_keys_match_the_header_revision():
+def test_lease_ttl_response_lists_the_keys_as_of_its_header_revision():
     async def main():
         async with AsyncServer() as server:
             grant = rpc_pb2.LeaseGrantRequest(ID=1, TTL=600)
@@ -83,7 +83,7 @@ def test_time_to_live_keys_match_the_header_revision():
     asyncio.run(main())
 
 
-def test_time_to_live_checks_permission_for_the_keys_that_the_leader_returns():
+def test_lease_ttl_request_checks_permission_for_the_keys_that_the_leader_returns():
     async def leader_is_ahead(self, lease_id, with_keys):
         return 5, 10, [b"secret"]
 

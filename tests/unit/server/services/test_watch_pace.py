@@ -84,7 +84,7 @@ def run(scenario):
         (300, 1, 1, 100, 200, False),
     ],
 )
-def test_burst_gives_one_response_per_revision(
+def test_burst_of_writes_produces_one_watch_response_per_revision(
     streams, watchers, txn_size, value_bytes, writes, prev_kv
 ):
     async def scenario(server, protocols):
@@ -107,7 +107,7 @@ def test_burst_gives_one_response_per_revision(
     run(scenario)
 
 
-def test_outbox_overflow_in_one_revision_makes_temporary_victims():
+def test_watchers_that_overflow_the_outbox_become_victims_and_then_recover():
     async def scenario(server, protocols):
         watch, most = server._driver.engine.watch, []
         protocols.append(connect(server, 130))
@@ -155,7 +155,7 @@ def test_put_does_not_wait_until_a_stream_has_sent_a_large_delete(key_count):
     run(scenario)
 
 
-def test_long_write_waits_only_once_for_a_stream_that_stays_behind():
+def test_watch_stream_that_stays_behind_does_not_keep_slowing_a_large_txn():
     async def iterations_of_a_long_write(server):
         puts = [{"request_put": {"key": b"other%d" % n}} for n in range(100)]
         with small_steps(5):
@@ -182,7 +182,7 @@ def test_long_write_waits_only_once_for_a_stream_that_stays_behind():
     run(scenario)
 
 
-def test_one_iteration_sends_a_bounded_number_of_responses():
+def test_one_event_loop_iteration_sends_a_bounded_number_of_watch_responses():
     async def scenario(server, protocols):
         sent = server._calls["/etcdserverpb.Watch/Watch"]._counters
         protocols += [connect(server, 1) for _ in range(1000)]

@@ -18,7 +18,7 @@ def flag_of(field_name: str) -> Flag:
 
 
 @pytest.mark.parametrize("flag", FIELD_OF_FLAG, ids=lambda flag: flag.name)
-def test_flag_has_help_an_environment_name_and_a_field_named_after_it(
+def test_every_flag_has_help_text_and_a_matching_env_variable_and_config_field(
     flag: Flag,
 ) -> None:
     assert flag.help[0].isupper() or flag.help[0] == "`"

@@ -282,7 +282,7 @@ def test_next_request_waits_until_the_client_reads_the_response() -> None:
 @pytest.mark.parametrize(
     ("path", "status"), [("/endless", b"503"), ("/failing", b"500")]
 )
-def test_failed_or_timed_out_page_returns_an_error_status(
+def test_handler_that_fails_or_times_out_produces_an_http_error_status(
     path: str, status: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scene() -> None:
@@ -495,7 +495,7 @@ def test_client_disconnect_cancels_its_handler() -> None:
     run(scene)
 
 
-def test_client_that_floods_an_endless_response_is_aborted() -> None:
+def test_client_that_floods_the_server_during_a_streamed_response_is_dropped() -> None:
     async def scene() -> None:
         clients = Clients(1)
         line = connect(clients)
@@ -537,7 +537,9 @@ def serve_http(clients: Clients) -> HttpProtocol:
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 13, 14, 15, 24])
-def test_detected_protocol_receives_all_bytes_read_so_far(size: int) -> None:
+def test_protocol_detection_passes_all_bytes_it_read_to_the_chosen_protocol(
+    size: int,
+) -> None:
     """However it comes: in pieces of `size` bytes."""
 
     async def scene() -> None:

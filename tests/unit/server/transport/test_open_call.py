@@ -334,7 +334,7 @@ def test_a_deadline_ends_a_call_and_its_handler(wait_s: float) -> None:
     on_loop(test)
 
 
-def test_client_reset_after_the_deadline_keeps_deadline_exceeded() -> None:
+def test_status_stays_deadline_exceeded_if_the_client_later_resets_the_call() -> None:
     async def handler(call: Call, request: object) -> bytes:
         try:
             await asyncio.sleep(3.0)
@@ -499,7 +499,7 @@ def test_client_disconnect_cancels_the_handler_once(
     on_loop(test)
 
 
-def test_call_reset_while_its_handler_yields_is_cancelled() -> None:
+def test_resetting_a_call_cancels_its_suspended_handler() -> None:
     async def test() -> None:
         seen: list[str] = []
 

@@ -51,7 +51,7 @@ def test_projection_predicts_oom_only_if_unreclaimable_memory_exceeds_the_limit(
     assert project(settings)["is_killed"] == (needed > limit)
 
 
-def test_graph_of_an_oom_kill_ends_at_the_memory_limit_without_mapped_pages():
+def test_graph_of_an_oom_kill_ends_at_the_memory_limit_with_mapped_pages_evicted():
     graph = project(Settings(limit_bytes=512 * MIB))
     puts, *later = (row["points"] for row in graph["history"])
     assert later == [[], []]
@@ -90,7 +90,7 @@ def test_predicted_oom_kill_accounts_for_memory_needed_at_restart(
     assert bool(graph["history"][-1]["points"]) == ("near put" not in verdict)
 
 
-def test_long_wal_causes_oom_at_restart_after_a_successful_load():
+def test_replaying_a_long_wal_causes_an_oom_kill_at_every_restart():
     advised = Settings(catch_up=100, limit_bytes=1024 * MIB)
     assert not project(advised, has_restart=True)["is_killed"]
     graph = project(replace(advised, snapshot_count=10_000), has_restart=True)
@@ -108,7 +108,7 @@ def test_each_setting_shrinks_its_own_memory_component():
     assert highest(Settings(retention_s=1), "raft_log") == highest(default, "raft_log")
 
 
-def test_retention_longer_than_the_workload_does_not_change_the_graph():
+def test_compaction_retention_longer_than_the_workload_does_not_change_the_graph():
     assert points_of(Settings(retention_s=30)) == points_of(Settings())
 
 
@@ -127,7 +127,7 @@ def test_suggested_etcd_command_has_the_chosen_flags_and_a_sufficient_quota():
 
 
 @pytest.mark.extended
-def test_child_process_returns_the_same_graph_and_its_death_raises_an_error():
+def test_graph_subprocess_returns_the_same_graph_and_raises_an_error_once_killed():
     projector = Projector()
     try:
         graph = project(drawn(1), has_restart=True)

@@ -44,13 +44,13 @@ def check_one_answer(explorer, state):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", [2, 9, 17])
-def test_explorer_agrees_with_inspect_and_predict_after_every_action(explorer, seed):
+def test_explorer_shows_the_same_sizes_as_the_cli_after_every_action(explorer, seed):
     for action in history_of(seed).actions:
         check_one_answer(explorer, explorer.act(action))
 
 
 @pytest.mark.extended
-def test_explorer_agrees_with_inspect_and_predict_during_a_watch_backlog(explorer):
+def test_explorer_shows_the_same_sizes_as_the_cli_during_a_watch_backlog(explorer):
     act(explorer, "lesson", lesson="watchers", step=5)
     act(explorer, "put", key="job/c", size="64KiB", count=200)
     state = act(explorer, "resume", count=1)
@@ -66,7 +66,9 @@ def test_predict_command_reports_the_same_mapped_size_as_the_page(explorer):
     assert stage["prediction"]["mapped"]["likely"] == mapped["backend"] > 4 * MIB
 
 
-def test_external_write_invalidates_the_simulated_mapped_size(explorer):
+def test_write_by_another_client_discards_the_simulated_resident_size_of_the_db(
+    explorer,
+):
     server = explorer.sandbox.server
     assert server.capture().past.simulated_mapped_bytes is not None
     server.client().put("foo", "bar")

@@ -221,7 +221,9 @@ def test_number_of_watchers_is_limited(server, explorer):
     assert [client["number"] for client in clients] == [1, 2, 3, 4]
 
 
-def test_port_in_use_is_reported_and_leaves_no_data(server, tmp_path, monkeypatch):
+def test_explorer_reports_a_port_in_use_and_leaves_no_temporary_files(
+    server, tmp_path, monkeypatch
+):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     result = CliRunner().invoke(main, ["explore", f"--port={server.server_address[1]}"])
     assert result.exit_code == 2
@@ -253,7 +255,7 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
 
 
-def test_action_waits_for_the_backend_commit_beyond_the_quiet_timeout(
+def test_action_waits_for_the_backend_commit_even_after_its_wait_for_idle_times_out(
     explorer, monkeypatch
 ):
     monkeypatch.setattr(sandbox, "_QUIET_S_MAX", 0)
@@ -292,7 +294,7 @@ def test_lesson_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
 
 
 @pytest.mark.extended
-def test_next_button_at_an_earlier_lesson_step_discards_the_users_writes(explorer):
+def test_going_back_in_a_lesson_and_pressing_next_discards_the_users_writes(explorer):
     explorer.act({"action": "next"})
     row = explorer.act(PUT)["history"][-2]["row"]
     assert explorer.act({"action": "show", "row": str(row)})["position"] == 1

@@ -50,12 +50,14 @@ def test_source_lines_shown_for_the_index_exclude_startup_allocations(explorer):
     assert "Store.clear" not in {each["function"] for each in lines}
 
 
-def test_earlier_lesson_steps_show_tracemalloc_sizes_automatically(explorer):
+def test_going_back_in_a_lesson_shows_the_tracemalloc_sizes_of_each_step(explorer):
     sizes = [show(explorer, "raft-log", step)["raft"]["bytes"] for step in (5, 4, 1, 0)]
     assert [round(each / MIB) for each in sizes] == [0, 4, 4, 0]
 
 
-def test_external_write_is_not_counted_as_the_empty_server_baseline(explorer):
+def test_size_after_another_clients_write_is_not_used_as_the_empty_server_baseline(
+    explorer,
+):
     explorer.act({"action": "lesson", "lesson": "index"})
     explorer.sandbox.client.put("foo", bytes(MIB))
     assert explorer.measure()["raft"] > MIB

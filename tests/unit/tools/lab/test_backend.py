@@ -55,7 +55,7 @@ def test_verdict_reports_the_measured_resident_percentages():
     assert "leaves 100% of the file resident" in verdict(run(loaded=118))
 
 
-def test_verdict_reports_a_resident_backend_after_restart_only_if_measured():
+def test_verdict_reports_that_a_restart_makes_the_db_resident_only_if_measured():
     assert "A restart makes the backend resident" in verdict(run())
     assert "restart" not in verdict(run(restarted=3))
     assert "restart" not in verdict(without(run(), "restarted", "restarted again"))

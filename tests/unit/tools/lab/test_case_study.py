@@ -99,7 +99,7 @@ def test_verdict_uses_the_effective_snapshot_flags(
     assert f"the last {catchup} entries for slow followers" in text
 
 
-def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
+def test_predicted_rss_of_an_idle_etcd_shrinks_unless_it_uses_go_1_12() -> None:
     tables = {table.title: table for table in case_study.explain([study()]).tables}
     table = tables["Predicted RSS of an idle etcd after defragmentation"]
     first, *_, last = table.rows
@@ -141,7 +141,7 @@ def changed(**fields):
     return variant("default", stages)
 
 
-def test_table_compares_stages_and_settings():
+def test_table_has_a_row_for_each_phase_and_each_alternative_configuration():
     variants = [
         study(restarted=PUTS),
         study("often", snapshot=501),
@@ -158,7 +158,7 @@ def test_table_compares_stages_and_settings():
     ]
 
 
-def test_real_etcd_rss_is_labelled_measured_and_its_raft_log_size_derived():
+def test_table_labels_real_etcds_rss_as_measured_and_its_raft_log_size_as_derived():
     findings = case_study.explain([changed(go=live_heap(1500), process=process(2025))])
     assert column(findings, "etcd RSS, measured")[-1] == 2025
     assert column(findings, "etcd RSS, predicted")[-1] == pytest.approx(2025, rel=0.2)
@@ -167,7 +167,9 @@ def test_real_etcd_rss_is_labelled_measured_and_its_raft_log_size_derived():
 
 
 @pytest.mark.parametrize(("go", "shrinks"), [("1.13.11", False), ("1.19.8", True)])
-def test_idle_prediction_uses_the_go_version_of_the_binary(go, shrinks):
+def test_predicted_rss_of_an_idle_etcd_depends_on_the_go_version_of_its_binary(
+    go, shrinks
+):
     etcd = changed(profile="3.4.9", go=replace(live_heap(1500), version=go))
     (_, first), *_, (_, last) = case_study.explain([etcd]).tables[1].rows
     assert (last < 0.75 * first) == shrinks

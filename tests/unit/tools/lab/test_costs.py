@@ -52,12 +52,12 @@ def test_measured_cost_is_the_traced_growth_of_the_component() -> None:
     assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured == 2_000
 
 
-def test_measured_cost_requires_tracing_in_both_stages() -> None:
+def test_cost_is_not_measured_if_tracemalloc_was_off_at_the_start() -> None:
     stages = {"started": capture(), "loaded": capture(traced=traced(2_500))}
     assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).measured is None
 
 
-def test_measured_cost_subtracts_the_prediction_for_other_components() -> None:
+def test_measured_cost_excludes_the_predicted_growth_of_other_components() -> None:
     log = {"raft_entry_count": 8, "raft_payload_bytes": 8 * MIB}
     stages = {
         "started": capture(go=live_heap(4)),
@@ -103,5 +103,5 @@ def test_negative_predicted_cost_is_reported_as_unknown():
 
 
 @pytest.mark.parametrize("cost", [Cost(0, 2 * MIB), Cost(2 * MIB, 0)])
-def test_wrong_prediction_does_not_hide_the_measurement(cost):
+def test_noise_filter_keeps_a_cost_if_its_prediction_or_its_measurement_is_large(cost):
     assert cost.without_noise() == cost

@@ -48,7 +48,7 @@ def test_verdict_compares_peak_rss_growth_with_the_size_of_the_responses():
     assert "2.1 times the size of their responses (measured)" in findings.verdict[0]
 
 
-def test_values_read_are_reported_per_stage_instead_of_cumulatively():
+def test_table_shows_the_values_read_in_each_phase_instead_of_a_running_total():
     assert set(column(explain(), "values read, measured")) == {100}
 
 
@@ -59,6 +59,6 @@ def test_missing_measurements_are_shown_as_not_measured():
     assert "see --pid" in findings.verdict[0]
 
 
-def test_verdict_gets_the_response_size_without_a_count_of_written_bytes():
+def test_verdict_falls_back_to_the_response_size_metric_if_put_bytes_are_too_low():
     unchanged = explain(put_bytes_total=30 * MIB, range_response_bytes_max=100 * MIB)
     assert unchanged.verdict == explain().verdict

@@ -27,7 +27,7 @@ def test_fit_minimizes_relative_instead_of_absolute_errors() -> None:
     assert found.worst == pytest.approx(0.4)
 
 
-def test_fit_ignores_a_row_with_negative_growth() -> None:
+def test_least_squares_fit_ignores_a_sample_with_negative_growth() -> None:
     found = fit([*ROWS, (1, 1, 1)], [*sums(), -4096])
     assert found is not None
     assert found.weights == pytest.approx(COSTS)

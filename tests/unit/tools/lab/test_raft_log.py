@@ -32,7 +32,7 @@ def test_table_shows_the_maximum_and_minimum_raft_log_length() -> None:
     assert table.rows[0][:6] == ("small", 50, 5_000, 80, 30, 100)
 
 
-def test_log_extremes_between_stages_appear_in_the_table_and_chart() -> None:
+def test_table_and_chart_include_the_log_lengths_sampled_between_phases() -> None:
     logs = [held(1, 5), held(1, 100), held(52, 101), held(52, 120)]
     first, *between, last = (
         replace(log, time_s=float(n), flags={"snapshot-count": "50"})
@@ -60,7 +60,7 @@ def test_predicted_entry_size_includes_the_header_and_size_class_rounding():
     assert 18_504 <= large <= 18_600
 
 
-def test_real_etcd_log_length_is_labelled_derived_and_its_size_measured():
+def test_table_labels_real_etcds_log_length_as_derived_and_entry_size_as_measured():
     empty = replace(held(1, 0), go=live_heap(4))
     full = replace(held(1, 2_048, entry_bytes=1_000), go=live_heap(8))
     findings = raft_log.explain([life("v", [empty, full])])

@@ -85,13 +85,13 @@ def test_verdict_for_real_etcd_reports_heap_growth_while_truncation_pauses() -> 
     assert "its live heap grew to 140.0 MiB" in verdict(*with_hold(*heaps))
 
 
-def test_verdict_reports_paused_truncation_only_if_a_snapshot_grew_the_log() -> None:
+def test_paused_truncation_is_reported_only_if_the_log_grew_during_a_snapshot() -> None:
     large, small = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
     assert "stops truncating" not in verdict(*with_hold(small, small))
     assert "stops truncating" not in verdict(*with_hold(large, small, kept=20_000))
 
 
-def test_catch_up_method_is_unknown_if_real_etcd_sent_a_snapshot_within_30_s():
+def test_table_cannot_tell_how_a_real_follower_caught_up_after_an_outage_under_30_s():
     def sent(outage_s, **fields):
         (table,) = slow_follower.explain(pair("few", 500, outage_s, **fields)).tables
         return [row[3] for row in table.rows]

@@ -53,7 +53,7 @@ def test_running_server_target_rejects_flags() -> None:
     assert running.refusal(EMULATING)
 
 
-def test_binary_target_accepts_flags_but_rejects_emulate() -> None:
+def test_etcd_binary_as_the_target_accepts_flags_but_not_the_emulate_option() -> None:
     binary = target_of(sys.executable)
     assert binary.refusal(FLAG) == ""
     assert "only to miniet" in binary.refusal(EMULATING)

@@ -124,7 +124,7 @@ def test_cost_per_watcher_is_too_small_to_measure_with_few_watchers():
     assert "B (predicted for etcd)" in findings.verdict[0]
 
 
-def test_verdict_reports_the_per_stream_queue_and_peak_rss():
+def test_verdict_reports_the_responses_queued_per_stream_and_the_rss_increase():
     (answer,) = explain().verdict
     assert "20,000 events unread, each stream queues 128 responses" in answer
     assert "raises RSS by up to 135.0 MiB (measured)" in answer
