@@ -1,7 +1,8 @@
 """Estimate miniet's Python memory from its counts, for what tracemalloc did not see.
 
 tracemalloc ignores the release of a block that was allocated before tracing began.
-Without an estimate, a compaction would seem to make the index grow.
+A compaction replaces such blocks of the index with smaller ones. tracemalloc sees only
+the new blocks, so without an estimate the index would seem to grow.
 
 The sizes are those of 64-bit CPython. `tests/integration/memory/test_estimates.py`
 compares them with tracemalloc.

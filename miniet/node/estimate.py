@@ -107,10 +107,10 @@ class EtcdEstimate:
             - sum(len(event.encoded) for event in passed_on),
         )
         heap = self._heap(counts)
-        # Estimate the keyIndex in two ways and use the larger result, because each can
-        # be too low. `heap` includes unused array slots from the last compaction only.
-        # `sampled` includes them from every compaction, except compactions that dropped
-        # too few revisions to be sampled.
+        # In etcd, compaction leaves unused slots in a key's revision array. `heap`
+        # counts only the slots that the last compaction left. `sampled` also counts
+        # older slots, but misses small compactions. Each can be too low, so the
+        # keyIndex gets the larger of the two.
         uncut = self._heap(replace(counts, index_cut_revision_count=0))
         slots = sum(each.slot_count for each in self._samples if each.is_allocated)
         sampled = uncut[GoComponent.MVCC] + REVISION_BYTES * slots

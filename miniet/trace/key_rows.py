@@ -42,7 +42,8 @@ _FEW_SIBLINGS_SHARE = 0.4
 much larger than the others if it has this fraction of the group's total."""
 _ALL_KEYS: Name = b"", Kind.PREFIX
 """The `Name` for requests that cover the whole key space. Its table row counts only
-those requests, whereas the row of any other prefix also counts the keys under it."""
+those requests. The row of any other prefix also counts requests for single keys that
+have the prefix."""
 
 
 @dataclass(slots=True)

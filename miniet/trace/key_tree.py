@@ -36,9 +36,11 @@ _PARTIAL_ID = re.compile(
     )\Z"""
 )
 _TAGS = re.compile(rb"[\0-\x1fA-Za-z]{8,20}")
-"""Recognizes a branching point where one byte gives the type of a key, instead of
-beginning an ID. It is matched against the distinct bytes that follow a prefix, which
-must all be letters or control characters."""
+"""Matches the distinct bytes that follow a prefix, if they look like type tags.
+
+Many different bytes after one prefix usually begin IDs. But IDs contain digits or
+random bytes. If the bytes are only letters and control characters, as in `/a`, `/b` and
+so on, each is taken to name a type of key."""
 
 Entry = tuple[Name, int, float]
 """(key or prefix, column index, amount)"""

@@ -107,7 +107,11 @@ def _earlier_low(
 
 
 def is_steady(times: Sequence[float], sizes: Sequence[float]) -> bool:
-    """Return whether every quarter of a period adds to its rise."""
+    """Return whether `sizes` grew throughout the period, not in a single jump.
+
+    Each quarter of the period must grow by over `_EVEN_SHARE` of the mean growth per
+    quarter. The result is False if the samples have a long gap.
+    """
     span_s, rise = times[-1] - times[0], sizes[-1] - sizes[0]
     if not span_s or max(b - a for a, b in pairwise(times)) > span_s / _WINDOWS:
         return False

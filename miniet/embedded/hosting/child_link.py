@@ -42,7 +42,8 @@ class ChildLink(Link):
         self._values: dict[int, Any] = {}
         self._ended: set[int] = set()
         self._adopting = RLock()
-        with suppress(OSError):  # the first call reports that the process has ended
+        # If the child has already exited, a later `call` raises the error.
+        with suppress(OSError):
             process.pipe.send(setup)
 
     @property

@@ -175,10 +175,12 @@ def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:
     """Estimate the memory of range responses that were built and sent.
 
     A response takes twice its size, for the decoded values and their encoding. The
-    total depends on how many reads were concurrent. The counts do not show this in two
-    cases, so the low and high estimates are then far apart. First, the peak size of
-    concurrent responses may not have risen since `before`. Second, keys-only requests
-    may have read values that appear in no response.
+    estimate starts from the peak size of concurrent responses. Two things widen it:
+
+    - If that peak has not risen since `before`, the newer reads may have used anything
+      from zero up to the peak.
+    - A keys-only request can load values without sending them. The high estimate
+      assumes that all values read were in memory at the same time.
     """
     most = counts.response_in_flight_bytes_max
     gone = max(0, 2 * most - counts.response_in_flight_bytes)

@@ -139,7 +139,7 @@ def _has_other_leases(variant: Variant) -> bool:
 
 
 def _of_lease(variant: Variant, name: str) -> Cost:
-    """Return the memory per lease at a stage."""
+    """Return the memory per lease, measured at the stage called `name`."""
     return _cost(variant, name, "started", _lease_count(variant))
 
 
