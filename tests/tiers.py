@@ -33,7 +33,7 @@ EXTENDED_SUITES = (
     "tests/integration/embedded/test_selected_calls.py",
     "tests/integration/embedded/test_status_pages.py",
     "tests/integration/monitoring/",
-    "tests/repository/mutations/test_mutations.py::test_generic_",
+    "tests/repository/mutations/test_mutations.py::test_generated_",
     "tests/property/compaction/test_abandoned.py",
     "tests/property/compaction/test_histories.py",
     "tests/property/compaction/test_node.py::test_key_index_and_backend_",
@@ -47,7 +47,7 @@ EXTENDED_SUITES = (
     "tests/integration/soak/",
     "tests/unit/backend/test_model.py",
     "tests/unit/diagnosis/doctor/test_batches.py",
-    "tests/unit/diagnosis/evidence/test_key_walk.py::test_walk_with_small_pages_",
+    "tests/unit/diagnosis/evidence/test_key_walk.py::test_key_scan_stays_cheap_",
     "tests/unit/tools/explore/test_projection.py",
     "tests/unit/memory/test_prefixes.py::test_too_many_top_level_",
     "tests/unit/memory/predict/test_workload_limit.py::test_adding_operations_",
@@ -74,8 +74,8 @@ QUICK_TESTS = (
     f"{LAWS}::test_raft_log_stays_within_its_settings",
     "tests/repository/compatibility/test_data.py"
     f"::test_data_directory_opens_and_accepts_changes[{LAST_RELEASE}-",
-    "tests/property/compaction/test_histories.py::test_engine_keeps_every_property",
-    "tests/integration/memory/test_outputs.py::test_output_equals_the_saved_file[article]",
+    "tests/property/compaction/test_histories.py::test_engine_satisfies_all_compaction_properties",
+    "tests/integration/memory/test_outputs.py::test_trace_output_matches_the_golden_file[article]",
     "tests/unit/testing/test_check_cache.py::test_empty_history_",
 )
 """The exceptions to both lists."""

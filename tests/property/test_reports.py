@@ -69,10 +69,10 @@ def test_state_machine_failure_report_ends_with_the_mismatched_read(pytester):
     [
         pytest.param(
             "test_histories",
-            "test_engine_keeps_every_property",
+            "test_engine_satisfies_all_compaction_properties",
             marks=pytest.mark.patching,
         ),
-        ("test_retained", "test_retained_records_and_counts_are_those_of_the_model"),
+        ("test_retained", "test_retained_records_and_counts_match_the_model"),
         ("test_interleaving", "test_any_interleaving_matches_the_model"),
     ],
 )

@@ -69,7 +69,7 @@ def test_sort_ties_keep_key_order_in_small_results(server: Target) -> None:
     assert unstable == ([] if is_stable else [7, 12])
 
 
-def test_only_miniet_keeps_sort_ties_in_key_order_in_large_results(
+def test_large_range_sort_is_stable_in_miniet_but_not_in_etcd(
     server: Target,
 ) -> None:
     keys = [b"%03d" % position for position in range(60)]

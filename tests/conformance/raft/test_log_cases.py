@@ -241,7 +241,7 @@ def test_scan_returns_the_same_entries_as_slice(case: Case) -> None:
 
 
 @FILE.rows("TestScan", keep=lambda case: case.get("page_size") == 0)
-def test_scan_stops_when_its_caller_raises(case: Case) -> None:
+def test_exception_in_a_loop_over_the_log_stops_the_scan(case: Case) -> None:
     log = log_of(case["setup"])
     calls = 0
 

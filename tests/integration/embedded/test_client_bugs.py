@@ -52,7 +52,7 @@ def test_fault_that_drops_responses_cannot_be_applied_to_streaming_rpcs(frozen):
         pass
 
 
-def test_black_hole_times_out_old_and_new_grpc_connections(frozen):
+def test_black_hole_fault_stalls_both_existing_and_new_grpc_connections(frozen):
     with EtcdClient(frozen.endpoint, timeout_s=0.2) as new:
         old = frozen.client()
         with old.watch("a") as events:

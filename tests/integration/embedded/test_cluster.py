@@ -199,7 +199,7 @@ def test_members_exit_with_their_parent_and_keep_their_data_and_ports(
         assert keys(again.members[0]) == [b"key"]
 
 
-def test_flag_that_the_cluster_sets_for_each_member_is_rejected() -> None:
+def test_user_cannot_pass_a_flag_that_the_cluster_sets_for_each_member() -> None:
     with pytest.raises(miniet.ConfigError, match="the cluster sets --name"):
         miniet.Cluster(flags=["--name=me"])
 

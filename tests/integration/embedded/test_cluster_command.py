@@ -76,7 +76,7 @@ def test_command_prints_each_event_and_stops_all_members_on_ctrl_c(
         assert not Path(f"/proc/{pid}").exists()
 
 
-def test_flag_that_the_cluster_sets_for_each_member_is_rejected() -> None:
+def test_user_cannot_pass_a_flag_that_the_cluster_sets_for_each_member() -> None:
     result = CliRunner().invoke(main, ["cluster", "--listen-client-urls=http://x"])
     assert result.exit_code == 1
     assert result.stderr == (

@@ -34,7 +34,7 @@ def columns_of(paragraph):
     return paragraph.partition(":")[0].split(", ")
 
 
-def test_each_output_column_has_an_experiment_in_the_docstring():
+def test_module_docstring_suggests_an_experiment_for_each_printed_column():
     named = [name for each in PARAGRAPHS for name in columns_of(each)]
     assert sorted(named) == sorted(toy_node.COLUMNS)
 

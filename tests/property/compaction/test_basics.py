@@ -52,7 +52,7 @@ def test_reads_at_or_above_the_compact_revision_never_change(case):
 
 @effort(25)
 @given(ON_LMDB)
-def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
+def test_reads_below_the_compact_revision_fail_before_the_compaction_finishes(case):
     run = case.compacting()
     for _ in run.steps():
         for below in range(1, run.revision):
@@ -78,7 +78,7 @@ def test_store_counts_each_compaction_and_the_tombstones_that_it_keeps(case):
 @example(cases.ENDS_IN_A_DELETION)
 @example(cases.DELETES_AND_PUTS_AGAIN)
 @example(cases.THEN_DELETES_AGAIN)
-def test_generations_shrink_exactly_by_the_rule(case):
+def test_key_keeps_the_put_visible_at_the_compact_revision_and_later_changes(case):
     """Each key keeps the put visible at the compact revision, and all later changes.
 
     With `keeps_deletes`, a tombstone at exactly the compact revision is kept too.
@@ -113,7 +113,7 @@ def test_compacted_and_future_revisions_are_rejected_without_effect(case):
 
 @effort(30)
 @given(ON_LMDB, st.lists(CHANGES, min_size=1, max_size=4))
-def test_writes_between_the_steps_are_kept(case, writes):
+def test_writes_made_during_a_compaction_are_kept(case, writes):
     run = case.compacting()
     # One write after each step, until the steps or the writes run out.
     for _, changes in zip(run.steps(), writes, strict=False):

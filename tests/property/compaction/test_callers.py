@@ -16,7 +16,7 @@ from tests.support.api_client import ApiClient
 from tests.support.served import eventually
 
 
-def test_only_root_compacts_and_authentication_survives_it(etcd_factory):
+def test_only_root_may_compact_and_compaction_preserves_users_and_roles(etcd_factory):
     etcd = etcd_factory(
         users={"user": "secret"},
         clock="frozen",
@@ -45,7 +45,7 @@ def test_only_root_compacts_and_authentication_survives_it(etcd_factory):
 @pytest.mark.patching
 @pytest.mark.parametrize("is_too_late", [False, True])
 @pytest.mark.parametrize("method", ["Lock", "Campaign"])
-def test_waiting_contender_wins_or_gets_an_error_after_a_compaction(
+def test_waiting_lock_or_campaign_call_succeeds_or_fails_after_a_compaction(
     etcd, monkeypatch, method, is_too_late
 ):
     """With `is_too_late`, compact between the contender's read and its watch."""
@@ -79,7 +79,7 @@ def test_waiting_contender_wins_or_gets_an_error_after_a_compaction(
             assert waiting.exception(PATIENCE_S) is None
 
 
-def test_observer_follows_the_leader_across_compactions(etcd):
+def test_election_observer_follows_the_leader_across_compactions(etcd):
     TRACE.begin("a server, and an observer that comes after a compaction")
     with ApiClient(etcd.endpoint) as client:
         won = client.call("Campaign", name=b"job", lease=client.grant(600), value=b"0")

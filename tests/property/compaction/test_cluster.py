@@ -47,7 +47,7 @@ from tests.support.stores import (
     st.lists(st.sampled_from([12, 5, 2, 30]), min_size=2, max_size=4),
     st.sampled_from([1, 1, ALL]),
 )
-def test_member_that_falls_behind_keeps_every_property(
+def test_lagging_member_satisfies_all_compaction_properties(
     history, setup, role, spans, log_entries
 ):
     """The member's watchers stay open, even if it catches up from a snapshot."""
@@ -76,7 +76,7 @@ def test_failure_lists_the_requests_of_each_outage():
     ]
 
 
-def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():
+def test_idle_watcher_can_be_canceled_as_compacted_if_its_member_gets_a_snapshot():
     """As in etcd, the member cannot know whether the watcher has missed an event."""
     history = [
         OpenWatcher(0, b"b", start_revision=4),
@@ -94,7 +94,9 @@ def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():
 
 
 @pytest.mark.extended
-def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp_path):
+def test_members_agree_after_one_receives_a_snapshot_taken_during_a_compaction(
+    tmp_path,
+):
     TRACE.begin("two peers, one of which misses a compaction and is sent the database")
     settings = {
         "election_timeout_ms": 1000,
@@ -138,7 +140,7 @@ def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp
 )
 @example([(2, ALL)] * 3, True)
 @example([(1, ALL), (2, ALL), (2, ALL)], False)
-def test_corruption_checks_accuse_only_a_corrupt_member(progress, is_corrupt):
+def test_corruption_checks_report_only_a_corrupt_member(progress, is_corrupt):
     """Run the checks while the members are at different stages of two compactions.
 
     `progress` has one (compactions applied, compaction steps run) tuple per member.

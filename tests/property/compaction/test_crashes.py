@@ -33,7 +33,7 @@ def test_interrupted_compaction_can_be_repeated(interruptions):
 
 
 @pytest.mark.parametrize(("options", "left"), [({}, 32), ({"commit": False}, 33)])
-def test_deleted_batch_stays_deleted_after_a_crash_if_committed(options, left):
+def test_committed_compaction_batch_survives_a_crash(options, left):
     run = LONG_HISTORY.compacting()
     run.store.step_compaction()  # the first step compacts the index
     run.store.step_compaction(1, **options)
@@ -58,7 +58,7 @@ def test_revision_never_decreases_after_a_crash(case):
     st.sampled_from([0, 0, 1, 2]),
     SETUPS,
 )
-def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
+def test_compaction_properties_hold_after_a_kill_during_a_compaction(
     history, last, back, setup
 ):
     """etcd issue 15919: a resumed compaction hashed only the remaining records."""

@@ -65,7 +65,7 @@ def test_intermediate_compaction_batches_do_not_commit():
 
 
 @pytest.mark.parametrize("ending", ["stop", "reset"])
-def test_physical_compaction_responds_even_if_it_never_finishes(ending):
+def test_physical_compaction_responds_even_if_a_stop_or_reset_interrupts_it(ending):
     rig = engine_with_writes(3)
     first, second = ask_to_compact(rig, 2), ask_to_compact(rig, 4)
     getattr(rig.engine, ending)()
@@ -93,7 +93,7 @@ def test_hashes_of_the_last_ten_compactions_are_kept():
     require(history + read_back(history), on_engine(setup), setup)
 
 
-def test_negative_revision_in_a_txn_is_compacted_only_after_a_compaction():
+def test_txn_read_at_a_negative_revision_fails_only_after_a_compaction():
     read = Txn(success=(Range(b"a", revision=-1),))
     history, setup = [Put(b"a"), read, Compact(1), read], Setup()
     require(history, on_engine(setup), setup)

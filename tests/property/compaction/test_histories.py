@@ -65,7 +65,7 @@ def lease_changes(draw):
 @given(
     any_histories(min_steps=8, watchers=True, all_fields=True), lease_changes(), SETUPS
 )
-def test_engine_keeps_every_property(history, ending, setup):
+def test_engine_satisfies_all_compaction_properties(history, ending, setup):
     require(history + read_back(history) + ending, on_engine(setup), setup)
 
 
@@ -117,7 +117,7 @@ def require_on_server(history, release):
     any_histories(min_steps=20, watchers=True, all_fields=True),
     st.sampled_from(["3.6", "3.5", "3.7"]),
 )
-def test_server_keeps_every_property(history, release):
+def test_server_satisfies_all_compaction_properties(history, release):
     require_on_server([*history, *read_back(history), HashKV()], release)
 
 
@@ -153,7 +153,9 @@ def test_later_histories_of_check_compaction_add_no_new_kind_of_request():
 @pytest.mark.extended
 @effort(6, shrink=False)
 @given(histories(min_steps=10, restarts=False), st.integers(0, 3))
-def test_every_view_of_a_server_agrees_with_the_model(tmp_path_factory, history, back):
+def test_every_way_of_reading_a_server_agrees_with_the_model(
+    tmp_path_factory, history, back
+):
     """Also check a server restored from a snapshot taken during the last compaction."""
     history = [request for request in history if type(request) in KINDS]
     history += [Grant(9), Put(b"a", b"1", 9), Put(b"b"), Put(b"b"), DeleteRange(b"b")]

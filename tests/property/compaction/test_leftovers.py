@@ -299,7 +299,7 @@ def above(limit, growth, but=()):
 
 
 @pytest.mark.parametrize("kind", WORK)
-def test_ended_work_leaves_nothing_behind(directory, kind):
+def test_finished_or_failed_workload_leaks_no_memory(directory, kind):
     start, activities = WORK[kind]
     with start(directory) as rig:
         rig.fill_caches()
@@ -341,7 +341,7 @@ def test_only_the_raft_log_keeps_the_value_of_the_last_request(directory):
             assert eventually(lambda: holders() <= allowed), (name, holders() - allowed)
 
 
-def test_maintenance_keeps_nothing_per_live_key(directory):
+def test_maintenance_operations_retain_no_memory_per_live_key(directory):
     with one_member(directory) as rig:
         rig.write(1000)
         before = held_bytes(rig.servers)

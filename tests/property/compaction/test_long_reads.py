@@ -45,7 +45,7 @@ from tests.support.stores import (
 
 @effort(10)
 @given(CASES)
-def test_only_a_read_from_before_the_compaction_delays_it(case):
+def test_compaction_waits_only_for_reads_that_began_before_it(case):
     run = case.written()
     run.compact(0)
     run.finished()
@@ -62,7 +62,7 @@ def test_only_a_read_from_before_the_compaction_delays_it(case):
 
 @pytest.mark.parametrize("turns", [0, 3, 30])
 @pytest.mark.parametrize("kind", ["Range", "Txn", "HashKV", "Watch"])
-def test_long_read_is_whole_or_rejected_if_a_compaction_overtakes_it(kind, turns):
+def test_long_read_during_a_compaction_returns_everything_or_fails(kind, turns):
     """The read takes one step per key. Compact after `turns` event loop iterations."""
     keys, everything = [b"%03d" % n for n in range(120)], Range(b"0", b"\0", revision=2)
     read = {

@@ -54,7 +54,7 @@ law = settings(
 
 @law
 @given(HISTORIES, st.integers(1, 20))
-def test_compaction_and_defragmentation_free_nothing_of_the_raft_log(history, count):
+def test_compaction_and_defragmentation_do_not_shrink_the_raft_log(history, count):
     with miniet.Server(snapshot_count=count, snapshot_catchup_entries=2) as etcd:
         check_history(history, etcd)
         before = raft_log(etcd)
@@ -163,7 +163,7 @@ def test_compaction_frees_pages_but_never_shrinks_the_file(history):
 
 @law
 @given(HISTORIES, st.integers(1, 200))
-def test_defragmented_file_follows_the_live_data(history, count):
+def test_defragmented_file_size_is_bounded_by_the_size_of_the_live_data(history, count):
     with miniet.Server() as etcd:
         check_history(history, etcd)
         # Only every fourth put survives, so the compaction leaves pages partly empty.
@@ -182,7 +182,7 @@ def test_defragmented_file_follows_the_live_data(history, count):
 @law
 @given(HISTORIES, st.lists(KEYS, max_size=50), st.booleans())
 @example([], ["key"] * 50, False)
-def test_ended_leases_leave_nothing_behind(history, keys, revoke):
+def test_expired_or_revoked_leases_leave_nothing_behind(history, keys, revoke):
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         check_history(history, etcd)
@@ -234,7 +234,7 @@ PUTS = st.lists(st.tuples(st.sampled_from("abx"), st.integers(0, 2)), min_size=1
 @law
 @given(SMALL_HISTORIES, PUTS, RELEASES)
 @example([], [("a", 1), ("b", 1)] * 4 + [("a", 0), ("b", 2)], "3.6")
-def test_restart_changes_no_structure(history, puts, release):
+def test_restart_preserves_the_contents_of_the_data_structures(history, puts, release):
     with miniet.Server(emulate=release) as etcd:
         check_history(history, etcd)
         client = etcd.client()

@@ -8,17 +8,17 @@ from pathlib import Path
 import miniet
 from miniet.releases import NEWEST_RELEASE
 
-ENGINE = "engine_keeps_every_property"
-MEMBER = "member_that_falls_behind_keeps_every_property"
-SERVER = "server_keeps_every_property"
-VIEWS = "every_view_of_a_server_agrees_with_the_model"
-SERVERS = "servers_agree_after_one_was_sent_a_database_that_is_being_compacted"
-LONG_READS = "long_read_is_whole_or_rejected_if_a_compaction_overtakes_it"
-CALLERS = "only_root_compacts_and_authentication_survives_it"
-WAITERS = "waiting_contender_wins_or_gets_an_error_after_a_compaction"
+ENGINE = "engine_satisfies_all_compaction_properties"
+MEMBER = "lagging_member_satisfies_all_compaction_properties"
+SERVER = "server_satisfies_all_compaction_properties"
+VIEWS = "every_way_of_reading_a_server_agrees_with_the_model"
+SERVERS = "members_agree_after_one_receives_a_snapshot_taken_during_a_compaction"
+LONG_READS = "long_read_during_a_compaction_returns_everything_or_fails"
+CALLERS = "only_root_may_compact_and_compaction_preserves_users_and_roles"
+WAITERS = "waiting_lock_or_campaign_call_succeeds_or_fails_after_a_compaction"
 RESUMES = "compaction_resumes_after_a_crash_at_any_step_with_the_same_result"
 INTERLEAVED = "any_interleaving_matches_the_model"
-LEFTOVERS = "ended_work_leaves_nothing_behind"
+LEFTOVERS = "finished_or_failed_workload_leaks_no_memory"
 REPEATED = "interrupted_defragmentation_can_be_repeated"
 BUCKETS = "defragmentation_keeps_every_bucket"
 REACH = {
@@ -35,7 +35,10 @@ REACH = {
     "Lease/LeaseTimeToLive": [VIEWS],
     "Lease/LeaseLeases": [VIEWS],
     "Maintenance/Alarm": ["only_the_corrupt_alarm_stops_a_compaction"],
-    "Maintenance/Status": [VIEWS, "defragmented_file_follows_the_live_data"],
+    "Maintenance/Status": [
+        VIEWS,
+        "defragmented_file_size_is_bounded_by_the_size_of_the_live_data",
+    ],
     "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED, REPEATED, BUCKETS],
     "Maintenance/Hash": [VIEWS],
     "Maintenance/HashKV": [ENGINE, SERVER, MEMBER, VIEWS, LONG_READS],
@@ -44,40 +47,48 @@ REACH = {
     "Memory/Inspect": [VIEWS],
     "Lock/Lock": [WAITERS],
     "Election/Campaign": [WAITERS],
-    "Election/Observe": ["observer_follows_the_leader_across_compactions"],
+    "Election/Observe": ["election_observer_follows_the_leader_across_compactions"],
     # Each kind of stored state.
-    "keyIndex": [ENGINE, "generations_shrink_exactly_by_the_rule"],
+    "keyIndex": [
+        ENGINE,
+        "key_keeps_the_put_visible_at_the_compact_revision_and_later_changes",
+    ],
     "key logs, for counts": [ENGINE, INTERLEAVED],
     "records in the backend": [ENGINE, RESUMES],
-    "compaction marks": [RESUMES, "compaction_marks_have_the_format_of_etcd"],
+    "compaction marks": [
+        RESUMES,
+        "compact_revisions_are_stored_in_the_same_format_as_in_etcd",
+    ],
     "remembered hashes": [ENGINE, "hashes_of_the_last_ten_compactions_are_kept"],
     "leases and their keys": [ENGINE, MEMBER, VIEWS],
     "users and roles": [CALLERS],
     "members and alarms": [ENGINE, "only_the_corrupt_alarm_stops_a_compaction"],
     "WAL and raft snapshots": [ENGINE, SERVER, LEFTOVERS],
-    "raft log": ["compaction_and_defragmentation_free_nothing_of_the_raft_log"],
+    "raft log": ["compaction_and_defragmentation_do_not_shrink_the_raft_log"],
     "open files and mappings": [LEFTOVERS],
     "snapshot files": [VIEWS],
     "synced, unsynced and victim watchers": [ENGINE, MEMBER, SERVER],
-    "open reads": [LONG_READS, "only_a_read_from_before_the_compaction_delays_it"],
+    "open reads": [LONG_READS, "compaction_waits_only_for_reads_that_began_before_it"],
     # Each role of a member.
     "only member": [ENGINE, SERVER],
     "leader": [MEMBER, SERVERS],
-    "new leader": ["periodic_compaction_keeps_exactly_its_period"],
+    "new leader": ["periodic_compaction_keeps_exactly_the_retention_period"],
     "follower": [MEMBER, SERVERS],
     "learner": [MEMBER],
     "member that is sent the database": [MEMBER, SERVERS],
     "member that restarts": [ENGINE, MEMBER, SERVER],
-    "member that stops": ["physical_compaction_responds_even_if_it_never_finishes"],
+    "member that stops": [
+        "physical_compaction_responds_even_if_a_stop_or_reset_interrupts_it"
+    ],
     # Each kind of caller.
     "root, other users and anonymous clients": [CALLERS],
     "JSON gateway": [VIEWS],
     "metrics": [VIEWS],
-    "automatic compaction": [CALLERS, "server_compacts_by_its_flags"],
+    "automatic compaction": [CALLERS, "server_applies_the_auto_compaction_flags"],
     "lease expiry": [VIEWS],
-    "corruption checks": [SERVERS, "corruption_checks_accuse_only_a_corrupt_member"],
+    "corruption checks": [SERVERS, "corruption_checks_report_only_a_corrupt_member"],
     "a test's controls": [CALLERS, VIEWS],
-    "reset": ["second_history_gets_the_responses_of_a_new_server"],
+    "reset": ["server_responds_like_a_new_server_after_a_reset"],
 }
 UNCONCERNED = re.compile(
     r"(Auth|Cluster|Health)/|Lease/LeaseKeepAlive|Maintenance/(MoveLeader|Downgrade)"
@@ -86,7 +97,7 @@ UNCONCERNED = re.compile(
 """RPCs that take no revision, or only call the RPCs above at the current revision."""
 
 
-def test_reach_names_every_rpc_and_only_tests_that_exist():
+def test_coverage_table_lists_every_rpc_and_only_tests_that_exist():
     async def methods():
         async with miniet.AsyncServer(emulate=NEWEST_RELEASE) as server:
             return {path.rpartition(".")[2] for path in server._calls}

@@ -108,7 +108,5 @@ def test_reset_forgets_compactions_and_leases(second, mode):
     release=st.sampled_from(["3.6", "3.4", "3.5", "3.7"]),
 )
 @example(first=COMPACTIONS, second=COMPACTIONS, release="3.6")
-def test_second_history_gets_the_responses_of_a_new_server(
-    first, second, release, mode
-):
+def test_server_responds_like_a_new_server_after_a_reset(first, second, release, mode):
     require_law(first, second, release, mode)

@@ -18,7 +18,7 @@ from tests.support.stores import ETCD_3_4, ETCD_3_6, stored_revisions
 
 @effort(50)
 @given(CASES)
-def test_retained_records_and_counts_are_those_of_the_model(case):
+def test_retained_records_and_counts_match_the_model(case):
     run = case.compacting().finished()
     statistics = run.store.statistics()
     for name, count in vars(retained_counts(*run.rule)).items():
@@ -33,9 +33,7 @@ def test_retained_records_and_counts_are_those_of_the_model(case):
 @effort(25)
 @given(CASES, st.integers(1, 4))
 @example(ENDS_IN_A_DELETION, 1)
-def test_whole_per_key_and_stepwise_index_compaction_keep_the_same_revisions(
-    case, limit
-):
+def test_all_ways_of_compacting_the_index_keep_the_same_revisions(case, limit):
     runs = [replace(case, release=ETCD_3_4).written() for _ in range(3)]
     at_once, by_key, in_steps = (run.store.index for run in runs)
     revision, keeps = runs[0].revision, (set(), set(), set())
@@ -63,7 +61,7 @@ def test_large_values_end_a_batch_early_but_not_the_compaction():
 
 @effort(10)
 @given(CASES)
-def test_compaction_marks_have_the_format_of_etcd(case):
+def test_compact_revisions_are_stored_in_the_same_format_as_in_etcd(case):
     run = case.compacting().finished()
     mark = run.revision.to_bytes(8) + b"_" + bytes(8)
     assert run.contents()["marks"] == [

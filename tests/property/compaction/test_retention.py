@@ -64,7 +64,7 @@ def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_re
     st.booleans(),
 )
 @example(100, [1], 27, False)
-def test_periodic_compaction_keeps_exactly_its_period(
+def test_periodic_compaction_keeps_exactly_the_retention_period(
     period_s, puts, leads_from, is_reset
 ):
     """The first compaction runs after one period.
@@ -90,7 +90,7 @@ def test_periodic_compaction_keeps_exactly_its_period(
 @given(st.integers(1, 6), TICKS, st.sampled_from([0, 0, 3]), st.booleans())
 @example(1, [1, 0, 0, 0, 0, 0, 0], 0, False)
 @example(4, [3, 3, 2], 0, True)  # the same revision as before the reset
-def test_compaction_by_revision_keeps_exactly_its_count(
+def test_compaction_by_revision_keeps_exactly_the_configured_revision_count(
     retention, puts, leads_from, is_reset
 ):
     """The compactor runs every five minutes, if there is something to compact."""
@@ -107,7 +107,7 @@ def test_compaction_by_revision_keeps_exactly_its_count(
     ("mode", "retention", "kept"),
     [("periodic", "1h", 6), ("periodic", "2", 12), ("revision", "4", 4)],
 )
-def test_server_compacts_by_its_flags(etcd_factory, mode, retention, kept):
+def test_server_applies_the_auto_compaction_flags(etcd_factory, mode, retention, kept):
     etcd = etcd_factory(
         clock="frozen", auto_compaction_mode=mode, auto_compaction_retention=retention
     )
@@ -147,7 +147,7 @@ def test_server_compacts_as_soon_as_its_clock_completes_a_period(etcd_factory):
 
 
 @pytest.mark.extended
-def test_server_compacts_without_being_asked(etcd_factory):
+def test_server_compacts_automatically(etcd_factory):
     etcd = etcd_factory(
         auto_compaction_mode="periodic", auto_compaction_retention="1ms"
     )

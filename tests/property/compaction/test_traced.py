@@ -140,7 +140,7 @@ def load(request):
         yield load
 
 
-def test_traced_bytes_of_each_component_level_off(load):
+def test_traced_memory_of_each_component_stops_growing(load):
     """A leak grows in every period, while a cache or a hash table stops growing."""
 
     def period():
@@ -178,7 +178,7 @@ def bursts(size):
 
 
 @pytest.mark.parametrize("kind", bursts(1))
-def test_traced_bytes_return_to_their_level_after_a_burst(load, kind):
+def test_traced_memory_returns_to_its_earlier_size_after_a_burst(load, kind):
     """Catch memory that stays at its peak: it levels off, but is never freed."""
     table_bytes = SLOT_BYTES * BURST if "keys" in kind else 0
     assert not load.growth(lambda: load.burst(bursts(BURST)[kind]), table_bytes)

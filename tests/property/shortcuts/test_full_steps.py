@@ -20,9 +20,11 @@ PROPERTIES = {
     "writes": (test_mvcc.test_writes_and_compactions_match_the_model,),
     "restore": (test_mvcc.test_restored_store_matches_the_model,),
     "ranges": (test_mvcc.test_ranges_match_the_model,),
-    "counts": (test_mvcc.test_counts_match_the_model,),
+    "counts": (test_mvcc.test_key_counts_of_range_requests_match_the_model,),
     "hashes": (test_mvcc.test_hashes_match_the_model,),
-    "commits": (test_backend.test_background_commits_do_not_change_the_store,),
+    "commits": (
+        test_backend.test_store_matches_the_model_when_commits_run_in_the_background,
+    ),
     "copies": (test_backend.test_snapshot_and_defragmentation_preserve_all_records,),
     "live": (test_watch.test_live_watchers_match_the_model, {}),
     "catch_up": (test_watch.test_watchers_that_catch_up_together_match_the_model, {}),

@@ -37,7 +37,7 @@ INLINE = {
     "miniet lab": "run write-path --scale=0.01 --out={scratch}/lab",
 }
 """Arguments for the commands that the README only names."""
-LAWS = "pytest tests/property/compaction/test_memory_laws.py -k nothing_of_the_raft_log"
+LAWS = "pytest tests/property/compaction/test_memory_laws.py -k not_shrink_the_raft_log"
 COMPILED = {
     "make demo ARGS=": "python -m miniet.cli.demo ",
     ". .venv/bin/activate": "miniet --version | grep compiled",

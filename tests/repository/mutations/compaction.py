@@ -122,7 +122,7 @@ ETCD_BUGS = (
         file="miniet/mvcc/restore.py",
         old="            else:\n                leases.pop(key, None)\n",
         new="",
-        tests=(f"{_LAWS}::test_restart_changes_no_structure",),
+        tests=(f"{_LAWS}::test_restart_preserves_the_contents_of_the_data_structures",),
     ),
     _bug(
         name="server/restart-replays-everything",

@@ -40,7 +40,9 @@ def test_many_similar_tenants_are_listed_under_one_prefix(seed):
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(("kind", "name"), [("hot key", "state"), ("leak", "marks/*")])
-def test_tenant_that_differs_from_the_others_is_listed_separately(seed, kind, name):
+def test_prefix_with_a_different_load_than_its_siblings_gets_its_own_row(
+    seed, kind, name
+):
     rows, tenant = tenants_load(seed, kind)
     assert sorted(rows) == ["/t/* (rest)", tenant + name]
 

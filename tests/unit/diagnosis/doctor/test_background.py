@@ -120,7 +120,7 @@ def test_estimate_from_two_scrapes_assumes_that_writes_will_fill_the_raft_log():
     assert _writes(old, new, least=0).full_log_bytes == FULL_LOG
 
 
-def test_advised_limit_depends_on_raft_log_flags_even_if_most_entries_are_probes():
+def test_report_mentions_raft_log_flags_even_if_most_entries_are_health_probes():
     sizes = dict.fromkeys(("put_bytes", "wal", "received"), 300 * 50_000)
     evidence = configured(scraped(puts=300, entries=9000, **sizes), KUBEADM_LOG)
     assert "depends on the raft log flags" in page(evidence)

@@ -155,7 +155,7 @@ def test_member_whose_api_fails_keeps_its_name_and_is_not_healthy():
     assert reading.ages[0].reason == "only its metrics respond"
 
 
-def test_finding_of_an_unreachable_member_is_labelled_stale_and_not_in_the_headline():
+def test_earlier_finding_is_labelled_stale_once_its_member_is_unreachable():
     watched = Watched(a=scraped(**LARGE_LOG), b=scraped())
     title = watched.page.findings[0].title
     assert title in watched.page.headline
