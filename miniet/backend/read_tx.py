@@ -124,7 +124,7 @@ class Reader:
     def batch(
         self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
     ) -> tuple[list[tuple[memoryview, memoryview]], int]:
-        """Return the first key-value pairs in [start, end), and their value bytes.
+        """Return views of the first pairs in [start, end), and their values' size.
 
         The list ends after `limit` key-value pairs, or after the value that brings the
         total to `bytes_max`. This returns the same views as `range`, but faster,
