@@ -78,9 +78,9 @@ class Users:
 
     @property
     def settings(self) -> dict[str, Any]:
-        """The server settings for these users; empty if there are no users.
+        """The server settings that make logins fast: the lowest bcrypt cost.
 
-        They select the lowest bcrypt cost, so that logins are fast.
+        The result is empty if there are no users.
         """
         return {"bcrypt_cost": _BCRYPT_COST_MIN} if self else {}
 

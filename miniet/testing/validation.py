@@ -109,8 +109,8 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
         # etcd treats an empty watch key as a zero byte.
         values["key"] = values["key"] or b"\0"
     if kind is Compact and values["revision"] == 0:
-        # A restart forgets an unfinished compaction at revision 0, so always wait for
-        # it to finish.
+        # If the server restarts during a compaction at revision 0, it does not resume
+        # that compaction. Make the request physical, so that it finishes first.
         values["physical"] = True
     request = kind(**values)
     _check_predictable(request, f"{place}: {kind.__name__}")

@@ -204,7 +204,7 @@ class StoredPuts:
     def _sample(
         self, puts: list[_Put], weight_max: float, count_max: float
     ) -> Iterator[_Put]:
-        """Split the puts into groups by revision; yield one put to represent each.
+        """Sample the puts: yield one from each group of nearby revisions.
 
         The representative is chosen at random, in proportion to its bytes. A group has
         at most `weight_max` bytes and `count_max` puts, unless it is a single put.

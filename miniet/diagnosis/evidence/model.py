@@ -556,8 +556,8 @@ class Evidence:
     def with_keys(self, keys: KeyFacts | None) -> Self:
         """Return a copy with the results of a key scan.
 
-        The scan's counts also correct the estimated key bytes and revisions of etcd's
-        index.
+        The total size of the keys and the number of revisions in etcd's index may have
+        been estimated. The copy corrects these estimates with what the scan counted.
         """
         capture = self.capture
         if keys and keys.is_complete and "index_key_bytes" in capture.estimated:

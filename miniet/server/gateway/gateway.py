@@ -366,7 +366,10 @@ def _receiver(
 
 
 class _Counted:
-    """A context manager that counts a call and turns any error into a `CallError`."""
+    """A context manager that records one call in the server's RPC statistics.
+
+    It turns any error into a `CallError`.
+    """
 
     __slots__ = ("_begun_s", "_calls", "_observer")
 

@@ -112,7 +112,10 @@ class EtcdServer(EtcdView):
 
     @property
     def client_ports(self) -> set[int]:
-        """The process's client ports, which differ from a proxy endpoint's port."""
+        """The ports on which the etcd process accepts clients.
+
+        The endpoint may be a proxy, so its port is used only if etcd listens on it.
+        """
         port = self.client.endpoint.port
         is_direct = self.process is not None and self.process.listens_on(port)
         return {port} if is_direct else self.settings.client_ports
