@@ -1,17 +1,19 @@
-"""`TemporaryBackend`: a backend whose files are deleted even if it is never closed."""
+"""`TemporaryBackend`: the toy node's backend, deleted even if it is never closed."""
 
+from contextlib import suppress
 from pathlib import Path
 from threading import get_native_id
 from typing import Final
 from weakref import finalize
 
 from miniet.backend.backend import Backend
-from miniet.backend.errors import BackendBusyError
+from miniet.backend.errors import BackendBusyError, BackendFailedError, BackendFullError
 from miniet.backend.files import check_can_open
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import can_map, has_fake_files
+from miniet.errors import DataError, MinietError
 
 # A backend without a quota maps 1 TiB, so 128 such backends would exhaust the address
 # space.
@@ -22,11 +24,16 @@ _unclosed: Final[dict[Backend, tuple[int, TemporaryDirectory]]] = {}
 """Backends that are no longer used, each with the thread that must close it."""
 
 
-class _CommitsOnRead(Backend):
-    """A backend that commits before it reports its size or path.
+class NodeBackend(Backend):
+    """The backend of a toy node, which has no WAL and no timer for commits.
 
-    The size and the file then include every write. Only the thread that created the
-    backend may commit; other threads see the last commit.
+    It commits before it reports its size or path, so that they include every write.
+
+    Every commit goes through `commit`. If one fails or is interrupted, acknowledged
+    writes may be lost for good, so the backend and its node reject all later calls.
+
+    is_in_call: whether the node is running a call. Reading a size then commits nothing,
+        because a debugger may read it in the middle of a write.
     """
 
     def __init__(self, path: Path) -> None:
@@ -35,61 +42,103 @@ class _CommitsOnRead(Backend):
             path, quota_bytes=quota_bytes, map_spare_bytes=0, durable=False
         )
         self._thread_id = get_native_id()
+        self.is_in_call = False
 
-    def _commit_pending(self) -> None:
-        if self._batch_tx.operation_count and get_native_id() == self._thread_id:
+    @property
+    def failure(self) -> str | None:
+        """Why the backend rejects calls; None if it is usable."""
+        return self._failure
+
+    def commit(self) -> None:
+        self._require_usable()
+        try:
+            super().commit()
+        except BaseException as error:
+            if self._failure is None:  # LMDB's own errors have set it
+                is_error = isinstance(error, Exception)
+                self._failure = repr(error) if is_error else "a commit was interrupted"
+            self._batch_tx.refuse(self._failed_error)
+            adapt_remedy(error)
+            raise
+
+    def commit_pending(self) -> None:
+        """Commit for a reader. On other threads, readers see the last commit."""
+        is_allowed = get_native_id() == self._thread_id and not self.is_in_call
+        if is_allowed and self._batch_tx.operation_count:
             self.commit()
+
+    def _failed_error(self) -> MinietError:
+        error = BackendFailedError(str(self._path), self._failure or "unknown")
+        error.remedy = "create a new toy node"
+        return error
 
     @property
     def size_bytes(self) -> int:
         """The size of the file."""
-        self._commit_pending()
+        self.commit_pending()
         return self._size_bytes
 
     @property
     def size_in_use_bytes(self) -> int:
         """The part of `size_bytes` that holds data."""
-        self._commit_pending()
+        self.commit_pending()
         return self._size_in_use_bytes
 
     @property
     def path(self) -> Path:
         """The path of the database file."""
-        self._commit_pending()
+        self.commit_pending()
         return self._path
 
     def read_tx(self) -> ReadTx:
-        self._commit_pending()
+        self.commit_pending()
         return super().read_tx()
 
     def statistics(self) -> BackendStatistics:
-        self._commit_pending()
+        self.commit_pending()
         return super().statistics()
 
     def __repr__(self) -> str:
-        self._commit_pending()
+        self.commit_pending()
         return super().__repr__()
+
+
+def adapt_remedy(error: BaseException) -> None:
+    """Fix the advice in a backend error for the toy node, which has no quota or WAL."""
+    if isinstance(error, BackendFullError):
+        error.remedy = "store less, or raise the limit on address space (ulimit -v)"
+    elif isinstance(error, BackendFailedError) and error.remedy:
+        error.remedy = error.remedy.removesuffix(", then restart")
 
 
 class TemporaryBackend:
     """An open backend in a temporary directory.
 
     thread_id: the only thread that may use the backend. A forked child has another ID.
-    close: closes the backend and deletes its files. It also runs when `owner` is
-        garbage collected, and when Python exits; `close.alive` is false afterwards.
+    discard: closes the backend without a commit, and deletes its files. It also runs
+        when `owner` is garbage collected, and when Python exits. `discard.alive` is
+        false afterwards.
     """
 
     def __init__(self, owner: object) -> None:
         check_can_open()
         directory = TemporaryDirectory()
-        self.backend: Backend = _CommitsOnRead(Path(directory.name, "db"))
+        self.backend = NodeBackend(Path(directory.name, "db"))
         try:
             self.backend.open()
         except BaseException:
             directory.cleanup()
             raise
         self.thread_id = get_native_id()
-        self.close = finalize(owner, _close, self.backend, self.thread_id, directory)
+        self.discard = finalize(owner, _close, self.backend, self.thread_id, directory)
+
+    def close(self) -> None:
+        """Commit, so that the final sizes include every write; then `discard`."""
+        try:
+            with suppress(DataError, OSError):  # the file is deleted anyway
+                self.backend.commit_pending()
+        finally:
+            self.discard()
 
     def reopen(self) -> None:
         """Unmap the file, and map it again."""

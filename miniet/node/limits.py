@@ -5,8 +5,7 @@ from dataclasses import fields
 from threading import get_native_id
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from miniet.backend.errors import BackendFailedError, BackendFullError
-from miniet.backend.temporary import TemporaryBackend
+from miniet.backend.temporary import TemporaryBackend, adapt_remedy
 from miniet.client.calls import REQUEST_NAMES
 from miniet.client.errors import ClientError
 from miniet.common import system
@@ -66,19 +65,11 @@ def unknown_argument(name: str) -> TypeError:
     return TypeError(f"ToyNode.__init__() got an unexpected keyword argument {name!r}")
 
 
-def adapt_remedy(error: Exception) -> None:
-    """Fix the advice in a backend error for the toy node, which has no quota or WAL."""
-    if isinstance(error, BackendFullError):
-        error.remedy = "store less, or raise the limit on address space (ulimit -v)"
-    elif isinstance(error, BackendFailedError) and error.remedy:
-        error.remedy = error.remedy.removesuffix(", then restart")
-
-
 class CallGuard:
-    """Wraps each call to a node; after an interrupted call, rejects all later calls.
+    """Wraps each call to a node, and rejects it if the node may have lost a write.
 
-    The interrupted call may have left a write half applied, and the node has no WAL to
-    recover from.
+    A call that did not finish may have left a write half applied, and a commit that did
+    not finish may have lost earlier ones. The node has no WAL to recover from.
     """
 
     def __init__(self, file: TemporaryBackend) -> None:
@@ -87,7 +78,7 @@ class CallGuard:
 
     def require_open(self) -> None:
         """Raise an error if the node is closed, or belongs to another thread."""
-        if not self._file.close.alive:
+        if not self._file.discard.alive:
             raise ClientError("the toy node is closed; create a new one", "UNAVAILABLE")
         if get_native_id() != self._file.thread_id:
             raise RuntimeError(unsupported("other threads or processes"))
@@ -98,11 +89,18 @@ class CallGuard:
             raise RuntimeError(
                 f"an earlier call {self._failure}; create a new toy node"
             )
+        backend = self._file.backend
+        if backend.failure:  # in a commit between two calls, such as for `print(node)`
+            raise RuntimeError(
+                f"the backend has failed ({backend.failure}); create a new toy node"
+            )
         self._failure = "was interrupted"  # stays after Ctrl-C and the like
+        backend.is_in_call = True
 
     def __exit__(
         self, kind: object, error: BaseException | None, trace: object
     ) -> None:
+        self._file.backend.is_in_call = False
         # A rejected request leaves the node consistent, so later calls may proceed.
         if error is None or isinstance(error, RequestError | NotImplementedError):
             self._failure = ""

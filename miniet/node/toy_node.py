@@ -27,6 +27,7 @@ from weakref import WeakValueDictionary
 from google.protobuf.message import Message
 
 from miniet import clock, lease, mvcc, raft, releases, watch
+from miniet.backend.backend import Backend
 from miniet.backend.mapped_file import preload
 from miniet.backend.temporary import TemporaryBackend
 from miniet.client.calls import Calls, Response, check_request, interval
@@ -114,7 +115,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self.raft_log = raft.MemoryStorage()
         members = raft.ConfState(voters=(1,))
         self.raft_log.apply_snapshot(raft.Snapshot(conf_state=members))
-        self.backend = self._file.backend
+        self.backend: Backend = self._file.backend
         self.lessor = lease.Lessor(self._clock, BackendLeaseStore(self.backend))
         self.store = mvcc.Store(
             self.backend, self.lessor, release, loads_like_etcd=True
@@ -381,7 +382,11 @@ class ToyNode(Calls, limits.PointsToServer):
         return NodeSizes(measured, estimate, len(_live_nodes) - 1)
 
     def close(self) -> None:
-        """Delete the backend's file now, instead of at garbage collection or exit."""
+        """Delete the backend's file now, instead of at garbage collection or exit.
+
+        The backend commits first, so `print(node)` still shows the size of all writes.
+        A full disk does not raise an error here.
+        """
         self._file.close()
 
     def __enter__(self) -> Self:
@@ -392,7 +397,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self.close()
 
     def __repr__(self) -> str:
-        closed = "" if self._file.close.alive else ", closed"
+        closed = "" if self._file.discard.alive else ", closed"
         lines = [f"  {name:12}{getattr(self, name)!r}" for name in STRUCTURES]
         title = f"ToyNode at revision {self.store.current_revision}{closed}"
         return "\n".join([title, *lines])
