@@ -49,6 +49,14 @@ class NodeBackend(Backend):
         """Why the backend rejects calls; None if it is usable."""
         return self._failure
 
+    @property
+    def is_small(self) -> bool:
+        """Whether the file was below 1 MiB at the last commit.
+
+        Frequent commits make the whole file resident. That is harmless if it is small.
+        """
+        return self._size_bytes < 1 << 20
+
     def commit(self) -> None:
         self._require_usable()
         try:

@@ -268,6 +268,9 @@ class ToyNode(Calls, limits.PointsToServer):
                 return pb.LeaseGrantResponse(ID=new.id, TTL=new.ttl_s)
             case LeaseRevokeRequest():  # also deletes the lease's keys
                 self.lessor.revoke(request.lease_id)
+                if not self.lessor and self._file.backend.is_small:
+                    # LMDB reuses the page of an emptied bucket only after a commit.
+                    self._commit_due = entry.index
                 return pb.LeaseRevokeResponse()
         raise ValueError(f"no branch applies a {type(request).__name__}")
 

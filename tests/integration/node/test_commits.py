@@ -6,7 +6,7 @@ import pytest
 
 import miniet
 from miniet.common.schema import KEY_BUCKET
-from miniet.common.units import MIB, parse_size
+from miniet.common.units import KIB, MIB, parse_size
 
 
 @pytest.fixture
@@ -71,3 +71,24 @@ def test_backend_size_read_from_another_thread_excludes_uncommitted_writes(node)
     with ThreadPoolExecutor() as pool:
         assert pool.submit(lambda: node.backend.size_bytes).result() < MIB
     assert node.backend.size_bytes > MIB
+
+
+@pytest.mark.parametrize("lease_count", [1, 3])
+@pytest.mark.parametrize("has_key", [False, True])
+def test_granting_and_revoking_leases_keeps_the_file_small(node, lease_count, has_key):
+    for _ in range(300):
+        leases = [node.lease(5) for _ in range(lease_count)]
+        if has_key:
+            node.put("lock", lease=leases[0])
+        for lease in leases:
+            node.revoke(lease)
+    assert node.backend.size_bytes < 128 * KIB
+
+
+def test_revoking_the_last_lease_does_not_commit_a_large_file(node):
+    """Frequent commits would make the whole file resident."""
+    node.put("large", bytes(MIB))
+    before = node.backend.statistics().commit_count
+    for _ in range(100):
+        node.revoke(node.lease(5))
+    assert node.backend.statistics().commit_count - before <= 3
