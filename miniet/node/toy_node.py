@@ -110,6 +110,7 @@ class ToyNode(Calls, limits.PointsToServer):
         self._commit_due = WRITES_PER_COMMIT  # a raft index
         self._lease_ids = count(1)
         self._guard = limits.CallGuard(self._file)
+        self._estimate = EtcdEstimate(release)
         _live_nodes[id(self)] = self
 
         self.raft_log = raft.MemoryStorage()
@@ -133,7 +134,7 @@ class ToyNode(Calls, limits.PointsToServer):
         finish(self.store.restore_steps())  # reads every revision of every key
         self.lease_heap = self.lessor.heap
         self.key_index = self.store.index
-        self._estimate = EtcdEstimate(self.store.release)
+        self._estimate.leftovers.restart(self.store.compact_revision)
 
         applied = self.raft_log.last_index()
         config = raft.RaftConfig(id=1, random=Random(0), applied=applied)
@@ -255,9 +256,10 @@ class ToyNode(Calls, limits.PointsToServer):
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
-                with self._estimate.compacting(self.key_index, request.revision):
-                    while self.store.compaction_pending:
-                        self.store.step_compaction()
+                leftovers = self._estimate.leftovers  # only for `memory().etcd`
+                leftovers.add_compaction(self.key_index, request.revision)
+                while self.store.compaction_pending:
+                    self.store.step_compaction()
                 self.backend.commit()
                 # Commit after the next write, too: only then does LMDB reuse the freed
                 # pages.

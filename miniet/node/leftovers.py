@@ -1,0 +1,271 @@
+"""`Leftovers`: what compactions leave allocated in etcd's keyIndex, but not in Python.
+
+In etcd, a key has a Go slice of generations, and each generation a slice of revisions.
+A compaction only moves the start of these slices, so their arrays stay allocated:
+
+                   revisions   slots   left over
+    5 puts                 5       8           0
+    compaction             1       8           7   one revision needs only one slot
+    3 more puts            4       8           4
+    1 more put             5       8           0   a new array replaces the full one
+
+Likewise, the array of generations keeps the compacted ones, and their revisions, until
+deletes fill it. Everything is freed once the key leaves the index, or etcd restarts.
+"""
+
+import heapq
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import cache
+from operator import attrgetter
+from random import Random
+from struct import Struct
+
+from miniet.memory.predict.go_sizes import Go, next_capacity
+from miniet.memory.predict.live_heap import GENERATION_BYTES, REVISION_BYTES
+from miniet.mvcc import TreeIndex, packed
+from miniet.mvcc.key_index import Generation, KeyIndex
+
+_SAMPLES_MAX = 128
+"""The number of live keys that are tracked, and also that of deleted keys."""
+_DELETED_AT = attrgetter("deleted_main")
+
+
+@dataclass(slots=True)
+class _Sample:
+    """The two arrays of a key that a compaction can cut, as etcd would have them.
+
+    revision_slots: the size of the oldest generation's array.
+    revision_capacity: the number of revisions that this generation can reach before its
+        array is replaced.
+    generation_bytes: the array of generations, plus the compacted ones' revisions.
+    generation_capacity: the number of generations that the key can reach before that
+        array is replaced.
+    weight: the leftover bytes of the key's whole group, divided by those of the key.
+    """
+
+    entry: KeyIndex
+    revision_slots: int
+    revision_capacity: int
+    generation_bytes: int
+    generation_capacity: int
+    weight: float
+
+
+_Group = tuple[float, bytes, _Sample]
+"""(leftover bytes of a group of keys, the sampled key, its sample); sorts by size."""
+
+
+class _SampleTable:
+    """Stores samples in memory that it allocates once.
+
+    Users take tracemalloc snapshots around compactions, and these must not show the
+    estimate's own objects.
+    """
+
+    _ROW = Struct("4qd")
+
+    def __init__(self, row_count: int) -> None:
+        self._entries: list[KeyIndex | None] = [None] * row_count
+        self._rows = bytearray(row_count * self._ROW.size)
+
+    def __iter__(self) -> Iterator[_Sample]:
+        rows = self._ROW.iter_unpack(self._rows)
+        for entry, row in zip(self._entries, rows, strict=True):
+            if entry is None:
+                return
+            yield _Sample(entry, *row)
+
+    def replace(self, samples: Iterable[_Sample]) -> None:
+        self._entries[:] = [None] * len(self._entries)
+        for position, sample in enumerate(samples):
+            self._entries[position] = sample.entry
+            self._ROW.pack_into(
+                self._rows,
+                position * self._ROW.size,
+                sample.revision_slots,
+                sample.revision_capacity,
+                sample.generation_bytes,
+                sample.generation_capacity,
+                sample.weight,
+            )
+
+
+class Leftovers:
+    """Tracks the bytes that etcd's keyIndex has beyond what its contents need.
+
+    A record for each key could take more memory than a compaction frees. So if there
+    are many keys, those with small leftovers form groups, and one key of each group is
+    tracked as its `_Sample`. Each compaction adds all of its leftovers, however small.
+    A group's leftovers are freed in the same proportion as those of its sampled key.
+    """
+
+    def __init__(self, go: Go) -> None:
+        self._go = go
+        self._revision_sizes = _array_sizes(REVISION_BYTES, go)
+        self._generation_sizes = _array_sizes(GENERATION_BYTES, go)
+        self._random = Random(0)
+        self._samples = _SampleTable(2 * _SAMPLES_MAX)
+        self._compacted_at_startup = 0  # the store's compact revision at that time
+        self._newest_at_first_cut = 0  # its newest revision at the next compaction
+
+    def restart(self, compact_revision: int) -> None:
+        """Forget all leftovers: at startup, etcd builds new arrays from the backend."""
+        self._samples.replace(())
+        self._compacted_at_startup = compact_revision
+        self._newest_at_first_cut = 0
+
+    def size_bytes(self) -> int:
+        """Return the leftover bytes of all keys."""
+        return round(sum(map(self._group_bytes, self._samples)))
+
+    def add_compaction(self, index: TreeIndex, revision: int) -> None:
+        """Record a compaction at `revision`; call this before it changes `index`."""
+        self._newest_at_first_cut = self._newest_at_first_cut or index.newest_main
+        # Deleted keys form their own groups, because a compaction frees only them.
+        live: list[_Group] = []
+        deleted: list[_Group] = []
+        for sample, size_bytes in self._cut_all(index, revision):
+            if size_bytes:
+                groups = live if sample.entry.revisions else deleted
+                heapq.heappush(groups, (size_bytes, sample.entry.key, sample))
+                if len(groups) > _SAMPLES_MAX:
+                    self._merge_two_smallest(groups)
+        self._samples.replace(sample for _, _, sample in live + deleted)
+
+    def _merge_two_smallest(self, groups: list[_Group]) -> None:
+        """Let one sample stand for both groups; that of the larger is more likely."""
+        first, second = heapq.heappop(groups), groups[0]
+        total_bytes = first[0] + second[0]
+        is_first = self._random.random() * total_bytes < first[0]
+        size_bytes, key, sample = first if is_first else second
+        sample.weight *= total_bytes / size_bytes
+        heapq.heapreplace(groups, (total_bytes, key, sample))
+
+    def _cut_all(
+        self, index: TreeIndex, revision: int
+    ) -> Iterator[tuple[_Sample, float]]:
+        """Yield (sample, its group's bytes) for each key that may have leftovers."""
+        tracked = {sample.entry: sample for sample in self._samples}
+        first_kept_tombstone = revision if index.keeps_deletes else revision + 1
+        for entry in index.entries():
+            sample = tracked.get(entry)
+            if _is_cut(entry, revision):
+                closed = entry.closed or ()
+                dropped = bisect_left(closed, first_kept_tombstone, key=_DELETED_AT)
+                if entry.revisions or dropped < len(closed):  # the key stays
+                    sample = sample or self._new_sample(entry)
+                    yield sample, self._cut(sample, dropped, revision)
+            elif sample:
+                yield sample, self._group_bytes(sample)
+
+    def _cut(self, sample: _Sample, dropped_count: int, revision: int) -> float:
+        """Compact a sample's arrays, and return its group's new leftover bytes.
+
+        Args:
+            dropped_count: the number of generations that the compaction drops.
+        """
+        generations = (*(sample.entry.closed or ()), sample.entry)
+        length, count = packed.count(generations[0].revisions), len(generations)
+        before_bytes = self._key_bytes(sample, length, count)
+        if length > sample.revision_capacity:
+            slots = self._grown(sample.revision_capacity, length, REVISION_BYTES)
+            sample.revision_slots = sample.revision_capacity = slots
+        if count > sample.generation_capacity:
+            slots = self._grown(sample.generation_capacity, count, GENERATION_BYTES)
+            sample.generation_capacity = slots
+            sample.generation_bytes = GENERATION_BYTES * slots
+
+        for following in generations[1 : dropped_count + 1]:
+            sample.generation_bytes += REVISION_BYTES * sample.revision_slots
+            length = packed.count(following.revisions)
+            sample.revision_slots = _fitting(self._revision_sizes, length)
+            sample.revision_capacity = sample.revision_slots
+        sample.generation_capacity -= dropped_count
+        oldest = generations[dropped_count]
+        cut_count = max(packed.count_up_to(oldest.revisions, revision) - 1, 0)
+        sample.revision_capacity -= cut_count
+
+        key_bytes = self._key_bytes(sample, length - cut_count, count - dropped_count)
+        # The group's other keys add their own new leftovers, so these count only once.
+        group_bytes = sample.weight * before_bytes + key_bytes - before_bytes
+        sample.weight = group_bytes / key_bytes if key_bytes else 0
+        return group_bytes
+
+    def _new_sample(self, entry: KeyIndex) -> _Sample:
+        """Begin to track a key. Its earlier leftovers belong to other samples."""
+        oldest = _oldest(entry)
+        length = packed.count(oldest.revisions)
+        last_main, _ = packed.read(oldest.revisions, packed.LAST)
+        # If the key was not written after any compaction, its array has room for all of
+        # its versions. Otherwise the array's size is unknown; assume that it just fits.
+        has_all_versions = (
+            oldest.created_main > self._compacted_at_startup
+            and last_main <= self._newest_at_first_cut
+        )
+        cut_count = oldest.version - length if has_all_versions else 0
+        slots = _fitting(self._revision_sizes, cut_count + length)
+        generation_slots = _fitting(self._generation_sizes, entry.generation_count)
+        return _Sample(
+            entry,
+            revision_slots=slots,
+            revision_capacity=slots - cut_count,
+            generation_bytes=GENERATION_BYTES * generation_slots,
+            generation_capacity=generation_slots,
+            weight=0,
+        )
+
+    def _grown(self, capacity: int, length: int, item_bytes: int) -> int:
+        """Return a slice's capacity after appends have taken it to `length`."""
+        while capacity < length:  # `grown_capacity` does this, but its cache is traced
+            capacity = next_capacity(capacity, capacity + 1, item_bytes, self._go)
+        return capacity
+
+    def _group_bytes(self, sample: _Sample) -> float:
+        """Return the current leftover bytes of the group that a sample stands for."""
+        entry = sample.entry
+        length = packed.count(_oldest(entry).revisions)
+        return sample.weight * self._key_bytes(sample, length, entry.generation_count)
+
+    def _key_bytes(self, sample: _Sample, length: int, generation_count: int) -> int:
+        """Return a key's leftover bytes, given the length of its oldest generation.
+
+        The heap model already counts arrays that fit the contents, so subtract those.
+        """
+        size_bytes = 0
+        if length <= sample.revision_capacity:
+            needed = _fitting(self._revision_sizes, length)
+            size_bytes += REVISION_BYTES * max(sample.revision_slots - needed, 0)
+        if generation_count <= sample.generation_capacity:
+            needed = _fitting(self._generation_sizes, generation_count)
+            size_bytes += max(sample.generation_bytes - GENERATION_BYTES * needed, 0)
+        return size_bytes
+
+
+def _is_cut(entry: KeyIndex, revision: int) -> bool:
+    """Whether a compaction at `revision` may drop a revision of a key."""
+    revisions = _oldest(entry).revisions
+    if packed.count(revisions) == 1:
+        return bool(entry.closed)  # a tombstone that the last compaction has kept
+    second_main, _ = packed.item(revisions, 1)
+    return second_main <= revision
+
+
+def _oldest(entry: KeyIndex) -> Generation | KeyIndex:
+    """Return a key's oldest generation. The entry itself holds the newest one."""
+    return entry.closed[0] if entry.closed else entry
+
+
+@cache
+def _array_sizes(item_bytes: int, go: Go) -> tuple[int, ...]:
+    """Return the sizes, in slots, through which single appends grow a Go slice."""
+    sizes = [0]
+    while sizes[-1] < 1 << 32:
+        sizes.append(next_capacity(sizes[-1], sizes[-1] + 1, item_bytes, go))
+    return tuple(sizes)
+
+
+def _fitting(sizes: tuple[int, ...], length: int) -> int:
+    """Return the smallest of `sizes` that holds `length` items."""
+    return sizes[bisect_left(sizes, length)]
