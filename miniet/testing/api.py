@@ -235,7 +235,8 @@ class Compare(_Request):
     """A txn condition that must hold for every key in a range.
 
     `result` and `target` also take names, such as `"GREATER"` and `"MOD"`. `operand` is
-    text or bytes if `target` is VALUE, and an integer otherwise.
+    text or bytes if `target` is VALUE, and an integer otherwise. In a history, None
+    stands for the empty value or 0.
     """
 
     key: _Text

@@ -88,7 +88,8 @@ def _request(given: Any, kinds: tuple[type, ...], place: str, depth: int) -> Any
     for field in fields(kind):
         name, value = field.name, getattr(given, field.name)
         if value is None and field.default is not MISSING:
-            value = field.default
+            is_text = name == "operand" and values.get("target") == CompareTarget.VALUE
+            value = b"" if is_text else field.default
         label = f"{place}: {kind.__name__}.{name}"
         if name == "operand":
             values[name] = _operand(value, values.get("target", Compare.target), label)

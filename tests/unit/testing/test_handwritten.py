@@ -1,7 +1,8 @@
 """Handwritten histories: edge values, mistakes, and changes beside the history."""
 
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import MISSING, fields, replace
+from itertools import permutations
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -37,7 +38,7 @@ from miniet.testing.properties import InvalidRequestError
 from miniet.testing.remote import Remote
 from miniet.testing.responses import describe, with_ties_as_in
 from miniet.testing.space import size_limit
-from miniet.testing.validation import NESTING_MAX
+from miniet.testing.validation import NESTING_MAX, normalized
 
 PUT = Put("a", "1")
 
@@ -75,6 +76,11 @@ ACCEPTED = {
         Watch("a", start_revision=2, no_delete=True),
     ],
     "None": [Put("a", None, None), Range("a", None, None), Txn(None, [Range("a")])],
+    "None as an operand": [
+        Put("a"),
+        Txn([Compare("a", target=each, operand=None) for each in CompareTarget]),
+        Txn([Compare("a", target="VALUE", operand=None)], [Put("b")]),
+    ],
     "bytearray": [Put(bytearray(b"a"), memoryview(b"1")), Range("a")],
     "names": [
         *(Put("b"), PUT, Range("a", "z", sort_order="DESCEND", sort_target="MOD")),
@@ -102,6 +108,37 @@ def test_history_with_edge_values_passes_on_a_server(etcd_factory, release):
     for history in ACCEPTED.values():
         check_history(history, etcd)
         etcd.reset()
+
+
+def accepted_values(field):
+    if field.name in api.ENUM_OF_FIELD:
+        return [each.name for each in api.ENUM_OF_FIELD[field.name]]
+    if isinstance(field.default, tuple):
+        return [[Compare("a")] if field.name == "compare" else [PUT]]
+    return ["b"] if field.name in ("key", "range_end", "value") else [field.default + 1]
+
+
+@pytest.mark.parametrize(
+    "base",
+    [
+        *(kind("a") for kind in (Put, Range, DeleteRange, Compare, Watch)),
+        *(Txn(), Grant(1), Compact(1), HashKV(), Restart(), OpenWatcher(1, "a")),
+    ],
+    ids=repr,
+)
+def test_none_is_the_default_with_each_value_of_another_field(base):
+    def sent(**values):
+        request = replace(base, **values)
+        return normalized([Txn([request]) if isinstance(base, Compare) else request])
+
+    optional = [each for each in fields(base) if each.default is not MISSING]
+    assert sent(**{each.name: None for each in optional}) == sent()
+    for field, other in permutations(optional, 2):
+        for value in accepted_values(other):
+            values = {other.name: value}
+            if value == "VALUE" and other.name == "target":
+                values["operand"] = ""
+            assert sent(**values | {field.name: None}) == sent(**values)
 
 
 def test_watcher_id_may_be_a_string(etcd):
