@@ -132,7 +132,8 @@ class Activity:
         """
         if self._has_new_file:
             burst = defragmentation(counts)
-            if burst.heap_bytes >= self._usage.defragmentation.heap_bytes:
+            largest = self._usage.defragmentation
+            if largest is None or burst.heap_bytes >= largest.heap_bytes:
                 self._usage.defragmentation = burst
         self._has_new_file = self._backend.defragment_count > self._defragment_count
         self._defragment_count = self._backend.defragment_count

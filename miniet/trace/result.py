@@ -114,7 +114,8 @@ class Result:
 
     def level_rise(self, level: str) -> int:
         """Return how far a gauge of `Counters` rose above its starting value."""
-        return self.highest[level] - self.first[level]
+        # A trace that an earlier release pickled lacks the newer gauges.
+        return self.highest.get(level, 0) - self.first.get(level, 0)
 
     def count_growth(self, count: str) -> int:
         """Return the change of a field of `Counts`."""

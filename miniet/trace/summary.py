@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from miniet.common.units import KIB, MIB, counted, rough_size, size
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
-from miniet.trace.etcd_growth import OPEN_STREAMS, buffer_bytes, peak_growth
+from miniet.trace.etcd_growth import OPEN_STREAMS, Burst, buffer_bytes, peak_growth
 from miniet.trace.key_rows import KEYS_MIN, NOTICED_BYTES
 from miniet.trace.key_table import NEW_KEYS, KeyRow
 from miniet.trace.marks import COMPACTION, DEFRAGMENTATION, NOSPACE, TRUNCATION
@@ -205,7 +205,7 @@ def _estimate(result: Result) -> tuple[str, str]:
             "ranges": usage.reads,
             "watch events": usage.events,
             "old events": usage.replay,
-            DEFRAGMENTATION: usage.defragmentation,
+            DEFRAGMENTATION: usage.defragmentation or Burst(),
         },
         result.rises.get(MAPPED, 0),
         result.level_rise("LeaseKeepAlive") + result.level_rise("Health.Watch"),

@@ -28,7 +28,8 @@ class Stored:
     since been overwritten or deleted."""
 
 
-@dataclass(slots=True)
+# Without slots, so that a trace pickled before a field was added gets its default.
+@dataclass
 class Usage:
     """Client activity during a trace, by key. Sizes are bytes; no values are kept."""
 
@@ -68,5 +69,5 @@ class Usage:
     memory."""
     replay: Burst = field(default_factory=Burst)
     """The replay of old events to watchers that would cost etcd the most memory."""
-    defragmentation: Burst = field(default_factory=Burst)
-    """The defragmentation that would cost etcd the most memory."""
+    defragmentation: Burst | None = None
+    """The defragmentation that would cost etcd the most memory, if there was one."""

@@ -391,6 +391,18 @@ def test_trace_snapshots_work_with_pickle_and_the_tracemalloc_api(tmp_path):
 
 
 @pytest.mark.extended
+def test_trace_pickled_without_the_fields_of_0_16_prints_the_same():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
+    old = pickle.loads(pickle.dumps(trace))
+    result = old._handle.result
+    del result.usage.deleted_count_max, result.usage.defragmentation
+    for gauge in "LeaseKeepAlive", "Health.Watch":
+        del result.first[gauge], result.highest[gauge]
+    assert str(pickle.loads(pickle.dumps(old))) == str(trace)
+
+
+@pytest.mark.extended
 def test_all_outputs_of_a_trace_agree_in_a_fresh_python_process(tmp_path):
     """Also when miniet first needs the client, the gateway and the inspector."""
     program = """
