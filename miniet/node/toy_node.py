@@ -73,6 +73,7 @@ class ToyNode(Calls, limits.PointsToServer):
 
     It has the built-in client's calls, and each call takes full effect before it
     returns. Its clock moves only with `advance`. Use it on the thread that created it.
+    If Ctrl-C or a full disk stops a call or a commit, it rejects all further calls.
 
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
