@@ -13,6 +13,7 @@ from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.system import can_map, has_fake_files
+from miniet.common.units import size
 from miniet.errors import DataError, MinietError
 
 # A backend without a quota maps 1 TiB, so 128 such backends would exhaust the address
@@ -43,6 +44,7 @@ class NodeBackend(Backend):
         )
         self._thread_id = get_native_id()
         self.is_in_call = False
+        self._has_failed_commit = False  # unlike `_failure`, this outlasts `close`
 
     @property
     def failure(self) -> str | None:
@@ -62,6 +64,7 @@ class NodeBackend(Backend):
         try:
             super().commit()
         except BaseException as error:
+            self._has_failed_commit = True
             if self._failure is None:  # LMDB's own errors have set it
                 is_error = isinstance(error, Exception)
                 self._failure = repr(error) if is_error else "a commit was interrupted"
@@ -108,6 +111,8 @@ class NodeBackend(Backend):
 
     def __repr__(self) -> str:
         self.commit_pending()
+        if self._has_failed_commit:
+            return f"<Backend {size(self._size_bytes)} before its last commit failed>"
         return super().__repr__()
 
 

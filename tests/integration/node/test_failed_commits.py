@@ -113,6 +113,7 @@ def test_node_rejects_every_call_after_a_commit_to_a_full_disk(node, commit):
     with pytest.raises(miniet.MinietError, match=r"new toy node$|is not open"):
         len(node.backend)
     assert str(node).startswith("ToyNode at revision 3")
+    assert "commit failed" in str(node)
 
 
 @pytest.mark.traced  # it follows Python's frames
@@ -162,6 +163,7 @@ def test_closed_node_shows_the_size_of_every_write(node):
     node.close()
     assert node.backend.size_bytes > node.backend.size_in_use_bytes > 2 * MIB
     assert "<Backend 2.0 MiB" in str(node)
+    assert "failed" not in str(node)
 
 
 def test_close_on_a_full_disk_deletes_the_file_without_an_error():
@@ -169,6 +171,7 @@ def test_close_on_a_full_disk_deletes_the_file_without_an_error():
         path = node.backend.path
         node.put("key", bytes(MIB))
     assert not path.parent.exists()
+    assert "commit failed" in str(node)
 
 
 @pytest.mark.traced  # it follows Python's frames
