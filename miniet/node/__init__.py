@@ -6,7 +6,7 @@
     settings     the constructor's arguments
     limits       what the node leaves to `Server`, and the guards that enforce it
     estimate     the heap that etcd would need for the same contents
-    leftovers    what compactions leave in etcd's keyIndex, for that estimate
+    key_arrays   for that estimate, the arrays that compactions leave in etcd's keyIndex
     grpc_server  serves a node to etcdctl: `python -m miniet.node`
 
 Storage logic does not belong here; the node shares it with the full server.

@@ -8,7 +8,8 @@ from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.predict.calibration import SEND_QUOTA_BYTES
 from miniet.memory.structures import EtcdSizes
-from miniet.node.leftovers import Leftovers
+from miniet.mvcc import TreeIndex
+from miniet.node.key_arrays import KeyArrays
 from miniet.node.requests import ENTRY_HEADER_BYTES
 from miniet.releases import Release
 from miniet.watch import WatchStream
@@ -23,14 +24,16 @@ class EtcdEstimate:
 
     The estimate covers the time since the node's last startup.
 
-    leftovers: what compactions leave in etcd's keyIndex; the node keeps it up to date.
+    key_arrays: part of the keyIndex; the node reports compactions and restarts to it.
     """
 
     def __init__(self, release: Release) -> None:
         self._profile = profile_of(release.name)
-        self.leftovers = Leftovers(self._profile.go)
+        self.key_arrays = KeyArrays(self._profile.go)
 
-    def sizes(self, counts: Counts, streams: Iterable[WatchStream]) -> EtcdSizes:
+    def sizes(
+        self, counts: Counts, index: TreeIndex, streams: Iterable[WatchStream]
+    ) -> EtcdSizes:
         """Estimate heap bytes for the raft log, keyIndex, lease heap and watchers."""
         encoded_bytes, passed_on = _encode_ahead(streams)
         headers = ENTRY_HEADER_BYTES * counts.raft_entry_count
@@ -40,8 +43,9 @@ class EtcdEstimate:
             held_event_count=counts.held_event_count - len(passed_on),
             held_event_bytes=counts.held_event_bytes
             - sum(len(event.encoded) for event in passed_on),
-            # The model knows only the last compaction; `leftovers` covers all of them.
-            index_cut_revision_count=0,
+            # Leave the generations to `key_arrays`. The model knows only the average
+            # key and the last compaction.
+            index_generation_count=0,
         )
         components = GoModel(self._profile).step(counts).components
         heap = {name: band.likely for name, band in components.items()}
@@ -50,7 +54,7 @@ class EtcdEstimate:
         watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
         sizes = {
             "raft log": heap[GoComponent.RAFT],
-            "keyIndex": heap[GoComponent.MVCC] + self.leftovers.size_bytes(),
+            "keyIndex": heap[GoComponent.MVCC] + self.key_arrays.size_bytes(index),
             "lease heap": heap[GoComponent.LEASE],
             "watchers": watchers + encoded_bytes,
         }

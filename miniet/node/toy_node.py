@@ -135,7 +135,7 @@ class ToyNode(Calls, limits.PointsToServer):
         finish(self.store.restore_steps())  # reads every revision of every key
         self.lease_heap = self.lessor.heap
         self.key_index = self.store.index
-        self._estimate.leftovers.restart(self.store.compact_revision)
+        self._estimate.key_arrays.restart(self.store.compact_revision)
 
         applied = self.raft_log.last_index()
         config = raft.RaftConfig(id=1, random=Random(0), applied=applied)
@@ -257,8 +257,8 @@ class ToyNode(Calls, limits.PointsToServer):
                 # Old revisions leave the keyIndex and the backend. The raft log keeps
                 # its copies, because a follower may need them.
                 self.store.compact(request.revision)
-                leftovers = self._estimate.leftovers  # only for `memory().etcd`
-                leftovers.add_compaction(self.key_index, request.revision)
+                in_etcd = self._estimate.key_arrays  # only for `memory().etcd`
+                in_etcd.add_compaction(self.key_index, request.revision)
                 while self.store.compaction_pending:
                     self.store.step_compaction()
                 self.backend.commit()
@@ -384,7 +384,7 @@ class ToyNode(Calls, limits.PointsToServer):
             lease=self.lessor.statistics(),
             watch=self.watchers.statistics(),
         )
-        estimate = self._estimate.sizes(counts, self.watchers.streams())
+        estimate = self._estimate.sizes(counts, self.key_index, self.watchers.streams())
         return NodeSizes(measured, estimate, len(_live_nodes) - 1)
 
     def close(self) -> None:

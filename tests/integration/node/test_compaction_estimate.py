@@ -44,6 +44,18 @@ def compact_one_by_one(member):
         member.compact(revision)
 
 
+@pytest.mark.parametrize("version_count", [330, 600])
+def test_compacting_hot_keys_among_cold_ones_leaves_the_estimate_unchanged(
+    version_count,
+):
+    with miniet.ToyNode() as node:
+        write_rounds(node, 300, 1)
+        write_rounds(node, 30, version_count)
+        before = loads.estimate_of(node)
+        node.compact(node.revision())
+        assert loads.estimate_of(node) == before
+
+
 def test_estimate_falls_with_the_share_of_the_keys_that_is_deleted():
     with miniet.ToyNode() as node:
         write_rounds(node, 1000, 9)
@@ -67,7 +79,7 @@ def test_arrays_that_a_restart_rebuilt_are_replaced_when_they_are_full():
 
 
 def test_estimate_allocates_nothing_in_small_compactions_or_a_restart():
-    files = [tracemalloc.Filter(True, f"*/{n}.py") for n in ("estimate", "leftovers")]
+    files = [tracemalloc.Filter(True, f"*/{n}.py") for n in ("estimate", "key_arrays")]
     with miniet.ToyNode() as node:
         write_rounds(node, 300, 10)
         tracemalloc.start()

@@ -1,4 +1,4 @@
-"""`Leftovers`: what compactions leave allocated in etcd's keyIndex, but not in Python.
+"""`KeyArrays`: the arrays in etcd's keyIndex, with what compactions leave in them.
 
 In etcd, a key has a Go slice of generations, and each generation a slice of revisions.
 A compaction only moves the start of these slices, so their arrays stay allocated:
@@ -92,8 +92,11 @@ class _SampleTable:
             )
 
 
-class Leftovers:
-    """Tracks the bytes that etcd's keyIndex has beyond what its contents need.
+class KeyArrays:
+    """Estimates the arrays of generations and revisions that etcd has for all keys.
+
+    The index shows which arrays its contents need. The *leftovers* are the bytes beyond
+    that, and depend on the past compactions.
 
     A record for each key could take more memory than a compaction frees. So if there
     are many keys, those with small leftovers form groups, and one key of each group is
@@ -116,9 +119,16 @@ class Leftovers:
         self._compacted_at_startup = compact_revision
         self._newest_at_first_cut = 0
 
-    def size_bytes(self) -> int:
-        """Return the leftover bytes of all keys."""
-        return round(sum(map(self._group_bytes, self._samples)))
+    def size_bytes(self, index: TreeIndex) -> int:
+        """Return the bytes of all arrays, leftovers included. Cost: O(generations)."""
+        needed_bytes = 0
+        for entry in index.entries():
+            slots = _fitting(self._generation_sizes, entry.generation_count)
+            needed_bytes += GENERATION_BYTES * slots
+            for each in _generations(entry):
+                slots = _fitting(self._revision_sizes, packed.count(each.revisions))
+                needed_bytes += REVISION_BYTES * slots
+        return needed_bytes + round(sum(map(self._group_bytes, self._samples)))
 
     def add_compaction(self, index: TreeIndex, revision: int) -> None:
         """Record a compaction at `revision`; call this before it changes `index`."""
@@ -166,7 +176,7 @@ class Leftovers:
         Args:
             dropped_count: the number of generations that the compaction drops.
         """
-        generations = (*(sample.entry.closed or ()), sample.entry)
+        generations = _generations(sample.entry)
         length, count = packed.count(generations[0].revisions), len(generations)
         before_bytes = self._key_bytes(sample, length, count)
         if length > sample.revision_capacity:
@@ -229,10 +239,7 @@ class Leftovers:
         return sample.weight * self._key_bytes(sample, length, entry.generation_count)
 
     def _key_bytes(self, sample: _Sample, length: int, generation_count: int) -> int:
-        """Return a key's leftover bytes, given the length of its oldest generation.
-
-        The heap model already counts arrays that fit the contents, so subtract those.
-        """
+        """Return a key's leftover bytes, given the length of its oldest generation."""
         size_bytes = 0
         if length <= sample.revision_capacity:
             needed = _fitting(self._revision_sizes, length)
@@ -252,8 +259,12 @@ def _is_cut(entry: KeyIndex, revision: int) -> bool:
     return second_main <= revision
 
 
+def _generations(entry: KeyIndex) -> tuple[Generation | KeyIndex, ...]:
+    """Return a key's generations, oldest first. The entry itself holds the newest."""
+    return (*(entry.closed or ()), entry)
+
+
 def _oldest(entry: KeyIndex) -> Generation | KeyIndex:
-    """Return a key's oldest generation. The entry itself holds the newest one."""
     return entry.closed[0] if entry.closed else entry
 
 
