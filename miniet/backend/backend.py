@@ -532,9 +532,10 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         """
         try:
             self._close_environment()
-            if self._fd is not None:
-                close_replaced(self._fd)
-            self._fd = fd
+            # Swap first, so that `_release` never closes the old descriptor again.
+            replaced_fd, self._fd = self._fd, fd
+            if replaced_fd is not None:
+                close_replaced(replaced_fd)
             self._open_environment()
             if self._durable:
                 sync_directory(self._path.parent)

@@ -6,10 +6,12 @@ import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 
 import miniet
+from miniet.backend.files import close_replaced
 from miniet.common.units import MIB
 
 
@@ -140,6 +142,19 @@ def test_ctrl_c_at_any_line_of_a_commit_keeps_every_write_or_ends_the_node(name)
             assert (node.get("key"), node.revision()) == (b"value", 3)
             outcomes.add("works")
     assert outcomes == {"works", "interrupted"}
+
+
+@pytest.mark.patching
+def test_ctrl_c_after_a_defragmentation_closed_the_old_file_stays_ctrl_c(node):
+    def close_and_interrupt(fd):
+        close_replaced(fd)
+        raise KeyboardInterrupt
+
+    with (
+        patch("miniet.backend.backend.close_replaced", close_and_interrupt),
+        pytest.raises(KeyboardInterrupt),  # not an OSError from closing it again
+    ):
+        node.defragment()
 
 
 @pytest.mark.traced  # it follows Python's frames
