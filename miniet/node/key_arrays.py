@@ -55,6 +55,8 @@ class _Sample:
 
 _Group = tuple[float, bytes, _Sample]
 """(leftover bytes of a group of keys, the sampled key, its sample); sorts by size."""
+_Versions = tuple[int, int, int]
+"""(a key's version, the last version before its array, the last that fits into it)."""
 
 
 class _SampleTable:
@@ -110,14 +112,10 @@ class KeyArrays:
         self._generation_sizes = _array_sizes(GENERATION_BYTES, go)
         self._random = Random(0)
         self._samples = _SampleTable(2 * _SAMPLES_MAX)
-        self._compacted_at_startup = 0  # the store's compact revision at that time
-        self._newest_at_first_cut = 0  # its newest revision at the next compaction
 
-    def restart(self, compact_revision: int) -> None:
+    def restart(self) -> None:
         """Forget all leftovers: at startup, etcd builds new arrays from the backend."""
         self._samples.replace(())
-        self._compacted_at_startup = compact_revision
-        self._newest_at_first_cut = 0
 
     def size_bytes(self, index: TreeIndex) -> int:
         """Return the bytes of all arrays, leftovers included. Cost: O(generations)."""
@@ -132,7 +130,6 @@ class KeyArrays:
 
     def add_compaction(self, index: TreeIndex, revision: int) -> None:
         """Record a compaction at `revision`; call this before it changes `index`."""
-        self._newest_at_first_cut = self._newest_at_first_cut or index.newest_main
         # Deleted keys form their own groups, because a compaction frees only them.
         live: list[_Group] = []
         deleted: list[_Group] = []
@@ -158,6 +155,7 @@ class KeyArrays:
     ) -> Iterator[tuple[_Sample, float]]:
         """Yield (sample, its group's bytes) for each key that may have leftovers."""
         tracked = {sample.entry: sample for sample in self._samples}
+        known = sorted(map(self._versions_of, tracked.values()))
         first_kept_tombstone = revision if index.keeps_deletes else revision + 1
         for entry in index.entries():
             sample = tracked.get(entry)
@@ -165,7 +163,7 @@ class KeyArrays:
                 closed = entry.closed or ()
                 dropped = bisect_left(closed, first_kept_tombstone, key=_DELETED_AT)
                 if entry.revisions or dropped < len(closed):  # the key stays
-                    sample = sample or self._new_sample(entry)
+                    sample = sample or self._new_sample(entry, known)
                     yield sample, self._cut(sample, dropped, revision)
             elif sample:
                 yield sample, self._group_bytes(sample)
@@ -203,24 +201,38 @@ class KeyArrays:
         sample.weight = group_bytes / key_bytes if key_bytes else 0
         return group_bytes
 
-    def _new_sample(self, entry: KeyIndex) -> _Sample:
-        """Begin to track a key. Its earlier leftovers belong to other samples."""
+    def _versions_of(self, sample: _Sample) -> _Versions:
+        """Return which versions a tracked key's array of revisions has room for."""
+        oldest = _oldest(sample.entry)
+        length = packed.count(oldest.revisions)
+        capacity = self._grown(sample.revision_capacity, length, REVISION_BYTES)
+        is_replaced = capacity > sample.revision_capacity
+        slots = capacity if is_replaced else sample.revision_slots
+        last = oldest.version - length + capacity
+        return oldest.version, last - slots, last
+
+    def _new_sample(self, entry: KeyIndex, known: list[_Versions]) -> _Sample:
+        """Begin to track a key. Its earlier leftovers belong to other samples.
+
+        If the key has been cut before, its array is unknown. The tracked key with the
+        nearest version probably has the same history, so assume that key's array if the
+        revisions fit into it. Otherwise assume the smallest array that holds them.
+        """
         oldest = _oldest(entry)
         length = packed.count(oldest.revisions)
-        last_main, _ = packed.read(oldest.revisions, packed.LAST)
-        # If the key was not written after any compaction, its array has room for all of
-        # its versions. Otherwise the array's size is unknown; assume that it just fits.
-        has_all_versions = (
-            oldest.created_main > self._compacted_at_startup
-            and last_main <= self._newest_at_first_cut
-        )
-        cut_count = oldest.version - length if has_all_versions else 0
-        slots = _fitting(self._revision_sizes, cut_count + length)
+        cut_count = oldest.version - length
+        slots = capacity = _fitting(self._revision_sizes, length)
+        if cut_count and known:
+            position = bisect_left(known, (oldest.version,))
+            neighbors = known[max(position - 1, 0) : position + 1]
+            _, before, last = min(neighbors, key=lambda n: abs(n[0] - oldest.version))
+            if before <= cut_count and oldest.version <= last:
+                slots, capacity = last - before, last - cut_count
         generation_slots = _fitting(self._generation_sizes, entry.generation_count)
         return _Sample(
             entry,
             revision_slots=slots,
-            revision_capacity=slots - cut_count,
+            revision_capacity=capacity,
             generation_bytes=GENERATION_BYTES * generation_slots,
             generation_capacity=generation_slots,
             weight=0,

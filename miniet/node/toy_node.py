@@ -73,7 +73,7 @@ class ToyNode(Calls, limits.PointsToServer):
 
     It has the built-in client's calls, and each call takes full effect before it
     returns. Its clock moves only with `advance`. Use it on the thread that created it.
-    If Ctrl-C or a full disk stops a call or a commit, it rejects all further calls.
+    After Ctrl-C in a call or a commit, or a failed commit, it rejects further calls.
 
     `raft_log`, `key_index`, `backend`, `lease_heap` and `watchers` are the structures
     themselves. They support `len`, iteration, `in` and `[]`; do not change them.
@@ -135,7 +135,7 @@ class ToyNode(Calls, limits.PointsToServer):
         finish(self.store.restore_steps())  # reads every revision of every key
         self.lease_heap = self.lessor.heap
         self.key_index = self.store.index
-        self._estimate.key_arrays.restart(self.store.compact_revision)
+        self._estimate.key_arrays.restart()
 
         applied = self.raft_log.last_index()
         config = raft.RaftConfig(id=1, random=Random(0), applied=applied)
@@ -391,7 +391,7 @@ class ToyNode(Calls, limits.PointsToServer):
         """Delete the backend's file now, instead of at garbage collection or exit.
 
         The backend commits first, so `print(node)` still shows the size of all writes.
-        A full disk does not raise an error here.
+        If the disk is full, it shows that the commit failed; no error is raised.
         """
         self._file.close()
 

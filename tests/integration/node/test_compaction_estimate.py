@@ -56,6 +56,23 @@ def test_compacting_hot_keys_among_cold_ones_leaves_the_estimate_unchanged(
         assert loads.estimate_of(node) == before
 
 
+@pytest.mark.parametrize("is_cut_before", [False, True])
+def test_compactions_between_writes_keep_the_estimate_while_the_arrays_have_room(
+    is_cut_before,
+):
+    with miniet.ToyNode() as node:
+        write_rounds(node, 500, 3)  # more keys than the estimate tracks
+        if is_cut_before:
+            node.compact(node.revision())
+        write_rounds(node, 500, 32)
+        node.compact(node.revision())
+        before = loads.estimate_of(node)
+        for _ in range(15):
+            write_rounds(node, 500, 1)
+            node.compact(node.revision())
+        assert loads.estimate_of(node) == pytest.approx(before, rel=0.02)
+
+
 def test_estimate_falls_with_the_share_of_the_keys_that_is_deleted():
     with miniet.ToyNode() as node:
         write_rounds(node, 1000, 9)
