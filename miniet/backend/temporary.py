@@ -65,7 +65,7 @@ class NodeBackend(Backend):
             super().commit()
         except BaseException as error:
             self._has_failed_commit = True
-            if self._failure is None:  # LMDB's own errors have set it
+            if self._failure is None:  # the error did not come from LMDB
                 is_error = isinstance(error, Exception)
                 self._failure = repr(error) if is_error else "a commit was interrupted"
             self._batch_tx.refuse(self._failed_error)

@@ -53,8 +53,9 @@ _KINDS_IN_TXN = {
 def normalized(history: Iterable[Request]) -> History:
     """Return the requests in the form that both the model and protobuf expect.
 
-    As in protobuf, None stands for a field's default. Each error names the request's
-    position and the field.
+    As in protobuf, None stands for a field's default; as the operand of a comparison of
+    values, it is the empty value. Each error names the request's position and the
+    field.
 
     Raises:
         TypeError: a request or a field has the wrong type.
