@@ -43,8 +43,9 @@ class EtcdEstimate:
             held_event_count=counts.held_event_count - len(passed_on),
             held_event_bytes=counts.held_event_bytes
             - sum(len(event.encoded) for event in passed_on),
-            # Leave the generations to `key_arrays`. The model knows only the average
-            # key and the last compaction.
+            # Without generations, the model counts neither them nor their revisions. It
+            # knows only the average key and the last compaction, so `key_arrays`
+            # counts those arrays instead.
             index_generation_count=0,
         )
         components = GoModel(self._profile).step(counts).components

@@ -56,7 +56,8 @@ class _Sample:
 _Group = tuple[float, bytes, _Sample]
 """(leftover bytes of a group of keys, the sampled key, its sample); sorts by size."""
 _Versions = tuple[int, int, int]
-"""(a key's version, the last version before its array, the last that fits into it)."""
+"""(version, start, end): a key is at `version`, and its array of revisions has slots
+for the versions `start + 1` to `end`. After 5 puts, that is (5, 0, 8)."""
 
 
 class _SampleTable:
@@ -97,8 +98,8 @@ class _SampleTable:
 class KeyArrays:
     """Estimates the arrays of generations and revisions that etcd has for all keys.
 
-    The index shows which arrays its contents need. The *leftovers* are the bytes beyond
-    that, and depend on the past compactions.
+    The smallest arrays that hold the contents are computed from the index. The
+    *leftovers* are the bytes beyond that, and depend on the past compactions.
 
     A record for each key could take more memory than a compaction frees. So if there
     are many keys, those with small leftovers form groups, and one key of each group is
@@ -120,7 +121,9 @@ class KeyArrays:
     def size_bytes(self, index: TreeIndex) -> int:
         """Return the bytes of all arrays, leftovers included. Cost: O(generations)."""
         needed_bytes = 0
-        for entry in index.entries():
+        for entry in map(index.entry, index.keys()):
+            if entry is None:  # Ctrl-C has stopped a compaction halfway
+                continue
             slots = _fitting(self._generation_sizes, entry.generation_count)
             needed_bytes += GENERATION_BYTES * slots
             for each in _generations(entry):
@@ -208,15 +211,16 @@ class KeyArrays:
         capacity = self._grown(sample.revision_capacity, length, REVISION_BYTES)
         is_replaced = capacity > sample.revision_capacity
         slots = capacity if is_replaced else sample.revision_slots
-        last = oldest.version - length + capacity
-        return oldest.version, last - slots, last
+        end = oldest.version - length + capacity
+        return oldest.version, end - slots, end
 
     def _new_sample(self, entry: KeyIndex, known: list[_Versions]) -> _Sample:
         """Begin to track a key. Its earlier leftovers belong to other samples.
 
-        If the key has been cut before, its array is unknown. The tracked key with the
-        nearest version probably has the same history, so assume that key's array if the
-        revisions fit into it. Otherwise assume the smallest array that holds them.
+        If the key has lost revisions before, its array's size depends on when that
+        happened. The tracked key with the nearest version probably has the same
+        history, so assume that key's array if the revisions fit into it. Otherwise
+        assume the smallest array that holds them.
         """
         oldest = _oldest(entry)
         length = packed.count(oldest.revisions)
@@ -225,9 +229,9 @@ class KeyArrays:
         if cut_count and known:
             position = bisect_left(known, (oldest.version,))
             neighbors = known[max(position - 1, 0) : position + 1]
-            _, before, last = min(neighbors, key=lambda n: abs(n[0] - oldest.version))
-            if before <= cut_count and oldest.version <= last:
-                slots, capacity = last - before, last - cut_count
+            _, start, end = min(neighbors, key=lambda n: abs(n[0] - oldest.version))
+            if start <= cut_count and oldest.version <= end:
+                slots, capacity = end - start, end - cut_count
         generation_slots = _fitting(self._generation_sizes, entry.generation_count)
         return _Sample(
             entry,

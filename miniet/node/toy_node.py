@@ -375,6 +375,7 @@ class ToyNode(Calls, limits.PointsToServer):
 
         Raises:
             RuntimeError: tracemalloc is off, or miniet is compiled.
+            DataError: the backend could not commit, as on a full disk.
         """
         self._guard.require_open()
         measured = measure(self.backend.path, self.backend.size_bytes)
@@ -391,7 +392,7 @@ class ToyNode(Calls, limits.PointsToServer):
         """Delete the backend's file now, instead of at garbage collection or exit.
 
         The backend commits first, so `print(node)` still shows the size of all writes.
-        If the disk is full, it shows that the commit failed; no error is raised.
+        A full disk raises no error here; `print(node)` then shows the failed commit.
         """
         self._file.close()
 

@@ -68,11 +68,11 @@ def full_disk():
 
 
 @contextmanager
-def at_each_line(action):
-    """Call `action` before each line of miniet that runs, as a debugger can."""
+def at_each_line(action, module="miniet."):
+    """Call `action` before each line of `module` that runs, as a debugger can."""
 
     def trace(frame, event, _):
-        if not frame.f_globals.get("__name__", "").startswith("miniet."):
+        if not frame.f_globals.get("__name__", "").startswith(module):
             return None
         if event == "line":
             action()
@@ -86,7 +86,7 @@ def at_each_line(action):
         sys.settrace(previous)
 
 
-def is_interrupted(call, node, line_count):
+def is_interrupted(call, node, line_count, module="miniet."):
     """Run `call(node)`, and press Ctrl-C if it needs more than `line_count` lines."""
     lines = count()
 
@@ -94,7 +94,7 @@ def is_interrupted(call, node, line_count):
         if next(lines) == line_count:
             raise KeyboardInterrupt
 
-    with suppress(KeyboardInterrupt), at_each_line(interrupt):
+    with suppress(KeyboardInterrupt), at_each_line(interrupt, module):
         call(node)
         return False
     return True
@@ -142,6 +142,23 @@ def test_ctrl_c_at_any_line_of_a_commit_keeps_every_write_or_ends_the_node(name)
             assert (node.get("key"), node.revision()) == (b"value", 3)
             outcomes.add("works")
     assert outcomes == {"works", "interrupted"}
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+@pytest.mark.parametrize("call", [lambda node: node.compact(5), miniet.ToyNode.restart])
+def test_memory_works_after_ctrl_c_at_any_line_that_changes_the_key_index(call):
+    for line_count in count():
+        with miniet.ToyNode() as node:
+            for _ in range(2):
+                node.txn(success={"deleted": "", "live": ""})
+            node.delete("deleted")
+            node.compact(3)
+            node.put("live")
+            if not is_interrupted(call, node, line_count, "miniet.mvcc.tree_index"):
+                break
+            assert memory(node).etcd["keyIndex"] >= 0
+    assert line_count > 10
 
 
 @pytest.mark.patching
