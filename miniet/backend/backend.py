@@ -532,7 +532,8 @@ class Backend(DictLike[tuple[int, int], KeyValue]):
         """
         try:
             self._close_environment()
-            # Swap first, so that `_release` never closes the old descriptor again.
+            # Update `_fd` before closing the old file. Otherwise the cleanup after
+            # Ctrl-C would close the old descriptor a second time.
             replaced_fd, self._fd = self._fd, fd
             if replaced_fd is not None:
                 close_replaced(replaced_fd)

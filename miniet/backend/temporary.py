@@ -146,7 +146,7 @@ class TemporaryBackend:
         self.discard = finalize(owner, _close, self.backend, self.thread_id, directory)
 
     def close(self) -> None:
-        """Commit, so that the final sizes include every write; then `discard`."""
+        """Commit and delete the files. The backend's sizes then include every write."""
         try:
             with suppress(DataError, OSError):  # the file is deleted anyway
                 self.backend.commit_pending()

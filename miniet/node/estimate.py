@@ -43,9 +43,8 @@ class EtcdEstimate:
             held_event_count=counts.held_event_count - len(passed_on),
             held_event_bytes=counts.held_event_bytes
             - sum(len(event.encoded) for event in passed_on),
-            # Without generations, the model counts neither them nor their revisions. It
-            # knows only the average key and the last compaction, so `key_arrays`
-            # counts those arrays instead.
+            # With 0, `GoModel` omits the arrays of generations and revisions. It would
+            # size them for an average key; `key_arrays` adds their size for each key.
             index_generation_count=0,
         )
         components = GoModel(self._profile).step(counts).components

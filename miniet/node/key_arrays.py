@@ -1,6 +1,6 @@
 """`KeyArrays`: the arrays in etcd's keyIndex, with what compactions leave in them.
 
-In etcd, a key has a Go slice of generations, and each generation a slice of revisions.
+etcd keeps a key's generations in a Go slice. Each generation has a slice of revisions.
 A compaction only moves the start of these slices, so their arrays stay allocated:
 
                    revisions   slots   left over
@@ -9,8 +9,9 @@ A compaction only moves the start of these slices, so their arrays stay allocate
     3 more puts            4       8           4
     1 more put             5       8           0   a new array replaces the full one
 
-Likewise, the array of generations keeps the compacted ones, and their revisions, until
-deletes fill it. Everything is freed once the key leaves the index, or etcd restarts.
+Compacted generations and their revisions stay allocated in the same way. Each delete of
+the key appends a generation, and the old ones are freed when their array is full.
+Everything is freed once the key leaves the index, or etcd restarts.
 """
 
 import heapq
@@ -22,7 +23,7 @@ from operator import attrgetter
 from random import Random
 from struct import Struct
 
-from miniet.memory.predict.go_sizes import Go, next_capacity
+from miniet.memory.predict.go_sizes import Go, grown_capacity, next_capacity
 from miniet.memory.predict.live_heap import GENERATION_BYTES, REVISION_BYTES
 from miniet.mvcc import TreeIndex, packed
 from miniet.mvcc.key_index import Generation, KeyIndex
@@ -30,6 +31,7 @@ from miniet.mvcc.key_index import Generation, KeyIndex
 _SAMPLES_MAX = 128
 """The number of live keys that are tracked, and also that of deleted keys."""
 _DELETED_AT = attrgetter("deleted_main")
+_grown = grown_capacity.__wrapped__  # without its cache, which tracemalloc would show
 
 
 @dataclass(slots=True)
@@ -54,7 +56,8 @@ class _Sample:
 
 
 _Group = tuple[float, bytes, _Sample]
-"""(leftover bytes of a group of keys, the sampled key, its sample); sorts by size."""
+"""Keys that share one sample, as (their leftover bytes, the tracked key, its sample).
+The bytes come first, so that a heap of groups yields the smallest one."""
 _Versions = tuple[int, int, int]
 """(version, start, end): a key is at `version`, and its array of revisions has slots
 for the versions `start + 1` to `end`. After 5 puts, that is (5, 0, 8)."""
@@ -63,8 +66,8 @@ for the versions `start + 1` to `end`. After 5 puts, that is (5, 0, 8)."""
 class _SampleTable:
     """Stores samples in memory that it allocates once.
 
-    Users take tracemalloc snapshots around compactions, and these must not show the
-    estimate's own objects.
+    Users compare tracemalloc snapshots from before and after a compaction. Samples that
+    were allocated in between would appear there as memory that the compaction added.
     """
 
     _ROW = Struct("4qd")
@@ -101,9 +104,9 @@ class KeyArrays:
     The smallest arrays that hold the contents are computed from the index. The
     *leftovers* are the bytes beyond that, and depend on the past compactions.
 
-    A record for each key could take more memory than a compaction frees. So if there
-    are many keys, those with small leftovers form groups, and one key of each group is
-    tracked as its `_Sample`. Each compaction adds all of its leftovers, however small.
+    Tracking the arrays of every key could take more memory than a compaction frees. So
+    if there are many keys, those with small leftovers form groups. One key of each
+    group is tracked, as a `_Sample`. No compaction is too small to be counted.
     A group's leftovers are freed in the same proportion as those of its sampled key.
     """
 
@@ -115,7 +118,7 @@ class KeyArrays:
         self._samples = _SampleTable(2 * _SAMPLES_MAX)
 
     def restart(self) -> None:
-        """Forget all leftovers: at startup, etcd builds new arrays from the backend."""
+        """Record a restart, which frees what compactions left in etcd's arrays."""
         self._samples.replace(())
 
     def size_bytes(self, index: TreeIndex) -> int:
@@ -181,10 +184,12 @@ class KeyArrays:
         length, count = packed.count(generations[0].revisions), len(generations)
         before_bytes = self._key_bytes(sample, length, count)
         if length > sample.revision_capacity:
-            slots = self._grown(sample.revision_capacity, length, REVISION_BYTES)
+            slots = _grown(sample.revision_capacity, length, REVISION_BYTES, self._go)
             sample.revision_slots = sample.revision_capacity = slots
         if count > sample.generation_capacity:
-            slots = self._grown(sample.generation_capacity, count, GENERATION_BYTES)
+            slots = _grown(
+                sample.generation_capacity, count, GENERATION_BYTES, self._go
+            )
             sample.generation_capacity = slots
             sample.generation_bytes = GENERATION_BYTES * slots
 
@@ -208,7 +213,7 @@ class KeyArrays:
         """Return which versions a tracked key's array of revisions has room for."""
         oldest = _oldest(sample.entry)
         length = packed.count(oldest.revisions)
-        capacity = self._grown(sample.revision_capacity, length, REVISION_BYTES)
+        capacity = _grown(sample.revision_capacity, length, REVISION_BYTES, self._go)
         is_replaced = capacity > sample.revision_capacity
         slots = capacity if is_replaced else sample.revision_slots
         end = oldest.version - length + capacity
@@ -241,12 +246,6 @@ class KeyArrays:
             generation_capacity=generation_slots,
             weight=0,
         )
-
-    def _grown(self, capacity: int, length: int, item_bytes: int) -> int:
-        """Return a slice's capacity after appends have taken it to `length`."""
-        while capacity < length:  # `grown_capacity` does this, but its cache is traced
-            capacity = next_capacity(capacity, capacity + 1, item_bytes, self._go)
-        return capacity
 
     def _group_bytes(self, sample: _Sample) -> float:
         """Return the current leftover bytes of the group that a sample stands for."""
@@ -294,5 +293,5 @@ def _array_sizes(item_bytes: int, go: Go) -> tuple[int, ...]:
 
 
 def _fitting(sizes: tuple[int, ...], length: int) -> int:
-    """Return the smallest of `sizes` that holds `length` items."""
+    """Return the slots that Go allocates for `length` items; see `_array_sizes`."""
     return sizes[bisect_left(sizes, length)]

@@ -272,7 +272,8 @@ class ToyNode(Calls, limits.PointsToServer):
             case LeaseRevokeRequest():  # also deletes the lease's keys
                 self.lessor.revoke(request.lease_id)
                 if not self.lessor and self._file.backend.is_small:
-                    # LMDB reuses the page of an emptied bucket only after a commit.
+                    # Commit now. Until then, LMDB cannot reuse the page that held the
+                    # last lease, and the next grant would grow the file.
                     self._commit_due = entry.index
                 return pb.LeaseRevokeResponse()
         raise ValueError(f"no branch applies a {type(request).__name__}")
@@ -391,7 +392,7 @@ class ToyNode(Calls, limits.PointsToServer):
     def close(self) -> None:
         """Delete the backend's file now, instead of at garbage collection or exit.
 
-        The backend commits first, so `print(node)` still shows the size of all writes.
+        Pending writes are committed first, so `print(node)` shows the final file size.
         A full disk raises no error here; `print(node)` then shows the failed commit.
         """
         self._file.close()
