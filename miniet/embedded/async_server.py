@@ -1,7 +1,9 @@
 """`AsyncServer`: an etcd server on the caller's event loop, with controls for tests."""
 
 import asyncio
+import gc
 import threading
+import tracemalloc
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import (
@@ -34,6 +36,7 @@ from miniet.embedded.results import Failure
 from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
+from miniet.memory.tracing import TracingError
 from miniet.server.errors import StartError
 from miniet.server.node import DataDir, MemberServer
 from miniet.server.settings.config import Config
@@ -41,6 +44,7 @@ from miniet.server.transport.listening import Listening
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
+    from miniet.memory.structures import NodeSizes
     from miniet.trace.memory_trace import Handle, MemoryTrace
 
 
@@ -340,6 +344,23 @@ class AsyncServer(MemberServer):
             await import_ahead(self._clients.are_local)
         await super().set_tracing(on)
 
+    async def memory(self) -> "NodeSizes":
+        """Return each structure's memory in bytes; see `Server.memory`."""
+        from miniet.embedded.sizes import sizes_of
+        from miniet.memory.structures import check_can_measure
+
+        self._check_running()
+        if not (self._clients.are_local or tracemalloc.is_tracing()):
+            raise TracingError(
+                "the server runs in a child process, which tracemalloc.start() does "
+                "not reach; use trace_memory(), or call set_tracing(True) first"
+            )
+        check_can_measure(", or use trace_memory()")
+        await self._settle()
+        self._faults.holds.commit()
+        gc.collect()  # measure only what is still in use
+        return sizes_of(await self.capture())
+
     @asynccontextmanager
     async def trace_memory(self) -> "AsyncIterator[MemoryTrace]":
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
@@ -377,12 +398,16 @@ class AsyncServer(MemberServer):
             raise AssertionError(violation)
 
     async def _commit(self) -> None:
+        await self._settle()
+        self._member.backend.commit()
+
+    async def _settle(self) -> None:
+        """Wait for pending writes and compactions, unless a hold has stopped them."""
         self._check_running()
         if self._is_held:
             await self._driver.wait_idle()
         else:
             await time_travel.settle(self._driver)
-        self._member.backend.commit()
 
     # ---- lifecycle
 

@@ -24,6 +24,7 @@ from miniet.server.settings.keywords import DataDir
 if TYPE_CHECKING:
     from miniet.memory.capture import Capture
     from miniet.memory.inspection.model import Inspection
+    from miniet.memory.structures import NodeSizes
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.trace.memory_trace import MemoryTrace
 
@@ -362,6 +363,23 @@ class Controls(ABC):
             self._recordings.popitem()[1].has_ended = True
 
     # ---- memory
+
+    def memory(self) -> "NodeSizes":
+        """Return each structure's memory in bytes, as `ToyNode.memory` does.
+
+            tracemalloc.start()
+            ...
+            print(etcd.memory())
+
+        One more key, "rest of the server", has the connections, requests and buffers.
+        Heap sizes include other servers and nodes in this process. The call first waits
+        for pending writes and commits the backend, unless a `hold` prevents that.
+
+        Raises:
+            RuntimeError: tracemalloc is off in the server's process, or miniet is
+                compiled.
+        """
+        return cast("NodeSizes", self._link().call("memory"))
 
     @contextmanager
     def trace_memory(self) -> "Iterator[MemoryTrace]":

@@ -18,7 +18,11 @@ _HTTP_MODULES = (
     "miniet.server.transport.websocket",
     "miniet.server.web",
 )
-_TRACER_MODULES = ("miniet.server.member.memory", "miniet.trace.block")
+_TRACER_MODULES = (
+    "miniet.embedded.sizes",
+    "miniet.server.member.memory",
+    "miniet.trace.block",
+)
 # `_CONTROL_LIBRARIES` and `_SERVER_LIBRARIES` are safe to import early. Importing them
 # does not make protobuf select its implementation (native or pure Python), so a test
 # can still select one.

@@ -1,4 +1,4 @@
-"""Measures the memory of each structure of a `ToyNode`.
+"""The memory of each structure, under the same names for a node, a server and etcd.
 
 Heap sizes come from tracemalloc, and the backend's size from the OS.
 """
@@ -6,24 +6,25 @@ Heap sizes come from tracemalloc, and the backend's size from the OS.
 import gc
 import tracemalloc
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from miniet.common.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
 from miniet.common.units import size
 from miniet.memory.attribution import component_of
-from miniet.memory.components import Component
+from miniet.memory.components import Component, GoComponent
 from miniet.memory.process import read_mapped_bytes
 from miniet.memory.tracing import TracingError
 
-_ON_HEAP = {
+ON_HEAP = {
     "raft log": Component.RAFT,
     "keyIndex": Component.MVCC,
     "lease heap": Component.LEASE,
     "watchers": Component.WATCH,
 }
+REST_OF_SERVER = "rest of the server"
 _PLACES = {
-    **dict.fromkeys(_ON_HEAP, "heap"),
+    **dict.fromkeys([*ON_HEAP, REST_OF_SERVER], "heap"),
     "backend": "file",
     "mapped backend": "resident part of the file",
 }
@@ -39,8 +40,9 @@ class Sizes(dict[str, int]):
         raise KeyError(f"no size for {name!r}; use one of {', '.join(map(repr, self))}")
 
     def __repr__(self) -> str:
+        width = max([14, *map(len, self)])
         return "\n".join(
-            f"{name:14}{size(count):>12}  {_PLACES.get(name, '')}"
+            f"{name:{width}}{size(count):>12}  {_PLACES.get(name, '')}"
             for name, count in self.items()
         )
 
@@ -61,13 +63,16 @@ class EtcdSizes(Sizes):
 
 
 class NodeSizes(Sizes):
-    """A node's measured bytes by structure, printed beside the estimate for etcd.
+    """Measured bytes by structure, printed beside the estimate for etcd.
 
     etcd: the estimated bytes of the four heap structures in etcd, under the same names.
     """
 
     def __init__(
-        self, measured: _Items, etcd: EtcdSizes | None = None, other_node_count: int = 0
+        self,
+        measured: _Items = (),
+        etcd: EtcdSizes | None = None,
+        other_node_count: int = 0,
     ) -> None:
         super().__init__(measured)
         self.etcd = etcd or EtcdSizes()
@@ -92,11 +97,22 @@ def heap_sizes(by_file: Iterable[tracemalloc.Statistic]) -> Sizes:
     totals: Counter[Component | None] = Counter()
     for statistic in by_file:
         totals[component_of(statistic.traceback[0].filename)] += statistic.size
-    return Sizes({name: totals[component] for name, component in _ON_HEAP.items()})
+    return Sizes({name: totals[component] for name, component in ON_HEAP.items()})
 
 
-def measure(backend_path: Path, backend_bytes: int) -> Sizes:
-    """Measure the sizes that `ToyNode.memory` returns."""
+def go_heap_sizes(by_component: Mapping[str, int]) -> Sizes:
+    """Return the four heap structures of etcd, given the bytes of each `GoComponent`.
+
+    The watchers include CONNECTIONS, which has the HTTP/2 stream of each watch. So the
+    caller must leave the connections themselves out of that component.
+    """
+    sizes = Sizes({name: by_component[each] for name, each in ON_HEAP.items()})
+    sizes["watchers"] += by_component[GoComponent.CONNECTIONS]
+    return sizes
+
+
+def check_can_measure(remedy: str = "") -> None:
+    """Raise an error unless tracemalloc is on and can attribute allocations."""
     if is_compiled():
         raise CompiledError(
             "tracemalloc cannot see into the compiled build; run Python with "
@@ -105,8 +121,13 @@ def measure(backend_path: Path, backend_bytes: int) -> Sizes:
     if not tracemalloc.is_tracing():
         raise TracingError(
             "tracemalloc is off; call tracemalloc.start() before the writes that you "
-            "want to measure"
+            f"want to measure{remedy}"
         )
+
+
+def measure(backend_path: Path, backend_bytes: int) -> Sizes:
+    """Measure the sizes that `ToyNode.memory` returns."""
+    check_can_measure()
     gc.collect()  # measure only what is still in use
     sizes = heap_sizes(tracemalloc.take_snapshot().statistics("filename"))
     sizes["backend"] = backend_bytes

@@ -3,11 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.predict import GoModel, profile_of
 from miniet.memory.predict.calibration import SEND_QUOTA_BYTES
-from miniet.memory.structures import EtcdSizes
+from miniet.memory.structures import EtcdSizes, go_heap_sizes
 from miniet.mvcc import TreeIndex
 from miniet.node.key_arrays import KeyArrays
 from miniet.node.requests import ENTRY_HEADER_BYTES
@@ -48,16 +47,9 @@ class EtcdEstimate:
             index_generation_count=0,
         )
         components = GoModel(self._profile).step(counts).components
-        heap = {name: band.likely for name, band in components.items()}
-        # The model attributes a watch's HTTP/2 stream to CONNECTIONS. The toy node has
-        # no connections, so all CONNECTIONS bytes belong to the watchers.
-        watchers = heap[GoComponent.WATCH] + heap[GoComponent.CONNECTIONS]
-        sizes = {
-            "raft log": heap[GoComponent.RAFT],
-            "keyIndex": heap[GoComponent.MVCC] + self.key_arrays.size_bytes(index),
-            "lease heap": heap[GoComponent.LEASE],
-            "watchers": watchers + encoded_bytes,
-        }
+        sizes = go_heap_sizes({name: band.likely for name, band in components.items()})
+        sizes["keyIndex"] += self.key_arrays.size_bytes(index)
+        sizes["watchers"] += encoded_bytes
         return EtcdSizes(sizes, self._profile.name)
 
 

@@ -50,14 +50,15 @@ MAY_IMPORT: dict[str, set[str]] = {
     "diagnosis.view": {"diagnosis.doctor", "diagnosis.evidence", "diagnosis.report"},
     "trace": COMPONENTS | MODEL | {"diagnosis.doctor", "diagnosis.report", "server"},
     "embedded": COMPONENTS
-    | {"client", "memory", "memory.datadir", "memory.inspection"}
+    | {"client", "memory.datadir", "memory.inspection", *MODEL}
     | {"pb", "server", "trace"},
     # Users catch the same startup errors, whichever process runs the member.
     "embedded.cluster": CLUSTER
     | {"diagnosis.evidence", "memory.capture", "server.errors", "server.settings"},
     "testing": CLUSTER | {"node"},
     "tools": set(),
-    "tools.comparison": CLUSTER | {"memory", "node", "server.errors"},
+    "tools.comparison": CLUSTER
+    | {"diagnosis.evidence", "memory", "node", "server.errors", "server.settings"},
     "tools.explore": CLUSTER
     | MODEL
     | {"diagnosis.report", "diagnosis.view.local", "engine.compactor"}

@@ -1,0 +1,76 @@
+"""`Server.memory` returns the toy node's sizes, and the rest of the server."""
+
+import asyncio
+import tracemalloc
+
+import pytest
+
+import miniet
+from miniet.common.units import KIB, MIB
+
+pytestmark = pytest.mark.traced
+
+
+@pytest.fixture(autouse=True)
+def _stop_tracing():
+    yield
+    tracemalloc.stop()
+
+
+def load(etcd):
+    events = etcd.watch("/idle")
+    for number in range(200):
+        etcd.put(f"/{number:0500}", bytes(10 * KIB), lease=etcd.lease(60))
+    return events
+
+
+def test_server_reports_the_same_sizes_and_estimates_as_the_node():
+    with miniet.ToyNode(emulate="3.5") as node:
+        tracemalloc.start()
+        with load(node):
+            expected = node.memory()
+    tracemalloc.stop()
+    with miniet.Server(emulate="3.5") as server:
+        client = server.client()
+        tracemalloc.start()
+        with load(client):
+            sizes = server.memory()
+    assert [name for name in sizes if name != "rest of the server"] == [*expected]
+    assert 0 < sizes["rest of the server"] < MIB
+    for name in ("raft log", "keyIndex", "lease heap", "backend"):
+        assert sizes[name] == pytest.approx(expected[name], rel=0.2), name
+    assert sizes.etcd == pytest.approx(expected.etcd, rel=0.2)
+    assert str(sizes).count("estimate for etcd 3.5.") == 4
+
+
+def test_memory_commits_the_backend_except_during_a_commit_hold():
+    async def main():
+        async with miniet.AsyncServer(clock="frozen") as etcd:
+            tracemalloc.start()
+            async with etcd.hold("commit"):
+                await etcd.load({"key": bytes(MIB)})
+                held = await etcd.memory()
+            await etcd.load({"other": bytes(MIB)})
+            return held, await etcd.memory()
+
+    held, committed = asyncio.run(main())
+    assert held["backend"] < MIB < held["raft log"]
+    assert committed["backend"] > 2 * MIB
+
+
+def test_memory_without_tracing_names_both_ways_to_measure():
+    with miniet.Server() as etcd, pytest.raises(RuntimeError) as raised:
+        etcd.memory()
+    raised.match(r"tracemalloc\.start\(\).*trace_memory\(\)")
+
+
+@pytest.mark.extended
+def test_memory_of_a_child_process_needs_tracing_in_that_process():
+    with miniet.Server(process=True) as etcd:
+        tracemalloc.start()
+        with pytest.raises(RuntimeError, match=r"child process.*trace_memory\(\)"):
+            etcd.memory()
+        etcd.set_tracing(True)
+        etcd.load({"key": bytes(MIB)})
+        sizes = etcd.memory()
+    assert sizes["raft log"] // MIB == sizes.etcd["raft log"] // MIB == 1
