@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
+from miniet.memory import remedies
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
@@ -31,7 +32,7 @@ _REMEDIES = {
     Component.BACKEND: (
         "The backend's Python objects are freed when a commit, scan or backup ends."
     ),
-    Component.LEASE: "A lease is freed when it expires or is revoked.",
+    Component.LEASE: remedies.LEASE,
     Component.WATCH: (
         "Watch events are freed when the client reads them or closes its stream."
     ),
@@ -97,7 +98,7 @@ class Causes:
         each = " each" if count > 1 else ""
         text = f"{count:,} concurrent {kind}s" if each else f"A {kind}"
         text += f" of {names} returned up to {size(sent_bytes)}{each}"
-        remedy = "A range holds memory until its response is sent; read less at once."
+        remedy = remedies.RANGE
         if kind == "prev_kv delete":
             remedy = "Delete without prev_kv, or fewer keys at once."
         elif loaded_bytes > 2 * sent_bytes:
@@ -186,7 +187,7 @@ class Causes:
     def _log(self) -> str:
         result, rule = self._result, self._result.truncation
         text = (
-            f"Compaction does not free the raft log; etcd {result.end.sizes.profile} "
+            f"{remedies.RAFT_LOG}; etcd {result.end.sizes.profile} "
             f"truncates it every {rule.interval:,} entries, and keeps the last "
             f"{rule.catchup_entries:,}. Smaller requests keep it smaller."
         )

@@ -7,6 +7,7 @@ half of it.
 from collections.abc import Iterator
 
 from miniet.common.units import KIB, MIB, counted, rough_size, size
+from miniet.memory import remedies
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
 from miniet.trace.etcd_growth import OPEN_STREAMS, Burst, buffer_bytes, peak_growth
@@ -160,8 +161,7 @@ def _history(revisions: int, compactions: int) -> str:
     after = f"after {counted(compactions, 'compaction')}"
     return (
         f"{counted(revisions, 'old revision')} remained "
-        f"{after if compactions else 'without compaction'}. Compaction frees history "
-        "in the backend and the keyIndex; defragmentation then shrinks the file."
+        f"{after if compactions else 'without compaction'}. {remedies.HISTORY}"
     )
 
 
