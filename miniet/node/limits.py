@@ -1,6 +1,7 @@
 """Guards and error messages for features that `Server` has and the toy node lacks."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import fields
 from threading import get_native_id
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -26,11 +27,22 @@ _CLIENT_ATTRIBUTES = """
     status
 """
 _SERVER_ARGUMENTS = {"clock", "config", "process", "snapshot", "tls", "users"}
+_suggestions = ["use miniet.Server"]  # the last one applies
 
 
 def unsupported(feature: str) -> str:
     """Return the message for something that only the full server has."""
-    return f"the toy node does not support {feature}; use miniet.Server"
+    return f"the toy node does not support {feature}; {_suggestions[-1]}"
+
+
+@contextmanager
+def suggesting(text: str) -> Iterator[None]:
+    """During a block, end the messages of `unsupported` with `text`, in all threads."""
+    _suggestions.append(text)
+    try:
+        yield
+    finally:
+        _suggestions.remove(text)
 
 
 def check_method(method: str) -> None:

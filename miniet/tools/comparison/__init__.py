@@ -1,7 +1,12 @@
 """`miniet.compare_memory`: runs one experiment on the toy node and on a real etcd.
 
-run          checks the arguments, and runs the stages on each side
-meters       measures a stage on the node, or on etcd
-etcd_calls   offers the node's methods for a real etcd
-result       the readings, and their table
+run              starts the two sides, and runs the stages on each
+arguments        checks the binary and the settings, and converts them to flags
+etcd_calls       offers the node's methods for a real etcd
+mirror           keeps a second etcd in the same state, to measure its heap
+mirrored_calls   the experiment's client, which feeds the mirror
+meters           measures a stage on the node, or on the two etcds
+result           the readings of each stage, and their rows
+table            lays out the rows in 80 columns
+summary          the sentences below the table
 """

@@ -1,7 +1,8 @@
 """`EtcdCalls`: a client for a real etcd that has the toy node's methods."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from datetime import timedelta
+from math import inf
 from typing import Any
 
 from google.protobuf.message import Message
@@ -16,30 +17,26 @@ from miniet.node import ELECTION_TIMEOUT_S, STRUCTURES
 from miniet.pb import rpc_pb2 as pb
 
 _POLL_S = 0.05
-_PROBE_ID = 1  # the experiment's watcher has the ID 0
+_PROBE_ID = 1 << 40  # etcd numbers the experiment's watchers from 0
 _PROBE_DELAYS_S = (0, 0, 0.25)
 """Seconds to wait before each check for pending watch events. The last delay covers
 etcd's loop for unsynced watchers, which runs every 100 ms."""
 
 
 class EtcdCalls(SlowClient):
-    """The client that an experiment receives when it runs on etcd.
+    """A client for one member. Watch events that are not read stay in etcd."""
 
-    Watch events that the experiment has not read stay in etcd.
-
-    Args:
-        before_restart: called by `restart` while the old process is still running.
-    """
-
-    def __init__(self, member: Member, before_restart: Callable[[], None]) -> None:
+    def __init__(self, member: Member) -> None:
         super().__init__(member.endpoint, timeout_s=LONG_TIMEOUT_S)
         self._member = member
-        self._before_restart = before_restart
-        # Keep a reference to each stream: gRPC cancels a stream that is
-        # garbage-collected.
-        self._streams: list[WatchStream] = []
         self._now_s = 0.0  # the node's clock, which only `advance` moves
-        self._leases: dict[int, tuple[float, int]] = {}  # by ID: (renewed at, TTL)
+        self._expiry_s: dict[int, float] = {}  # by lease ID, on the node's clock
+        self._ttl_s: dict[int, int] = {}
+
+    @property
+    def member(self) -> Member:
+        """The etcd process."""
+        return self._member
 
     def call(
         self,
@@ -52,19 +49,26 @@ class EtcdCalls(SlowClient):
         """Call etcd, and record when the toy node would expire each lease."""
         response = super().call(method, request, response_type, timeout_s=timeout_s)
         if isinstance(response, pb.LeaseGrantResponse | pb.LeaseKeepAliveResponse):
-            self._leases[response.ID] = self._now_s, response.TTL
+            self._ttl_s[response.ID] = response.TTL
+            self._expiry_s[response.ID] = self._now_s + response.TTL
         return response
 
     def advance(self, seconds: float | timedelta) -> None:
         """Sleep for `seconds`, then wait until etcd has revoked the expired leases."""
         seconds = to_seconds(seconds)
-        self._now_s += seconds
+        end_s = self._now_s + seconds
         pause(seconds)
-        for lease, (renewed_s, ttl_s) in [*self._leases.items()]:
-            if renewed_s + ttl_s <= self._now_s:
-                while self._has_lease(lease):
+        self.expire_until(end_s)
+
+    def expire_until(self, now_s: float) -> None:
+        """Set the node's clock, and wait until etcd has revoked the due leases."""
+        self._now_s = max(self._now_s, now_s)  # threads may sleep concurrently
+        for lease in [*self._expiry_s]:
+            while self._expiry_s.get(lease, inf) <= self._now_s:
+                if self._has_lease(lease):
                     pause(_POLL_S)
-                del self._leases[lease]
+                else:
+                    self._expiry_s.pop(lease, None)
 
     def _has_lease(self, lease: int) -> bool:
         request = pb.LeaseTimeToLiveRequest(ID=lease)
@@ -72,18 +76,13 @@ class EtcdCalls(SlowClient):
         # Do not use `TTL`: it is already -1 while the revocation is still pending.
         return found.grantedTTL > 0
 
-    def restart(self) -> None:
-        """Stop etcd, and start it again with its data. All watchers end."""
-        self._before_restart()
+    def stop_for_restart(self) -> None:
+        """Stop etcd. That ends all watchers, and the next startup renews all leases."""
         self.close()
-        self._member.restart()
+        self.member.stop()
         self._opened = None  # the next call reconnects
         renewed_s = self._now_s + ELECTION_TIMEOUT_S
-        self._leases = {id: (renewed_s, ttl) for id, (_, ttl) in self._leases.items()}
-
-    def _open_watch(self, creates: Iterable[pb.WatchCreateRequest]) -> WatchStream:
-        self._streams.append(_Events(self, creates))
-        return self._streams[-1]
+        self._expiry_s = {id: renewed_s + self._ttl_s[id] for id in self._expiry_s}
 
     def __getattr__(self, name: str) -> Any:
         if name in (*STRUCTURES, "memory", "store", "lessor"):
@@ -94,7 +93,7 @@ class EtcdCalls(SlowClient):
         return object.__getattribute__(self, name)  # raises Python's usual error
 
 
-class _Events(WatchStream):
+class PendingEvents(WatchStream):
     """A watch stream whose iteration ends after the pending events, as on the node.
 
     Not every etcd release reports whether a watcher has received all events. So the

@@ -4,18 +4,34 @@ A meter is created for an empty member. `begin` and `end` then surround each sta
 """
 
 import json
-import re
 import tracemalloc
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
-from miniet.client import EtcdClient
+from miniet.diagnosis.evidence.profiles.components import Owner, owner_of
+from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
 from miniet.embedded.cluster.member import Member
 from miniet.embedded.hosting.process import pause
+from miniet.errors import MinietError
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
-from miniet.memory.structures import NodeSizes
+from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, go_heap_sizes
 from miniet.node import ToyNode
-from miniet.tools.comparison.result import EtcdReading, NodeReading
+from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.tools.comparison.mirrored_calls import MirroredCalls
+from miniet.tools.comparison.result import (
+    GARBAGE,
+    MAPPED,
+    OTHER,
+    PEAK,
+    EtcdReading,
+    NodeReading,
+)
 
+SAMPLING_RATE = 16_384
+"""Bytes between two samples of the heap profile. Go's default is 512 KiB."""
 _COMMIT_WAIT_S = 0.3  # etcd commits every 100 ms
 _PAGE_TIMEOUT_S = 300
 
@@ -26,66 +42,115 @@ class NodeMeter:
     def __init__(self, node: ToyNode) -> None:
         self._node = node
         # The baseline is not zero if the caller was already tracing other nodes.
-        self._empty_heap_bytes = _measured_heap_bytes(node.memory())
+        self._empty = node.memory()
 
     def begin(self) -> None:
+        self._requests_before = self._request_counts()
         tracemalloc.reset_peak()
         self._start_bytes, _ = tracemalloc.get_traced_memory()
 
     def end(self) -> NodeReading:
-        _, peak_bytes = tracemalloc.get_traced_memory()
-        sizes = self._node.memory()
+        end_bytes, peak_bytes = tracemalloc.get_traced_memory()
+        measured = self._node.memory()
+        heap = {name: max(0, measured[name] - self._empty[name]) for name in ON_HEAP}
         return NodeReading(
-            heap_bytes=max(0, _measured_heap_bytes(sizes) - self._empty_heap_bytes),
-            estimate_bytes=sum(sizes.etcd.values()),
+            heap_bytes=sum(heap.values()),
+            estimate_bytes=sum(measured.etcd.values()),
             traced_peak_bytes=max(0, peak_bytes - self._start_bytes),
-            file_bytes=sizes["backend"],
-            resident_bytes=sizes.get("mapped backend"),
+            file_bytes=measured["backend"],
+            resident_bytes=measured.get(MAPPED),
+            sizes=NodeSizes(measured | heap, measured.etcd),
+            temporary_bytes=max(0, peak_bytes - max(self._start_bytes, end_bytes)),
+        )
+
+    def has_new_requests(self) -> bool:
+        """Return whether the node has served a request since `begin`."""
+        counts = zip(self._request_counts(), self._requests_before, strict=True)
+        return any(now > before for now, before in counts)
+
+    def _request_counts(self) -> tuple[int, ...]:
+        node = self._node
+        return (
+            node.raft_log.last_index(),
+            node.store.range_total,
+            node.backend.defragment_count,
+            len(node.watchers),
         )
 
 
-def _measured_heap_bytes(sizes: NodeSizes) -> int:
-    return sum(sizes[name] for name in sizes.etcd)
+@dataclass(frozen=True, slots=True)
+class _LiveHeap:
+    total_bytes: int
+    structures: Sizes
+    is_coarse: bool
 
 
 class EtcdMeter:
-    """Measures a real etcd, with Go's statistics and /proc."""
+    """Measures the first etcd from outside, and the live heap on the second.
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
-        self._wait_for_commit(member.client())
-        self._empty_heap_bytes = self._live_heap_bytes()
+    empty: the sizes before the experiment.
+    """
+
+    def __init__(self, calls: MirroredCalls) -> None:
+        self._calls, self._first = calls, calls.member
+        self._empty_heap: _LiveHeap | None = None
+        calls.before_restart = self._before_restart
+        self.begin()
+        self.empty = self.end().sizes
 
     def begin(self) -> None:
+        self._requests_before = self._calls.request_count
         self._allocated_before: int | None = self._allocated_bytes()
-        self._has_peak = reset_peak(self._member.pid)
+        self._has_peak = reset_peak(self._first.pid)
         process = self._process()
         self._start_bytes = process.resident_bytes if process else None
         self._peak_bytes = self._start_bytes or 0
 
-    def before_restart(self) -> None:
+    def _before_restart(self) -> None:
         """Record the peak RSS of the process before a restart ends it."""
         self._read_peak()
         self._allocated_before = None
 
-    def end(self) -> EtcdReading:
-        client = self._member.client()
-        self._wait_for_commit(client)
-        process, before = self._read_peak(), self._allocated_before
-        return EtcdReading(
-            start_rss_bytes=self._start_bytes,
-            peak_rss_bytes=self._peak_bytes if self._has_peak else None,
-            resident_bytes=process.mapped_bytes if process else None,
-            allocated_bytes=before and self._allocated_bytes() - before,
-            file_bytes=client.status().dbSize,
-            # Measure the heap last, because that forces garbage collections. An idle
-            # heap varies by about 0.2 MiB.
-            heap_bytes=max(0, self._live_heap_bytes() - self._empty_heap_bytes),
-        )
+    def has_new_requests(self) -> bool:
+        """Return whether the experiment has sent a request since `begin`."""
+        return self._calls.request_count > self._requests_before
 
-    def _wait_for_commit(self, client: EtcdClient) -> None:
+    def end(self) -> EtcdReading:
         pause(_COMMIT_WAIT_S)
-        client.revision()  # a read waits for a running commit
+        self._calls.revision()  # a read waits for a running commit
+        process, before = self._read_peak(), self._allocated_before
+        allocated_bytes = before and self._allocated_bytes() - before
+        peak_bytes = self._peak_bytes if self._has_peak else None
+        mapped_bytes = process.mapped_bytes if process else None
+        file_bytes = self._calls.status().dbSize
+        sizes: dict[str, int | None] = {}
+        heap_bytes = None
+        self._calls.mirror.check()
+        if heap := self._calls.mirror.run(self._live_heap):
+            empty = self._empty_heap = self._empty_heap or heap
+            heap_bytes = max(0, heap.total_bytes - empty.total_bytes)
+            own = {k: max(0, heap.structures[k] - empty.structures[k]) for k in ON_HEAP}
+            sizes |= own | {OTHER: max(0, heap.total_bytes - sum(own.values()))}
+            if process:
+                rest = process.resident_bytes - (mapped_bytes or 0) - heap.total_bytes
+                sizes[GARBAGE] = max(0, rest)
+        sizes |= {
+            MAPPED: mapped_bytes,
+            "RSS": process.resident_bytes if process else None,
+            PEAK: peak_bytes,
+            "backend": file_bytes,
+            "WAL": _directory_bytes(self._first.data_dir / "member/wal"),
+        }
+        return EtcdReading(
+            heap_bytes=heap_bytes,
+            start_rss_bytes=self._start_bytes,
+            peak_rss_bytes=peak_bytes,
+            allocated_bytes=allocated_bytes,
+            file_bytes=file_bytes,
+            resident_bytes=mapped_bytes,
+            sizes=Sizes({k: size for k, size in sizes.items() if size is not None}),
+            is_coarse=bool(heap and heap.is_coarse),
+        )
 
     def _read_peak(self) -> ProcessMemory | None:
         process = self._process()
@@ -97,20 +162,54 @@ class EtcdMeter:
 
     def _process(self) -> ProcessMemory | None:
         try:
-            path = self._member.data_dir / "member/snap/db"
-            return read_process(self._member.pid, mapped_path=path)
+            path = self._first.data_dir / "member/snap/db"
+            return read_process(self._first.pid, mapped_path=path)
         except OSError:  # there is neither /proc nor `ps`
             return None
 
     def _allocated_bytes(self) -> int:
-        return int(json.loads(self._page("/debug/vars"))["memstats"]["TotalAlloc"])
+        memstats = json.loads(_page(self._first, "/debug/vars"))["memstats"]
+        return int(memstats["TotalAlloc"])
 
-    def _live_heap_bytes(self) -> int:
+    def _live_heap(self, second: EtcdCalls) -> _LiveHeap:
+        second.revision()  # a read waits for a running commit
         for _ in range(3):  # the second collection empties gRPC's buffer pools
-            page = self._page("/debug/pprof/heap?gc=1&debug=1")
-        return int(re.findall(r"# HeapAlloc = (\d+)", page)[0])
+            text = _page(second.member, "/debug/pprof/heap?gc=1&debug=1")
+        return _split(text, self._calls.mirror.longest_key_bytes)
 
-    def _page(self, path: str) -> str:
-        opener = build_opener(ProxyHandler({}))
-        with opener.open(self._member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
-            return str(page.read().decode())
+
+def _split(text: str, longest_key_bytes: int) -> _LiveHeap:
+    """Attribute a heap profile to the structures."""
+    # Keys and values are decoded by the same function, and differ only in their size.
+    profile, rate = parse_text(text, by_size=True), sampling_rate(text)
+    if profile is None or not rate:
+        raise MinietError("its heap profile is off")
+    sampled: Counter[str] = Counter()
+    for stack in profile.stacks:
+        if stack.in_use_bytes:
+            owner = owner_of(stack)
+            # `owner_of` takes long keys for values. Go rounds sizes up by at most 25%.
+            keys_bytes = 1.25 * longest_key_bytes * stack.in_use_count
+            if owner is Owner.APPLIED_VALUES and stack.in_use_bytes <= keys_bytes:
+                owner = Owner.INDEX
+            sampled[owner.component] += stack.in_use_bytes
+    # The total is exact, so scale the samples to it. That removes most of the sampling
+    # error of the largest structure.
+    total_bytes = profile.memstats["HeapAlloc"]
+    scale = min(1, total_bytes / max(1, sampled.total()))
+    structures = {k: int(scale * size) for k, size in go_heap_sizes(sampled).items()}
+    return _LiveHeap(total_bytes, Sizes(structures), rate > SAMPLING_RATE)
+
+
+def _page(member: Member, path: str) -> str:
+    opener = build_opener(ProxyHandler({}))
+    with opener.open(member.url + path, timeout=_PAGE_TIMEOUT_S) as page:
+        return str(page.read().decode())
+
+
+def _directory_bytes(directory: Path) -> int:
+    total = 0
+    for path in directory.iterdir():
+        with suppress(FileNotFoundError):  # etcd deletes old WAL files
+            total += path.stat().st_size
+    return total

@@ -1,23 +1,24 @@
-"""`MemoryComparison`: the readings of each stage, and the table that shows them."""
+"""`MemoryComparison`: the readings of each stage, and the rows that show them."""
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from textwrap import fill
+from typing import Any
 
 from miniet.common.terminal import escape
 from miniet.common.units import MIB
+from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes
+from miniet.tools.comparison.table import WIDTH, Row, table
 
-_FACTOR = 1.5
-_WIDTH = 80
-_COLUMN_WIDTH = 6
-_Column = tuple[str, str]  # (heading, title)
-_Row = dict[_Column, str]
-_OPTIONAL = {
-    ("etcd's RSS", "start"): "etcd's RSS",
-    ("etcd's RSS", "peak"): "etcd's peak RSS",
-    ("resident", "node"): "the node's resident pages",
-    ("resident", "etcd"): "etcd's resident pages",
-}
+OTHER = "other live objects"
+GARBAGE = "garbage and runtime"
+MAPPED = "mapped backend"
+PEAK = "peak in this stage"
+TEMPORARY = "peak of temporary objects"
+_SHOWN_BYTES_MIN = MIB // 2
+_RarelyNone = Any
+"""In a union, marks a value that can be None, without making a type checker demand a
+test for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,8 @@ class NodeReading:
     traced_peak_bytes: the highest rise of Python's heap above the stage's start.
     file_bytes: the backend's size.
     resident_bytes: the resident part of that file; None except on Linux.
+    sizes: bytes by structure, like `ToyNode.memory()`; `sizes.etcd` is the estimate.
+    temporary_bytes: the part of the traced peak that was free at the stage's end.
     """
 
     heap_bytes: int
@@ -36,34 +39,43 @@ class NodeReading:
     traced_peak_bytes: int
     file_bytes: int
     resident_bytes: int | None
+    sizes: NodeSizes = field(default_factory=NodeSizes, hash=False, repr=False)
+    temporary_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdReading:
-    """A real etcd at the end of a stage; None if the platform cannot measure a value.
+    """A real etcd at the end of a stage; None if a value could not be measured.
 
-    heap_bytes: Go's live heap, minus that of the empty member.
+    heap_bytes: Go's live heap, minus that of the empty member. None if the second etcd,
+        which measures it, has failed.
     start_rss_bytes, peak_rss_bytes: the RSS when the stage began, and its peak.
     allocated_bytes: all that Go allocated in the stage, even if it was freed again.
         None after a restart. The table omits it.
     file_bytes: the backend's size, `dbSize`.
     resident_bytes: the resident part of that file.
+    sizes: bytes by the name of the table's row, with "RSS" for the total. A value that
+        could not be measured has no key.
+    is_coarse: whether etcd sampled its heap so rarely that a structure's size can be
+        wrong by a few MiB.
     """
 
-    heap_bytes: int
+    heap_bytes: int | _RarelyNone
     start_rss_bytes: int | None
     peak_rss_bytes: int | None
     allocated_bytes: int | None
     file_bytes: int
     resident_bytes: int | None
+    sizes: Sizes = field(default_factory=Sizes, hash=False, repr=False)
+    is_coarse: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """One row of the table; `etcd` is None if only the node ran."""
+    """One column of the table; `node` or `etcd` is None if that side did not run."""
 
     name: str
-    node: NodeReading
+    node: NodeReading | _RarelyNone
     etcd: EtcdReading | None = None
 
 
@@ -73,102 +85,86 @@ class MemoryComparison:
 
     version: the etcd release that ran, or that the node emulated.
     stages: the readings in bytes, in the order of the experiment.
+    summary: the sentences below the table.
     """
 
     version: str
     stages: tuple[Stage, ...]
+    summary: str = ""
 
     def __repr__(self) -> str:
-        rows = [_cells(stage) for stage in self.stages]
-        known = [key for key in rows[0] if any(row[key] for row in rows)]
-        names = [escape(stage.name) for stage in self.stages]
-        notes = (fill(note, _WIDTH) for note in self._notes(rows, known))
-        return "\n".join([*_table(names, rows, known), "", *notes])
-
-    def _notes(self, rows: list[_Row], known: list[_Column]) -> Iterator[str]:
-        yield (
-            f"heap: measured in the node; estimated (est.) for etcd {self.version}"
-            + ("; live in etcd." if self.stages[0].etcd else ".")
-        )
-        yield "traced peak: the highest rise of the node's Python heap in the stage."
-        if self.stages[0].etcd is None:
-            yield 'No etcd ran. To check the node, pass etcd="etcd" or a path.'
+        on_etcd = [stage.etcd for stage in self.stages if stage.etcd]
+        on_node = [stage.node for stage in self.stages if stage.node]
+        heaps = [each.sizes for each in on_etcd] or [n.sizes.etcd for n in on_node]
+        shown = _shown([*heaps, *(each.sizes for each in on_node)])
+        if on_etcd:
+            rows = [*_etcd_rows(on_etcd, shown)]
         else:
-            yield (
-                "etcd's RSS: its whole process. Compare peak - start to the traced "
-                "peak."
-            )
-        if any("*" in cell for row in rows for cell in row.values()):
-            yield (
-                f"* Differs from etcd by over {_FACTOR} times and at least 1 MiB. "
-                "Trust etcd's figure."
-            )
-        if missing := [_OPTIONAL[key] for key in rows[0] if key not in known]:
-            yield f"This platform cannot measure {' or '.join(missing)}."
+            rows = [*_section("Memory, estimated", _by_name(heaps, shown))]
+        if on_node:
+            rows += _node_rows(on_node, shown)
+        names = [escape(stage.name) for stage in self.stages]
+        text = table(f"etcd {self.version}, MiB", names, rows)
+        summary = fill(escape(self.summary), WIDTH, break_on_hyphens=False)
+        return f"{text}\n\n{summary}".rstrip()
 
 
-def _table(names: list[str], rows: list[_Row], columns: list[_Column]) -> Iterator[str]:
-    """Yield the lines. A name that is too long for its column gets its own line."""
-    groups = {h: [each for each in columns if each[0] == h] for h, _ in columns}
-    headings = "".join(
-        f"|{heading:^{_COLUMN_WIDTH * len(group)}}" for heading, group in groups.items()
-    )
-    width = min(_WIDTH - len(headings), 1 + max(map(len, ["MiB", *names])))
-    yield f"{'':{width}}{headings}".rstrip()
-    titles = {column: f"{column[1]} " for column in columns}
-    for name, row in zip(["MiB", *names], [titles, *rows], strict=True):
-        cells = "".join(
-            "|" + "".join(row[column].rjust(_COLUMN_WIDTH) for column in group)
-            for group in groups.values()
-        )
-        if len(name) > width:
-            yield fill(name, _WIDTH)
-        yield f"{name if len(name) <= width else '':{width}}{cells}".rstrip()
+_Values = Mapping[str, Sequence[int | None]]
+"""Bytes in each stage, by the label of a row."""
 
 
-def _cells(stage: Stage) -> _Row:
-    """Return the text in each column; it is empty for an unknown value."""
-    node, etcd = stage.node, stage.etcd
-    if etcd is None:
-        return {
-            ("heap", "node"): _cell(node.heap_bytes),
-            ("heap", "est."): _cell(node.estimate_bytes),
-            ("traced", "peak"): _cell(node.traced_peak_bytes),
-            ("file", "node"): _cell(node.file_bytes),
-            ("resident", "node"): _cell(node.resident_bytes),
-        }
-    start, peak = etcd.start_rss_bytes, etcd.peak_rss_bytes
-    # Estimate the memory that etcd needed, to compare it with the node's peak. It is at
-    # least the rise in RSS. It can be as much as the peak RSS, because etcd can reuse
-    # pages that were already resident. Use the value in that range that is nearest to
-    # the node's peak.
-    needed = None
-    if start is not None and peak is not None:
-        needed = min(max(node.traced_peak_bytes, peak - start), peak)
-    return {
-        ("heap", "node"): _cell(node.heap_bytes, etcd.heap_bytes),
-        ("heap", "est."): _cell(node.estimate_bytes, etcd.heap_bytes),
-        ("heap", "etcd"): _cell(etcd.heap_bytes),
-        ("traced", "peak"): _cell(node.traced_peak_bytes, needed),
-        ("etcd's RSS", "start"): _cell(start),
-        ("etcd's RSS", "peak"): _cell(peak),
-        ("file", "node"): _cell(node.file_bytes, etcd.file_bytes),
-        ("file", "etcd"): _cell(etcd.file_bytes),
-        ("resident", "node"): _cell(node.resident_bytes, etcd.resident_bytes),
-        ("resident", "etcd"): _cell(etcd.resident_bytes),
-    }
+def _shown(all_sizes: Sequence[Sizes]) -> list[str]:
+    """Return the raft log, and the other heap structures that are not near zero."""
+    return [
+        name
+        for name in ON_HEAP
+        if name == "raft log"
+        or any(sizes.get(name, 0) >= _SHOWN_BYTES_MIN for sizes in all_sizes)
+    ]
 
 
-def _cell(size_bytes: int | None, etcd_bytes: int | None = None) -> str:
-    """Format a size in MiB, with at least three digits.
+def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Row]:
+    columns = [_adding_up(each.sizes, shown) for each in readings]
+    memory = _by_name(columns, [*shown, OTHER, GARBAGE, MAPPED, "RSS", PEAK])
+    memory = {"total (RSS)" if k == "RSS" else k: row for k, row in memory.items()}
+    if any(each.is_coarse for each in readings):
+        title = "Memory (~ is from a coarse heap profile, and can be off by a few MiB)"
+        yield from _section(title, memory, coarse=[*shown, OTHER])
+    else:
+        yield from _section("Memory", memory)
+    yield from _section("Disk", _by_name(columns, ["backend", "WAL"]))
 
-    Append `*` if it differs from `etcd_bytes` by more than a factor of 1.5, and by at
-    least 1 MiB.
-    """
-    if size_bytes is None:
-        return ""
-    low, high = sorted((size_bytes, size_bytes if etcd_bytes is None else etcd_bytes))
-    mark = "*" if high > _FACTOR * low and high - low >= MIB else " "
-    mib = size_bytes / MIB
-    decimals = 2 if mib < 9.995 else 1 if mib < 99.95 else 0
-    return f"{mib:.{decimals}f}{mark}"
+
+def _adding_up(sizes: Sizes, shown: list[str]) -> dict[str, int]:
+    """Return the sizes, adjusted so that the printed rows add up to the printed RSS."""
+    column = dict(sizes)
+    if OTHER in column:
+        column[OTHER] += sum(column.pop(name) for name in ON_HEAP if name not in shown)
+    column = {name: round(10 * size / MIB) * MIB // 10 for name, size in column.items()}
+    if GARBAGE in column:
+        parts = (column.get(name, 0) for name in (*shown, OTHER, MAPPED))
+        column[GARBAGE] = max(0, column["RSS"] - sum(parts))
+    return column
+
+
+def _node_rows(readings: Sequence[NodeReading], shown: list[str]) -> Iterator[Row]:
+    values = _by_name([each.sizes for each in readings], [*shown, MAPPED])
+    values[TEMPORARY] = [each.temporary_bytes for each in readings]
+    values["backend on disk"] = [each.file_bytes for each in readings]
+    return _section("The toy node, measured", values)
+
+
+def _by_name(
+    columns: Sequence[Mapping[str, int]], names: Sequence[str]
+) -> dict[str, list[int | None]]:
+    return {name: [column.get(name) for column in columns] for name in names}
+
+
+def _section(title: str, values: _Values, coarse: Sequence[str] = ()) -> Iterator[Row]:
+    """Yield the title, and each row that has a value in at least one stage."""
+    yield title, ()
+    for name, sizes in values.items():
+        mark = "~" if name in coarse else ""
+        cells = ["?" if each is None else f"{mark}{each / MIB:.1f}" for each in sizes]
+        if set(cells) != {"?"}:
+            yield f"  {name}", cells

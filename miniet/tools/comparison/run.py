@@ -1,27 +1,39 @@
-"""`compare_memory`: validates its arguments, and runs the experiment on each side."""
+"""`compare_memory`: starts the node and etcd, and runs the experiment on each."""
 
 import inspect
 import os
-import shutil
 import sys
 import tracemalloc
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
-from typing import Any, Protocol, TypeVar
+from dataclasses import dataclass, field
+from typing import Any, Generic, Protocol, TypeVar
 
 from miniet.common.directories import TemporaryDirectory
 from miniet.common.terminal import escape
 from miniet.embedded.cluster.cluster import Cluster
-from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
-from miniet.node import ToyNode
-from miniet.releases import can_emulate
-from miniet.server.errors import StartError, UnsupportedError
+from miniet.embedded.cluster.member import Member
+from miniet.embedded.cluster.real_etcd import release_of_binary
+from miniet.memory.go_numbers import go_integer
+from miniet.node import ToyNode, limits
+from miniet.node.settings import emulated, truncation
+from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
-from miniet.tools.comparison.meters import EtcdMeter, NodeMeter
-from miniet.tools.comparison.result import EtcdReading, MemoryComparison, Stage
+from miniet.tools.comparison.meters import SAMPLING_RATE, EtcdMeter, NodeMeter
+from miniet.tools.comparison.mirrored_calls import MirroredCalls
+from miniet.tools.comparison.result import (
+    EtcdReading,
+    MemoryComparison,
+    NodeReading,
+    Stage,
+)
+from miniet.tools.comparison.summary import Summary
 
-# The node has no backend quota, so give etcd the largest recommended one.
-_FLAGS = ("--enable-pprof", f"--quota-backend-bytes={8 << 30}")
+_QUOTA_BYTES = (
+    8 << 30
+)  # the node has no quota, so etcd gets the largest recommended one
+_DEFAULT_QUOTA_BYTES = 2 << 30  # etcd's own, for a flag of 0
+_SUGGESTION = "pass node=False to run only on etcd, or use miniet.Server"
 
 Experiment = Callable[[Any], object]
 Reading = TypeVar("Reading", covariant=True)
@@ -32,9 +44,24 @@ class _Meter(Protocol[Reading]):
 
     def end(self) -> Reading: ...
 
+    def has_new_requests(self) -> bool: ...
+
+
+@dataclass(slots=True)
+class _Run(Generic[Reading]):
+    """The stages of the experiment on one side."""
+
+    names: list[str] = field(default_factory=list)
+    readings: list[Reading] = field(default_factory=list)
+    has_unmeasured_requests: bool = False
+
 
 def compare_memory(
-    experiment: Experiment, etcd: str | os.PathLike[str] | None = None, **settings: Any
+    experiment: Experiment,
+    etcd: str | os.PathLike[str] | None = None,
+    *,
+    node: bool = True,
+    **settings: Any,
 ) -> MemoryComparison:
     """Run an experiment on a new `ToyNode`, then on a throwaway etcd; measure both.
 
@@ -50,75 +77,66 @@ def compare_memory(
 
     Args:
         experiment: takes an object with the node's methods. Each `yield` ends a stage
-            and names its row; a plain function is one stage. Code after the last
+            and names its column; a plain function is one stage. Code after the last
             `yield` is not measured. On etcd, `advance` waits.
         etcd: the path of an etcd 3.4 to 3.7, or its name on PATH; never an endpoint.
             The node emulates its release. Without it, only the node runs.
-        **settings: the arguments of `ToyNode`; etcd gets them as flags.
+        node: with False, only etcd runs. The experiment may then use threads and all
+            methods of `EtcdClient`, and the settings may be any of etcd's flags.
+        **settings: the arguments of `ToyNode`; etcd gets them as flags. A flag's name
+            has underscores, as in `quota_backend_bytes=2**26`.
     Returns:
-        A table when printed. `stages[0].node` and `stages[0].etcd` have the bytes.
+        A table when printed. `stages[0].node.sizes` and `stages[0].etcd.sizes` have
+        the bytes of each structure.
     Raises:
-        StartError: the `etcd` program was not found.
+        StartError: the `etcd` program was not found, or rejected a flag's value.
         UnsupportedError: its release lacks a setting, or differs from `emulate`.
     """
-    if not callable(experiment):
-        raise TypeError(f"experiment must be a function, not {experiment!r:.80}")
-    if inspect.iscoroutinefunction(experiment) or inspect.isasyncgenfunction(
-        experiment
-    ):
-        raise TypeError("experiment must not be async, because the node's calls block")
-    binary = None if etcd is None else _find(etcd)
+    arguments.check_experiment(experiment)
+    if not node and etcd is None:
+        raise TypeError(
+            'node=False needs an etcd to run on; pass etcd="etcd" or a path'
+        )
+    binary = None if etcd is None else arguments.find_binary(etcd, settings)
     if binary:
-        settings["emulate"] = _emulated(binary, settings)
-    with _restoring_tracemalloc() as was_tracing:
-        with ToyNode(**settings) as node:  # validates the settings
-            command = [binary, *_FLAGS, *etcd_flags(binary, settings)] if binary else []
-            version = node.store.release.name
+        settings["emulate"] = release_of_binary(binary).name
+    if node:
+        with limits.suggesting(_SUGGESTION):
+            arguments.check_node_settings(settings)
+    release = emulated(settings.get("emulate"))
+    catchup_entries = settings.get(
+        "snapshot_catchup_entries",
+        settings.get("experimental_snapshot_catchup_entries", 0),
+    )
+    rule = truncation(release, settings.get("snapshot_count"), catchup_entries)
+
+    on_node: _Run[NodeReading] | None = None
+    on_etcd: _Run[EtcdReading] | None = None
+    calls, meter, notes = None, None, []
+    with ExitStack() as stack:
+        was_tracing = stack.enter_context(_restoring_tracemalloc())
+        if binary:
+            _show_progress(f"starting etcd {release.name}")
+            calls = _start_etcds(binary, settings, stack)
+            meter = EtcdMeter(calls)
+        if node:
+            start_index = calls.status().raftIndex if calls else 0
+            on_node = _run_on_node(experiment, settings, start_index)
             if not was_tracing:
-                tracemalloc.start()
-            on_node = _run(experiment, node, NodeMeter(node), "the toy node")
-        del node  # frees its raft log before etcd starts
-        if not command:
-            return MemoryComparison(version, tuple(Stage(*each) for each in on_node))
-        if not was_tracing:
-            tracemalloc.stop()
-        on_etcd = _run_on_etcd(experiment, command, f"etcd {version}")
-    if len(on_node) != len(on_etcd):
-        raise ValueError(
-            f"the experiment had {len(on_node)} stages on the node, but {len(on_etcd)} "
-            "on etcd; it must yield equally often on both"
-        )
-    pairs = zip(on_node, on_etcd, strict=True)
-    stages = (Stage(name, reading, real) for (name, reading), (_, real) in pairs)
-    return MemoryComparison(version, tuple(stages))
+                tracemalloc.stop()
+        if calls and meter:
+            on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
 
-
-def _find(etcd: str | os.PathLike[str]) -> str:
-    name = os.fspath(etcd)
-    found = shutil.which(os.path.expanduser(name))
-    if found is None:
-        raise StartError(
-            f"found no program {name!r}; pass the path of an etcd binary or its name "
-            "on PATH, not an endpoint. Without this argument, only the node runs"
+    stages = _paired(on_node, on_etcd)
+    if calls and any(stage.etcd and stage.etcd.heap_bytes is None for stage in stages):
+        notes.append(
+            "etcd's heap is unknown in some stages, because the second etcd that "
+            f"measures it {calls.mirror.failure}."
         )
-    return os.path.abspath(found)
-
-
-def _emulated(binary: str, settings: dict[str, Any]) -> str:
-    """Return the binary's version, if the node can emulate it with `settings`."""
-    release, wanted = release_of_binary(binary), settings.get("emulate")
-    if not can_emulate(release.name):
-        raise UnsupportedError(f"{binary} is etcd {release.name}; use 3.4 to 3.7")
-    if wanted not in (None, release.line, release.name):
-        raise UnsupportedError(
-            f"{binary} is etcd {release.name}, not {wanted!r}; leave out emulate="
-        )
-    if "snapshot_catchup_entries" in settings and not release.catch_up_flag:
-        raise UnsupportedError(
-            f"etcd {release.name} has no flag for snapshot_catchup_entries; leave it "
-            "out, or use 3.5.14 or later"
-        )
-    return release.name
+    if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
+        notes.append("Requests after the last yield were not measured; add a yield.")
+    summary = Summary(release, rule, stages, meter.empty if meter else {})
+    return MemoryComparison(release.name, stages, summary.text(notes))
 
 
 @contextmanager
@@ -138,40 +156,85 @@ def _restoring_tracemalloc() -> Iterator[bool]:
             tracemalloc.stop()
 
 
-def _run_on_etcd(
-    experiment: Experiment, command: list[str], side: str
-) -> list[tuple[str, EtcdReading]]:
-    _show_progress(f"starting {side}")
-    with ExitStack() as stack:
+def _start_etcds(
+    binary: str, settings: Mapping[str, Any], stack: ExitStack
+) -> MirroredCalls:
+    """Start the etcd of the experiment, and the one whose heap is measured."""
+
+    def start(flags: list[str], environment: dict[str, str]) -> Member:
         directory = stack.enter_context(TemporaryDirectory())
-        cluster = Cluster(1, directory, command=command, has_gates=False)
+        options: dict[str, Any] = {"environment": environment, "has_gates": False}
+        cluster = Cluster(1, directory, command=binary, flags=flags, **options)
         member = stack.enter_context(cluster).leader
         stack.callback(member.kill)  # a graceful stop would save the data first
-        meter = EtcdMeter(member)
-        calls = stack.enter_context(EtcdCalls(member, meter.before_restart))
-        return _run(experiment, calls, meter, side)
+        return member
+
+    quota_flag = "--quota-backend-bytes"
+    flags = [f"{quota_flag}={_QUOTA_BYTES}", *arguments.flags_of(binary, settings)]
+    first = start(flags, {})
+    # Go uses the last value of an option, so the user's own GODEBUG wins.
+    options = [f"memprofilerate={SAMPLING_RATE}", os.environ.get("GODEBUG")]
+    environment = {"GODEBUG": ",".join(filter(None, options)), "GOGC": "25"}
+    # The second etcd has no quota, because its file can reach one a few writes sooner.
+    second = start([*flags, "--enable-pprof", f"{quota_flag}=-1"], environment)
+    quotas = (each.partition("=")[2] for each in flags if each.startswith(quota_flag))
+    quota_bytes = go_integer([*quotas][-1]) or _DEFAULT_QUOTA_BYTES
+    to_second = stack.enter_context(EtcdCalls(second))
+    return stack.enter_context(MirroredCalls(first, to_second, quota_bytes))
+
+
+def _run_on_node(
+    experiment: Experiment, settings: Mapping[str, Any], start_index: int
+) -> _Run[NodeReading]:
+    """Run the experiment on a new node, whose raft log starts at etcd's index."""
+    with ToyNode(**settings) as node, limits.suggesting(_SUGGESTION):
+        while node.raft_log.last_index() < start_index:
+            node.delete("absent")  # adds an entry, but no revision
+        if not tracemalloc.is_tracing():
+            tracemalloc.start()
+        return _run(experiment, node, NodeMeter(node), "the toy node")
 
 
 def _run(
     experiment: Experiment, member: object, meter: _Meter[Reading], side: str
-) -> list[tuple[str, Reading]]:
-    """Return the name and the reading of each stage."""
-    readings: list[tuple[str, Reading]] = []
+) -> _Run[Reading]:
+    run: _Run[Reading] = _Run()
     _show_progress(f"{side}: running the experiment")
     try:
         with closing(_stages(experiment, member)) as names:
             meter.begin()
             for number, given in enumerate(names, 1):
                 name = f"stage {number}" if given is None else str(given)
-                readings.append((name, meter.end()))
+                run.readings.append(meter.end())
+                run.names.append(name)
                 _show_progress(f"{side}: measured {name}")
                 meter.begin()
     except Exception as error:
-        error.add_note(f"in stage {len(readings) + 1} of the experiment, on {side}")
+        error.add_note(f"in stage {len(run.names) + 1} of the experiment, on {side}")
         raise
-    if not readings:
+    if not run.names:
         raise ValueError("the experiment did not reach any `yield`, so it has no stage")
-    return readings
+    run.has_unmeasured_requests = meter.has_new_requests()
+    return run
+
+
+def _paired(
+    on_node: _Run[NodeReading] | None, on_etcd: _Run[EtcdReading] | None
+) -> tuple[Stage, ...]:
+    if on_node and on_etcd and len(on_node.names) != len(on_etcd.names):
+        raise ValueError(
+            f"the experiment had {len(on_node.names)} stages on the node, but "
+            f"{len(on_etcd.names)} on etcd; it must yield equally often on both"
+        )
+    run = on_node or on_etcd
+    return tuple(
+        Stage(
+            name,
+            on_node.readings[number] if on_node else None,
+            on_etcd.readings[number] if on_etcd else None,
+        )
+        for number, name in enumerate(run.names if run else ())
+    )
 
 
 def _stages(experiment: Experiment, member: object) -> Generator[object, None, None]:

@@ -6,6 +6,7 @@ import re
 import sys
 import tempfile
 import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -62,6 +63,9 @@ def test_without_etcd_only_the_node_runs(capsys):
     assert (first.name, second.name, first.etcd) == ("20 puts", "stage 2", None)
     assert first.node.file_bytes // MIB == second.node.heap_bytes // MIB == 20
     assert second.node.traced_peak_bytes < MIB < 20 * MIB < first.node.traced_peak_bytes
+    assert second.node.sizes["raft log"] // MIB == 20
+    assert second.node.sizes.etcd["raft log"] // MIB == 20
+    assert first.node.temporary_bytes < 10 * MIB
     assert result.version.startswith("3.5.")
     assert not tracemalloc.is_tracing()
     assert capsys.readouterr() == ("", "")
@@ -105,7 +109,14 @@ def test_progress_is_printed_when_stderr_is_a_terminal(monkeypatch):
         ("3.4.23", {"snapshot_catchup_entries": 9}, miniet.UnsupportedError, "no flag"),
         ("3.5.10", {"snapshot_catchup_entries": 9}, miniet.UnsupportedError, "no flag"),
         ("3.4.23", {"emulate": "3.4.9"}, miniet.UnsupportedError, "not '3.4.9'"),
-        ("3.6.14", {"snapshot_cont": 1}, TypeError, "snapshot_cont"),
+        ("3.6.14", {"emulate": "v3.5"}, miniet.UnsupportedError, "not 'v3.5'"),
+        ("3.6.14", {"snapshot_cont": 1}, TypeError, "cont.*emulate, snapshot_count, "),
+        ("3.6.14", {"quota_backend_bytes": 1}, TypeError, "node=False"),
+        ("3.6.14", {"max_wals": 1}, TypeError, "node=False"),
+        ("3.6.14", {"node": False, "max_wal": 1}, TypeError, r"max_wals\?.*, quota_"),
+        ("3.6.14", {"node": False, "memory_only": 1}, TypeError, "unknown setting"),
+        ("3.6.14", {"node": False, "data_dir": "x"}, miniet.ConfigError, "data-dir"),
+        ("3.4.23", {"node": False, "feature_gates": ""}, miniet.UnsupportedError, "no"),
         ("3.6.14", {"snapshot_count": -1}, ValueError, "snapshot_count"),
         ("unknown", {}, miniet.StartError, "does not report an etcd release"),
     ],
@@ -121,6 +132,59 @@ def test_invalid_binary_or_setting_is_rejected_before_the_experiment(
 def test_missing_binary_is_rejected_before_the_experiment(name):
     with pytest.raises(miniet.StartError, match="not an endpoint"):
         miniet.compare_memory(never_runs, name)
+
+
+@pytest.mark.parametrize("form", ["3.6", "v3.6", "3.6.9", "v3.6.9", "etcd 3.6.9"])
+def test_emulate_may_name_the_binarys_release_in_any_form_of_the_node(tmp_path, form):
+    miniet.ToyNode(emulate=form).close()
+    with pytest.raises(miniet.StartError, match="exited"):  # the fake cannot serve
+        miniet.compare_memory(never_runs, fake_etcd(tmp_path, "3.6.9"), emulate=form)
+
+
+def test_without_the_node_an_etcd_is_required():
+    with pytest.raises(TypeError, match="needs an etcd"):
+        miniet.compare_memory(never_runs, node=False)
+
+
+def on_another_thread(etcd):
+    with ThreadPoolExecutor() as pool:
+        pool.submit(etcd.put, "key").result()
+
+
+@pytest.mark.parametrize("use", [on_another_thread, lambda etcd: etcd.put_all([])])
+def test_feature_that_the_node_lacks_names_node_false_only_in_a_comparison(use):
+    with pytest.raises((RuntimeError, AttributeError), match="node=False"):
+        miniet.compare_memory(use)
+    with (
+        miniet.ToyNode() as node,
+        pytest.raises(Exception, match="; use miniet"),
+    ):
+        use(node)
+
+
+@pytest.mark.parametrize("release", [None, pytest.param("3.6", marks=pytest.mark.etcd)])
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda etcd: etcd.put("key"),
+        lambda etcd: etcd.get("key"),
+        lambda etcd: [etcd.watch("a"), etcd.watch("b")],
+        lambda etcd: etcd.defragment(),
+        None,
+    ],
+    ids=["put", "get", "watch", "defragment", "none"],
+)
+def test_only_a_request_after_the_last_yield_gets_a_note(release, call):
+    def experiment(etcd):
+        with etcd.watch("key"):
+            etcd.put("key")
+            yield
+        if call:
+            call(etcd)
+
+    binary = release and binary_of(release)
+    result = miniet.compare_memory(experiment, binary, node=not release)
+    assert ("after the last yield" in result.summary) == bool(call)
 
 
 async def asynchronous(etcd):
@@ -227,14 +291,16 @@ def test_failure_on_etcd_leaves_no_process_and_no_file(binary, scratch, error):
         etcd.watch("key")
         yield
         if not isinstance(etcd, miniet.ToyNode):
-            pids.append(etcd._member.pid)
+            pids.append(etcd.member.pid)
+            pids.append(etcd.mirror.run(lambda second: second.member.pid))
             raise error
 
     pids = []
     with pytest.raises(error) as caught:
         miniet.compare_memory(experiment, binary)
-    with pytest.raises(ProcessLookupError):
-        os.kill(*pids, 0)
+    for pid in pids:
+        with pytest.raises(ProcessLookupError):
+            os.kill(pid, 0)
     assert list(scratch.iterdir()) == []
     assert not tracemalloc.is_tracing()
     if error is ZeroDivisionError:
@@ -259,5 +325,5 @@ def test_unmeasurable_columns_are_reported_without_procfs(monkeypatch):
     monkeypatch.setattr("miniet.memory.process._PROC", Path("/nonexistent"))
     result = miniet.compare_memory(lambda etcd: etcd.put("key"), binary_of("3.6"))
     assert result.stages[0].etcd.peak_rss_bytes is None
-    assert "resident" not in str(result).partition("\n")[0]
-    assert re.search(r"cannot measure .*etcd's peak RSS", str(result))
+    assert "peak in this stage" not in str(result)
+    assert re.search(r"cannot measure .*etcd's peak RSS", result.summary)

@@ -1,72 +1,197 @@
-"""The table of `compare_memory`."""
+"""The table of `compare_memory`, and the sentences below it."""
 
-from dataclasses import replace
+import pickle
+import re
+from dataclasses import asdict, replace
+from decimal import Decimal
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from miniet.common.units import MIB
+from miniet.memory.structures import ON_HEAP, EtcdSizes, NodeSizes, Sizes
+from miniet.releases import release_of
 from miniet.tools.comparison.result import (
     EtcdReading,
     MemoryComparison,
     NodeReading,
     Stage,
 )
+from miniet.tools.comparison.summary import Summary
 
-NODE = NodeReading(200 * MIB, 201 * MIB, 13 * MIB // 10, MIB, MIB)
-ETCD = EtcdReading(212 * MIB, 77 * MIB, 213 * MIB, 0, MIB, 12 * MIB)
+PARTS = (*ON_HEAP, "other live objects", "garbage and runtime", "mapped backend")
+NAMES = dict(
+    zip(
+        ("log", "index", "leases", "watchers", "other", "garbage", "mapped"),
+        PARTS,
+        strict=True,
+    )
+)
 TABLE = """\
-             |       heap       |traced| etcd's RSS |    file    |  resident
-MiB          | node  est.  etcd | peak |start  peak | node  etcd | node  etcd
-defragmented |  200   201   212 | 1.30*| 77.0   213 | 1.00  1.00 | 1.00* 12.0
+etcd 3.6.14, MiB             200 puts  defragmented
+Memory
+  raft log                      201.0         201.0
+  watchers                        6.0           0.0
+  other live objects              4.3           4.3
+  garbage and runtime           150.0         160.0
+  mapped backend                 90.0           1.0
+  total (RSS)                   451.3         366.3
+  peak in this stage            461.3         376.3
+Disk
+  backend                        50.0          50.0
+  WAL                           122.0         122.0
+The toy node, measured
+  raft log                      200.0         200.0
+  watchers                        0.4           0.0
+  mapped backend                 80.0           1.0
+  peak of temporary objects       2.0           2.0
+  backend on disk                50.0          50.0"""
 
-heap: measured in the node; estimated (est.) for etcd 3.6.14; live in etcd.
-traced peak: the highest rise of the node's Python heap in the stage.
-etcd's RSS: its whole process. Compare peak - start to the traced peak.
-* Differs from etcd by over 1.5 times and at least 1 MiB. Trust etcd's figure."""
+
+def in_bytes(**mib):
+    return {name: int(mib.get(short, 0) * MIB) for short, name in NAMES.items()}
+
+
+def etcd(restarted=False, **mib):
+    sizes = Sizes(in_bytes(**{"other": 4, "garbage": 25, **mib}))
+    rss = sum(sizes.values())
+    sizes |= {"RSS": rss, "peak in this stage": rss + 10 * MIB}
+    sizes |= {"backend": 50 * MIB, "WAL": 122 * MIB}
+    allocated = None if restarted else 0
+    return EtcdReading(0, rss, rss, allocated, 50 * MIB, sizes["mapped backend"], sizes)
+
+
+def node(temporary=2, **mib):
+    sizes = in_bytes(**mib)
+    heap = {name: sizes[name] for name in ON_HEAP}
+    files = {"backend": 50 * MIB, "mapped backend": sizes["mapped backend"]}
+    measured = NodeSizes(heap | files, EtcdSizes(heap, "3.6.14"))
+    return NodeReading(0, 0, 0, *files.values(), measured, temporary * MIB)
 
 
 def table(*stages):
     return str(MemoryComparison("3.6.14", stages))
 
 
+def summary(*readings, version="3.6", notes=(), on_node=None, **settings):
+    release = release_of(version)
+    stages = [Stage("stage", on_node, each) for each in readings]
+    rule = release.truncation(**settings)
+    empty = etcd().sizes if readings[0] else {}
+    return Summary(release, rule, stages, empty).text(notes)
+
+
 def test_table_matches_the_expected_text():
-    assert table(Stage("defragmented", NODE, ETCD)) == TABLE
+    first = Stage(
+        "200 puts",
+        node(log=200, watchers=0.4, mapped=80),
+        etcd(log=201, index=0.3, watchers=6, garbage=150, mapped=90),
+    )
+    second = Stage(
+        "defragmented",
+        node(log=200, mapped=1),
+        etcd(log=201, index=0.3, garbage=160, mapped=1),
+    )
+    assert table(first, second) == TABLE
 
 
-@pytest.mark.parametrize(
-    ("node_bytes", "etcd_bytes", "is_marked"),
-    [
-        (15 * MIB, 10 * MIB, False),
-        (15 * MIB + 1, 10 * MIB, True),
-        (10 * MIB, 15 * MIB + 1, True),
-        (0, MIB - 1, False),
-        (0, MIB, True),
-    ],
-)
-def test_table_flags_a_difference_only_if_its_ratio_is_large_and_it_exceeds_1_mib(
-    node_bytes, etcd_bytes, is_marked
-):
-    node = replace(NODE, traced_peak_bytes=136 * MIB, file_bytes=node_bytes)
-    etcd = replace(ETCD, resident_bytes=MIB, file_bytes=etcd_bytes)
-    text = table(Stage("one", node, etcd))
-    assert text.count("*") == 2 * is_marked
-    assert ("Trust etcd's" in text) == is_marked
-
-
-@pytest.mark.parametrize(
-    ("peak_mib", "is_marked"), [(6, True), (10, False), (100, False), (170, True)]
-)
-def test_peak_memory_is_flagged_only_if_far_from_both_etcds_rss_and_its_rss_growth(
-    peak_mib, is_marked
-):
-    node = replace(NODE, traced_peak_bytes=peak_mib * MIB, resident_bytes=12 * MIB)
-    etcd = replace(ETCD, start_rss_bytes=100 * MIB, peak_rss_bytes=110 * MIB)
-    assert ("*" in table(Stage("one", node, etcd))) == is_marked
+@given(st.fixed_dictionaries(dict.fromkeys(NAMES, st.floats(0, 3))))
+def test_printed_rows_add_up_to_the_printed_rss(mib):
+    text = table(Stage("one", None, etcd(**mib | {"garbage": mib["garbage"] + 20})))
+    memory = text[text.index("Memory") : text.index("  peak in")]
+    *parts, total = map(Decimal, re.findall(r"[\d.]+", memory))
+    assert sum(parts) == total
 
 
 @pytest.mark.parametrize("name", ["", "x" * 15, "x" * 200, "a b " * 50, "a\n\x1b[2J"])
-def test_table_stays_printable_within_80_columns_for_any_stage_name(name):
-    large = replace(NODE, heap_bytes=20_000 * MIB)
-    lines = table(Stage(name, large, ETCD), Stage("b", NODE, ETCD)).split("\n")
-    assert all(len(line) <= 80 and line.isprintable() for line in lines)
-    assert len({line.rfind("|") for line in lines if "|" in line}) == 1
+def test_stages_wrap_within_80_printable_columns_and_keep_their_order(name):
+    stages = [Stage(name, node(), etcd(log=20_000 + n)) for n in range(9)]
+    text = table(*stages)
+    assert all(len(line) <= 80 and line.isprintable() for line in text.split("\n"))
+    rows = re.findall(r"Memory\n  raft log(.*)", text)
+    assert " ".join(rows).split() == [f"{20_000 + n}.0" for n in range(9)]
+
+
+def test_only_sizes_from_a_coarse_profile_are_marked():
+    text = table(Stage("one", node(), replace(etcd(log=9), is_coarse=True)))
+    assert re.findall(r"(?m)^  (.*?) +~", text) == ["raft log", "other live objects"]
+
+
+def test_without_etcd_the_estimate_replaces_its_rows():
+    text = table(Stage("one", node(index=7)))
+    assert re.search(r"Memory, estimated\n  raft log +0.0\n  keyIndex +7.0\nThe", text)
+
+
+def test_readings_can_be_hashed_copied_and_built_without_sizes():
+    stage = Stage("one", node(log=1), etcd(log=1))
+    assert {stage} == {pickle.loads(pickle.dumps(stage))}
+    assert asdict(stage)["etcd"]["sizes"]["raft log"] == MIB
+    plain = Stage("one", NodeReading(1, 2, 3, MIB, 5), EtcdReading(1, 2, 3, 4, 5, 6))
+    assert re.search(r"backend on disk +1.0", table(plain))
+
+
+@pytest.mark.parametrize(
+    ("row", "expected"),
+    [
+        ("log", r"The raft log grew most, by 90 MiB.* Compaction does not free"),
+        ("index", r"The keyIndex grew most.*--auto-compaction-retention"),
+        ("leases", r"The lease heap grew most.*expires or is revoked"),
+        ("watchers", r"The watchers grew most.*reads the events"),
+        ("mapped", r"The mapped backend grew most.*--quota-backend-bytes.*defrag"),
+        ("other", r"Other live objects grew most, by 86 MiB"),
+        ("garbage", r"Garbage .* by 65 MiB: requests leave.*reuses.*separate exp"),
+    ],
+)
+def test_summary_explains_the_row_that_grew_most_even_if_it_fell_again(row, expected):
+    assert re.match(expected, summary(etcd(**{row: 90}), etcd()))
+
+
+@pytest.mark.parametrize(
+    ("version", "settings", "bound"),
+    [
+        ("3.6", {}, "5,100 entries of any size (--snapshot-catchup-entries)"),
+        ("3.5", {}, "105,000 entries of any size (--snapshot-count)"),
+        ("3.5", {"snapshot_count": 10}, "(--experimental-snapshot-catchup-entries)"),
+        ("3.4", {"snapshot_count": 10}, "(--snapshot-count, plus a fixed 5,000)"),
+    ],
+)
+def test_summary_names_the_flag_that_bounds_the_raft_log(version, settings, bound):
+    assert bound in summary(etcd(log=90), version=version, **settings)
+
+
+def test_summary_names_the_wal_only_for_a_raft_log_that_grew_in_a_restart():
+    before = etcd(log=5, garbage=90, mapped=200)
+    assert "from the WAL" in summary(before, etcd(restarted=True, log=60, mapped=200))
+    assert "WAL" not in summary(etcd(log=60), etcd(restarted=True, log=60))
+
+
+def test_summary_names_the_wal_for_garbage_that_a_restart_left():
+    assert "from the WAL" in summary(etcd(), etcd(restarted=True, garbage=200))
+    assert "WAL" not in summary(etcd(garbage=200), etcd(restarted=True))
+
+
+@pytest.mark.parametrize(("index", "is_named"), [(4, True), (4.9, True), (5, False)])
+def test_summary_names_a_difference_of_over_1_5_times(index, is_named):
+    text = summary(etcd(index=7.5), on_node=node(index=index))
+    assert ("differs from etcd in the keyIndex" in text) == is_named
+
+
+def test_summary_ignores_a_difference_within_the_sampling_error():
+    assert "differs" not in summary(etcd(index=0.9), on_node=node())
+    coarse = replace(etcd(index=3), is_coarse=True)
+    assert "differs" not in summary(coarse, on_node=node())
+
+
+@pytest.mark.parametrize("notes", [[], ["One."], ["One.", "Two."]])
+def test_summary_has_at_most_four_sentences_and_keeps_its_notes(notes):
+    text = summary(etcd(log=90, index=80, garbage=70), on_node=node(), notes=notes)
+    sentences = re.findall(r".+?\.(?: |$)", text)
+    assert len(sentences) == 4
+    assert text.startswith("The raft log grew most")
+    assert text.endswith(" ".join(notes))
+
+
+def test_summary_without_etcd_explains_a_range_and_says_how_to_run_an_etcd():
+    text = summary(None, on_node=node(log=10, temporary=40))
+    assert re.match(r"The peak of temporary objects grew most.*A range.*etcd=", text)

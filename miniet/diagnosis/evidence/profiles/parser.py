@@ -34,14 +34,20 @@ _TOP_TYPE = re.compile(r"(?:Type: |sample_index ?= ?)(\w+)")
 _TOP_SIZE = re.compile(r"([\d.]+)([kMGT]?)B")
 
 
-def parse_text(text: str, origin: str = "") -> HeapProfile | None:
-    """Parse `/debug/pprof/heap?debug=1`; None if `text` has another format."""
+def parse_text(
+    text: str, origin: str = "", *, by_size: bool = False
+) -> HeapProfile | None:
+    """Parse `/debug/pprof/heap?debug=1`; None if `text` has another format.
+
+    Args:
+        by_size: keep a separate stack for each object size, instead of their sum.
+    """
     header = _HEADER.search(text)
     if header is None:
         return None
     if _HEADER.search(text, header.end()):
         raise ValueError("the file contains several heap profiles; save one per file")
-    rate = int(header[1]) // 2  # the header shows twice the sampling rate
+    rate = sampling_rate(text)
     rows: list[_Row] = []
     frames: list[str] = []
     for line in text[header.end() :].splitlines():
@@ -52,13 +58,20 @@ def parse_text(text: str, origin: str = "") -> HeapProfile | None:
             frames = []
             values = _scaled(count, size, rate) + _scaled(all_count, all_size, rate)
             rows.append((frames, values))
+    groups = [[row] for row in rows] if by_size else [rows]
     memstats = {name: int(value) for name, value in _MEMSTAT.findall(text)}
     return HeapProfile(
         origin=origin,
         time_s=memstats.get("LastGC", 0) / 1e9 or None,
-        stacks=_stacks(rows),
+        stacks=tuple(stack for group in groups for stack in _stacks(group)),
         memstats=memstats,
     )
+
+
+def sampling_rate(text: str) -> int:
+    """Return the mean bytes between two samples of a text profile; 0 if it has none."""
+    header = _HEADER.search(text)
+    return int(header[1]) // 2 if header else 0  # the header shows twice the rate
 
 
 def _scaled(count: int, size: int, rate: int) -> tuple[int, int]:

@@ -1,0 +1,111 @@
+"""`MirroredCalls`: the client that an experiment receives when it runs on etcd."""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice, tee
+
+from google.protobuf.message import Message
+
+from miniet.client import ClientError
+from miniet.client.calls import Response
+from miniet.client.etcd import CALLS_IN_FLIGHT
+from miniet.client.watch import WatchStream
+from miniet.embedded.cluster.member import Member
+from miniet.pb import rpc_pb2 as pb
+from miniet.tools.comparison.etcd_calls import EtcdCalls, PendingEvents
+from miniet.tools.comparison.mirror import Mirror
+
+
+class MirroredCalls(EtcdCalls):
+    """Calls the first etcd, and passes writes, watchers and restarts to a `Mirror`.
+
+    before_restart: called by `restart` while the old process is still running.
+    """
+
+    def __init__(self, first: Member, second: EtcdCalls, quota_bytes: int) -> None:
+        super().__init__(first)
+        self.mirror = Mirror(self, second, quota_bytes)
+        self.before_restart: Callable[[], None] = lambda: None
+        # Keep a reference to each stream: gRPC cancels a stream that is
+        # garbage-collected.
+        self._streams: list[WatchStream] = []
+        self.request_count = 0
+
+    def call(
+        self,
+        method: str,
+        request: Message,
+        response_type: type[Response],
+        *,
+        timeout_s: float | None = None,
+    ) -> Response:
+        """Call the first etcd, and repeat a write on the second."""
+        self.request_count += 1
+        try:
+            response = super().call(method, request, response_type, timeout_s=timeout_s)
+        except ClientError as error:
+            self.mirror.repeat(method, request, error)
+            raise
+        self.mirror.repeat(method, request, response)
+        return response
+
+    def _pipeline(
+        self,
+        method: str,
+        requests: Iterable[Message],
+        response_type: type[Response],
+        in_flight: int = CALLS_IN_FLIGHT,
+    ) -> Iterator[Response]:
+        sent, to_repeat = tee(requests)
+        for response in super()._pipeline(method, sent, response_type, in_flight):
+            self.request_count += 1
+            self.mirror.repeat(method, next(to_repeat), response)
+            yield response
+
+    def restart(self) -> None:
+        """Stop etcd, and start it again with its data. All watchers end."""
+        self.request_count += 1
+        self.before_restart()
+        self.stop_for_restart()
+        self.mirror.run(EtcdCalls.stop_for_restart)
+        # Start both together, because a startup renews the leases.
+        self.mirror.run(lambda second: second.member.spawn())
+        self.member.start()
+        self.mirror.run(lambda second: second.member.wait_serving())
+
+    def expire_until(self, now_s: float) -> None:
+        super().expire_until(now_s)
+        self.mirror.run(lambda second: second.expire_until(now_s))
+
+    def _open_watch(self, creates: Iterable[pb.WatchCreateRequest]) -> WatchStream:
+        self.request_count += 1
+        stream = _MirroredEvents(self, [*creates])
+        self._streams.append(stream)
+        return stream
+
+
+class _MirroredEvents(PendingEvents):
+    """A watch stream that is opened, read and cancelled on both etcds."""
+
+    def __init__(
+        self, client: MirroredCalls, creates: list[pb.WatchCreateRequest]
+    ) -> None:
+        super().__init__(client, creates)
+        self._twin = client.mirror.run(lambda second: PendingEvents(second, creates))
+        if self._twin:
+            with suppress(ClientError):  # the first stream gets the same error
+                self._twin.wait_created()
+
+    def receive(self) -> pb.WatchResponse:
+        response = super().receive()
+        if self._twin:
+            # The second etcd may batch the events differently, so count them.
+            with suppress(ClientError):  # such as a compaction that has overtaken it
+                for _ in islice(self._twin, len(response.events)):
+                    pass
+        return response
+
+    def cancel(self) -> None:
+        super().cancel()
+        if self._twin:
+            self._twin.cancel()

@@ -1,0 +1,284 @@
+"""`compare_memory` reads RSS on one etcd, and the heap on a second that mirrors it."""
+
+import json
+import os
+import re
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+import miniet
+from miniet.client import ClientError, EtcdClient, watcher_of
+from miniet.common.units import KIB, MIB
+from miniet.pb.rpc_pb2 import TxnRequest
+from tests.integration.node.test_compare_memory import binary_of
+
+pytestmark = [
+    pytest.mark.etcd,
+    pytest.mark.skipif(sys.platform != "linux", reason="reads /proc"),
+]
+
+
+def on_etcd(experiment, release="3.6", **settings):
+    return miniet.compare_memory(experiment, binary_of(release), node=False, **settings)
+
+
+def mib(result, name):
+    return [stage.etcd.sizes[name] / MIB for stage in result.stages]
+
+
+def summary(result):
+    return " ".join(str(result).rpartition("\n\n")[2].split())
+
+
+def second_of(etcd):
+    return etcd.mirror.run(lambda second: second)
+
+
+def debug_vars(client):
+    with build_opener(ProxyHandler({})).open(f"{client.member.url}/debug/vars") as page:
+        return json.load(page)
+
+
+@pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
+def test_each_structure_is_attributed_to_its_row(release):
+    def experiment(etcd):
+        for _ in range(30):
+            etcd.put("key", bytes(MIB))
+        yield "values"
+        for first in range(0, 15_000, 100):
+            etcd.txn(success={f"{first + n:01024}": "" for n in range(100)})
+        yield "long keys"
+        for _ in range(20):
+            etcd.watch("key")
+        etcd.put("key", bytes(MIB))
+        yield "unread watchers"
+
+    result = on_etcd(experiment, release)
+    is_coarse = result.stages[0].etcd.is_coarse
+    assert is_coarse == ("~" in str(result))
+    error = 12 if is_coarse else 2
+    assert mib(result, "raft log") == pytest.approx([30, 46, 47], abs=error)
+    assert mib(result, "keyIndex") == pytest.approx([0, 17, 17], abs=error)
+    assert mib(result, "watchers") == pytest.approx([0, 0, 21], abs=error)
+    for stage in result.stages:
+        *parts, rss = [*stage.etcd.sizes.values()][:8]
+        assert sum(parts) == rss == stage.etcd.sizes["RSS"]
+        assert stage.node is None
+
+
+def test_values_that_a_watcher_holds_are_not_confused_with_many_small_keys():
+    def experiment(etcd):
+        etcd.put_all((b"/small/%d" % n, b"") for n in range(30_000))
+        etcd.watch("key")
+        for _ in range(100):
+            etcd.put("key", bytes(100 * KIB))
+
+    result = on_etcd(experiment)
+    assert mib(result, "watchers") == pytest.approx([10], abs=1.5)
+    assert mib(result, "keyIndex") == pytest.approx([4.5], abs=1.5)
+
+
+def test_first_etcd_is_never_collected_and_the_second_gets_no_ranges(monkeypatch):
+    def experiment(etcd):
+        etcd.put("key", bytes(MIB))
+        yield
+        second = second_of(etcd)
+        before = debug_vars(second)["memstats"]["TotalAlloc"]
+        for _ in range(20):
+            etcd.get("key")
+            etcd.txn(TxnRequest(success=[{"request_range": {"key": b"key"}}]))
+        assert debug_vars(second)["memstats"]["TotalAlloc"] - before < 5 * MIB
+        assert debug_vars(etcd)["memstats"]["NumForcedGC"] == 0
+        for client, expected in (etcd, "="), (second, "=memprofilerate=16384,"):
+            environment = Path(f"/proc/{client.member.pid}/environ").read_text()
+            assert f"GODEBUG{expected}madvdontneed=1" in environment.split("\0")
+        yield
+
+    monkeypatch.setenv("GODEBUG", "madvdontneed=1")
+    assert len(on_etcd(experiment).stages) == 2
+
+
+def test_events_are_read_and_cancelled_on_both_etcds():
+    def experiment(etcd):
+        read, cancelled = etcd.watch("key"), etcd.watch("key")
+        both = etcd.watch([watcher_of(b"other"), watcher_of(b"key")])
+        both.wait_created()
+        for _ in range(30):
+            etcd.put("key", bytes(MIB))
+        yield "unread"
+        assert len(list(read)) == len(list(both)) == 30
+        cancelled.cancel()
+        yield "read"
+
+    unread, read = mib(on_etcd(experiment), "watchers")
+    assert unread > 25 > 2 > read
+
+
+def test_threads_bulk_calls_and_expiring_leases_keep_the_etcds_alike():
+    def experiment(etcd):
+        def update(number):
+            for _ in range(150):
+                key = f"/pods/{number % 2}".encode()  # two threads conflict on each key
+                seen = etcd.range(key).kvs[0].mod_revision
+                compare = {"key": key, "target": "MOD", "mod_revision": seen}
+                put = {"request_put": {"key": key, "value": bytes(20 * KIB)}}
+                etcd.txn(TxnRequest(compare=[compare], success=[put]))
+                with suppress(ClientError):  # a slow machine lets the lease expire
+                    etcd.put(f"/events/{seen}", lease=etcd.lease(2))
+
+        etcd.put_all((b"/pods/%d" % n, bytes(100 * KIB)) for n in range(100))
+        etcd.attach_all([(n, [(b"k%d" % n, b"")]) for n in etcd.grant_all(99, [0] * 9)])
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(update, range(4)))
+        etcd.advance(2)
+        etcd.compact(etcd.revision())
+        yield
+        first, second = (
+            c.range("", prefix=True).count for c in (etcd, second_of(etcd))
+        )
+        assert first == second == 109
+        assert sorted(etcd.leases()) == sorted(second_of(etcd).leases())
+
+    assert mib(on_etcd(experiment), "raft log") == pytest.approx([22.5], abs=2)
+
+
+def test_txn_takes_the_same_branch_on_the_second_etcd_and_keeps_its_size():
+    def experiment(etcd):
+        second_of(etcd).put("leader", "not yet expired")
+        assert etcd.txn(compare={"leader": None}, success={"leader": "me"}).succeeded
+        for _ in range(10):
+            etcd.txn(compare={"leader": bytes(MIB)}, success={"leader": "wrong"})
+        assert second_of(etcd).get("leader") == b"me"
+
+    assert mib(on_etcd(experiment), "raft log") == pytest.approx([10], abs=0.5)
+
+
+def test_writes_that_the_quota_rejects_stay_out_of_the_raft_log():
+    def experiment(etcd):
+        for _ in range(100):
+            with suppress(ClientError):
+                accepted.append(etcd.put("key", bytes(MIB)))
+                etcd.advance(0.02)
+        yield "full"
+        etcd.compact(etcd.revision())
+        etcd.defragment()
+        for _ in range(20):  # the alarm is still active, and rejects these after raft
+            with pytest.raises(ClientError, match="space exceeded"):
+                etcd.put("key", bytes(MIB))
+        yield "still alarmed"
+
+    accepted = []
+    full, alarmed = mib(on_etcd(experiment, quota_backend_bytes=16 * MIB), "raft log")
+    assert full == pytest.approx(len(accepted), abs=1.5)
+    assert alarmed == pytest.approx(full + 20, abs=1)
+
+
+def test_raft_log_that_a_restart_reloads_is_attributed_to_the_wal():
+    def experiment(etcd):
+        for _ in range(300):
+            etcd.put("key", bytes(100 * KIB))
+        etcd.put("key")
+        yield
+        etcd.restart()
+        yield
+
+    result = on_etcd(experiment, snapshot_catchup_entries=10, snapshot_count=1000)
+    before, after = mib(result, "raft log")
+    assert before < 3 < after
+    assert re.search("raft log grew by .* from the WAL", summary(result))
+
+
+def kill_second(etcd):
+    second_of(etcd).member.kill()
+    etcd.put("key")
+    etcd.watch("key").cancel()
+    etcd.restart()
+
+
+def write_with_another_client(etcd):
+    with EtcdClient(etcd.endpoint.address) as other:
+        other.put("key", bytes(MIB))
+
+
+def watch_with_another_client(etcd):
+    other = EtcdClient(etcd.endpoint.address)
+    return other, other.watch("key")
+
+
+def grant_a_lease_that_the_second_already_has(etcd):
+    second_of(etcd).grant(60, lease=7)
+    etcd.grant(60, lease=7)
+
+
+@pytest.mark.parametrize(
+    ("disturb", "reason"),
+    [
+        (kill_second, "failed"),
+        (write_with_another_client, "did not get the requests of another client"),
+        (watch_with_another_client, "did not get the requests of another client"),
+        (grant_a_lease_that_the_second_already_has, "responded to a LeaseGrant with"),
+    ],
+)
+def test_heap_is_reported_as_unknown_once_the_second_etcd_differs(disturb, reason):
+    def experiment(etcd):
+        yield "before"
+        kept = disturb(etcd)
+        yield "after"
+        del kept
+
+    result = on_etcd(experiment)
+    before, after = (stage.etcd for stage in result.stages)
+    assert before.heap_bytes < MIB < after.sizes["RSS"]
+    assert after.heap_bytes is after.sizes.get("raft log") is None
+    assert re.search(r"raft log +0.0 +\?\n", str(result))
+    assert re.fullmatch(f"etcd's heap is unknown.* {reason}.*", summary(result))
+
+
+def test_flags_reach_etcd_under_their_own_names_and_under_those_of_server():
+    def experiment(etcd):
+        command.extend(debug_vars(etcd)["cmdline"])
+
+    command = []
+    on_etcd(
+        experiment,
+        "3.5",
+        auto_compaction_retention=1,
+        backend_batch_interval="50ms",
+        compaction_batch_limit=500,
+        backend_batch_limit=None,
+        max_wals=2,
+        unsafe_no_fsync=True,
+    )
+    assert {
+        "--auto-compaction-retention=1",
+        "--backend-batch-interval=50ms",
+        "--experimental-compaction-batch-limit=500",
+        "--max-wals=2",
+        "--unsafe-no-fsync=True",
+    } <= {*command}
+
+
+@pytest.mark.traced
+@pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
+def test_node_and_etcd_start_at_the_same_index_and_revision(release):
+    def experiment(etcd):
+        is_node = isinstance(etcd, miniet.ToyNode)
+        index = etcd.raft_log.last_index() if is_node else etcd.status().raftIndex
+        starts.append((index, etcd.revision()))
+
+    starts = []
+    miniet.compare_memory(experiment, binary_of(release))
+    assert starts[0] == starts[1]
+    assert starts[0][0] > 1
+
+
+def test_value_that_etcd_rejects_leaves_no_process(tmp_path, monkeypatch):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    with pytest.raises(miniet.StartError, match=r"invalid value .*max-wals"):
+        on_etcd(lambda etcd: None, max_wals="many")
+    assert os.listdir(tmp_path) == []
