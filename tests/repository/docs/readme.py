@@ -24,6 +24,8 @@ from tests.support.toy_node import ToyNode
 SMALLER = {
     "make demo": "make demo ARGS=--scale=0.01",
     "seq 1000": "seq 10",
+    "range(1000)": "range(10)",
+    'experiment, "etcd")': "experiment)",
     "compact 1001": "compact 11",
     "deadline=None": "deadline=None, max_examples=3",
     "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",

@@ -6,7 +6,12 @@ import tracemalloc
 import pytest
 
 from tests.repository.docs.examples import ROOT, blocks
-from tests.repository.docs.test_examples import assert_same_sizes, run, words
+from tests.repository.docs.test_examples import (
+    assert_same_sizes,
+    assert_shows,
+    run,
+    words,
+)
 from tests.support.binaries import find_binary
 
 *SESSION, PROPERTY, COMPARISON = (
@@ -14,6 +19,12 @@ from tests.support.binaries import find_binary
     for block in blocks(ROOT / "docs/experiments.md")
     if block.language == "python"
 )
+(IN_README,) = (b for b in blocks(ROOT / "README.md") if "compare_memory" in b.text)
+
+
+def with_etcd(script):
+    binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
+    return script.replace('"etcd"', repr(str(binary)))
 
 
 @pytest.mark.traced
@@ -42,17 +53,21 @@ def test_example_property_test_passes_in_another_project(name, tmp_path):
 
 @pytest.mark.etcd
 @pytest.mark.traced
-def test_comparison_example_prints_the_documented_table(tmp_path):
-    binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
-    script = COMPARISON.text.replace('"etcd"', repr(str(binary)))
+def test_comparison_example_prints_the_documented_output(tmp_path):
+    script = with_etcd(COMPARISON.text)
+    assert run(["python", "-W", "error", "-c", script], tmp_path) == COMPARISON.output
+
+
+@pytest.mark.etcd
+@pytest.mark.traced
+def test_comparison_in_the_readme_prints_the_documented_rows(tmp_path):
+    script = with_etcd(IN_README.text.replace("range(1000)", "range(20)"))
     printed = run(["python", "-W", "error", "-c", script], tmp_path)
-    # Which figures are marked depends on the machine's speed.
-    shown, printed = (re.sub(r"[*|]", " ", t) for t in (COMPARISON.output, printed))
-    assert words(printed) == words(shown)
+    assert_shows(printed, IN_README.output)
 
 
 @pytest.mark.traced
-def test_comparison_in_the_readme_needs_no_etcd(tmp_path):
-    (script,) = (b for b in blocks(ROOT / "README.md") if "compare_memory" in b.text)
-    printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
-    assert re.search(r"(?m)^experiment \|  100 ", printed)
+def test_comparison_in_the_readme_also_runs_without_etcd(tmp_path):
+    script = IN_README.text.replace("range(1000)", "range(20)").replace(', "etcd"', "")
+    printed = run(["python", "-W", "error", "-c", script], tmp_path)
+    assert re.search(r"measured\n  raft log +20.0 +20.0 +20.0\n", printed)
