@@ -11,7 +11,7 @@ from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.keywords import as_flags
 
 _PORTS_FILE = "cluster.json"
-_OWN_FLAGS = {
+MEMBER_FLAGS = {
     "name",
     "data-dir",
     "wal-dir",
@@ -69,7 +69,7 @@ def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[st
     flags = (*flags, *as_flags(settings))
     for flag in flags:
         name = flag.lstrip("-").partition("=")[0]
-        if name in _OWN_FLAGS:
+        if name in MEMBER_FLAGS:
             raise ConfigError(
                 f"the cluster sets --{name} for each member; do not pass this flag"
             )

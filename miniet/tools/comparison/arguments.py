@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from difflib import get_close_matches
 from typing import Any
 
+from miniet.embedded.cluster.layout import MEMBER_FLAGS
 from miniet.embedded.cluster.real_etcd import etcd_flags, release_of_binary
 from miniet.node.limits import unsupported
 from miniet.releases import can_emulate, release_of
@@ -89,7 +90,8 @@ def flags_of(binary: str, settings: Mapping[str, Any]) -> list[str]:
         if name in _NODE_SETTINGS or (name in _CONFIG_FIELDS and name not in valid):
             as_for_server[name] = value
         elif name not in _ETCD_FLAGS:
-            raise TypeError(_unknown(name, valid))
+            free = [each for each in valid if _ETCD_FLAGS[each] not in MEMBER_FLAGS]
+            raise TypeError(_unknown(name, free))
         elif name not in valid:
             flag = _ETCD_FLAGS[name]
             raise UnsupportedError(f"etcd {release.name} has no flag --{flag}")
@@ -100,5 +102,6 @@ def flags_of(binary: str, settings: Mapping[str, Any]) -> list[str]:
 
 
 def _unknown(name: str, valid: list[str]) -> str:
-    hints = [f" (did you mean {each}?)" for each in get_close_matches(name, valid, 1)]
+    similar = get_close_matches(name, [*valid, "node", "etcd"], 1)
+    hints = [f" (did you mean {each}?)" for each in similar]
     return f"unknown setting {name!r}{''.join(hints)}; valid are {', '.join(valid)}"

@@ -6,7 +6,8 @@ the heap is measured on a second one. The second gets every request that leaves
 something in a structure, but no ranges.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from google.protobuf.empty_pb2 import Empty
@@ -43,6 +44,7 @@ class Mirror:
         self._first, self._second = first, second
         self._quota_bytes = quota_bytes
         self._extra_entries_max = 0  # raft entries that only the first may have
+        self._in_flight: list[int] = []  # a list, because threads update it
         self.failure = ""
         self.longest_key_bytes = 0
 
@@ -56,6 +58,15 @@ class Mirror:
             member = self._second.member
             self._give_up(f"failed ({error if member.is_running else member.state})")
             return None
+
+    @contextmanager
+    def sending(self, request_count: int) -> Iterator[None]:
+        """Wrap calls to the first etcd and their `repeat`, during which it is ahead."""
+        self._in_flight.append(request_count)
+        try:
+            yield
+        finally:
+            self._in_flight.remove(request_count)
 
     def repeat(self, method: str, request: Message, outcome: Any) -> None:
         """Repeat a request if it is a write, given the first's response or error."""
@@ -78,11 +89,14 @@ class Mirror:
 
     def check(self) -> None:
         """Give up if the first etcd has had another client, which is not mirrored."""
+        # Keep this order: a write that the first has applied is then either still in
+        # flight, or included in the second's status.
+        first = self._first.status()
+        ahead_max = sum(self._in_flight.copy()) + self._extra_entries_max
         second = self.run(EtcdCalls.status)
         if second is None:
             return
-        first = self._first.status()
-        missed = first.raftIndex - second.raftIndex - self._extra_entries_max
+        missed = first.raftIndex - second.raftIndex - ahead_max
         if first.header.revision <= second.header.revision:
             missed -= _OWN_ENTRIES_MAX
         to_first, to_second = (
@@ -90,7 +104,7 @@ class Mirror:
             for each in (self._first, self._second)
         )
         if missed > 0 or to_first > to_second:
-            self._give_up("did not get the requests of another client")
+            self._give_up("gets only the requests of the experiment's own client")
 
     def _give_up(self, reason: str) -> None:
         self.failure = self.failure or reason

@@ -41,12 +41,15 @@ class MirroredCalls(EtcdCalls):
     ) -> Response:
         """Call the first etcd, and repeat a write on the second."""
         self.request_count += 1
-        try:
-            response = super().call(method, request, response_type, timeout_s=timeout_s)
-        except ClientError as error:
-            self.mirror.repeat(method, request, error)
-            raise
-        self.mirror.repeat(method, request, response)
+        with self.mirror.sending(1):
+            try:
+                response = super().call(
+                    method, request, response_type, timeout_s=timeout_s
+                )
+            except ClientError as error:
+                self.mirror.repeat(method, request, error)
+                raise
+            self.mirror.repeat(method, request, response)
         return response
 
     def _pipeline(
@@ -57,10 +60,11 @@ class MirroredCalls(EtcdCalls):
         in_flight: int = CALLS_IN_FLIGHT,
     ) -> Iterator[Response]:
         sent, to_repeat = tee(requests)
-        for response in super()._pipeline(method, sent, response_type, in_flight):
-            self.request_count += 1
-            self.mirror.repeat(method, next(to_repeat), response)
-            yield response
+        with self.mirror.sending(in_flight):
+            for response in super()._pipeline(method, sent, response_type, in_flight):
+                self.request_count += 1
+                self.mirror.repeat(method, next(to_repeat), response)
+                yield response
 
     def restart(self) -> None:
         """Stop etcd, and start it again with its data. All watchers end."""

@@ -15,6 +15,7 @@ GARBAGE = "garbage and runtime"
 MAPPED = "mapped backend"
 PEAK = "peak in this stage"
 TEMPORARY = "peak of temporary objects"
+_TOTAL = "total (RSS)"
 _SHOWN_BYTES_MIN = MIB // 2
 _RarelyNone = Any
 """In a union, marks a value that can be None, without making a type checker demand a
@@ -69,6 +70,11 @@ class EtcdReading:
     sizes: Sizes = field(default_factory=Sizes, hash=False, repr=False)
     is_coarse: bool = False
 
+    @property
+    def noise_bytes(self) -> int:
+        """The sampling error to expect in the size of a small structure."""
+        return 4 * MIB if self.is_coarse else MIB
+
 
 @dataclass(frozen=True, slots=True)
 class Stage:
@@ -95,12 +101,12 @@ class MemoryComparison:
     def __repr__(self) -> str:
         on_etcd = [stage.etcd for stage in self.stages if stage.etcd]
         on_node = [stage.node for stage in self.stages if stage.node]
-        heaps = [each.sizes for each in on_etcd] or [n.sizes.etcd for n in on_node]
-        shown = _shown([*heaps, *(each.sizes for each in on_node)])
+        shown = [name for name in ON_HEAP if _is_shown(name, on_node, on_etcd)]
         if on_etcd:
             rows = [*_etcd_rows(on_etcd, shown)]
         else:
-            rows = [*_section("Memory, estimated", _by_name(heaps, shown))]
+            estimates = _by_name([each.sizes.etcd for each in on_node], shown)
+            rows = [*_section("Memory, estimated (no etcd ran)", estimates)]
         if on_node:
             rows += _node_rows(on_node, shown)
         names = [escape(stage.name) for stage in self.stages]
@@ -113,20 +119,22 @@ _Values = Mapping[str, Sequence[int | None]]
 """Bytes in each stage, by the label of a row."""
 
 
-def _shown(all_sizes: Sequence[Sizes]) -> list[str]:
-    """Return the raft log, and the other heap structures that are not near zero."""
-    return [
-        name
-        for name in ON_HEAP
-        if name == "raft log"
-        or any(sizes.get(name, 0) >= _SHOWN_BYTES_MIN for sizes in all_sizes)
-    ]
+def _is_shown(
+    name: str, on_node: Sequence[NodeReading], on_etcd: Sequence[EtcdReading]
+) -> bool:
+    """Return whether a heap structure gets a row; one that stays near zero does not."""
+    in_node = [sizes for each in on_node for sizes in (each.sizes, each.sizes.etcd)]
+    return (
+        name == "raft log"
+        or any(sizes.get(name, 0) >= _SHOWN_BYTES_MIN for sizes in in_node)
+        or any(each.sizes.get(name, 0) >= each.noise_bytes / 2 for each in on_etcd)
+    )
 
 
 def _etcd_rows(readings: Sequence[EtcdReading], shown: list[str]) -> Iterator[Row]:
     columns = [_adding_up(each.sizes, shown) for each in readings]
     memory = _by_name(columns, [*shown, OTHER, GARBAGE, MAPPED, "RSS", PEAK])
-    memory = {"total (RSS)" if k == "RSS" else k: row for k, row in memory.items()}
+    memory = {_TOTAL if k == "RSS" else k: row for k, row in memory.items()}
     if any(each.is_coarse for each in readings):
         title = "Memory (~ is from a coarse heap profile, and can be off by a few MiB)"
         yield from _section(title, memory, coarse=[*shown, OTHER])
@@ -161,10 +169,10 @@ def _by_name(
 
 
 def _section(title: str, values: _Values, coarse: Sequence[str] = ()) -> Iterator[Row]:
-    """Yield the title, and each row that has a value in at least one stage."""
+    """Yield the title and the rows, except those that this platform cannot measure."""
     yield title, ()
     for name, sizes in values.items():
         mark = "~" if name in coarse else ""
         cells = ["?" if each is None else f"{mark}{each / MIB:.1f}" for each in sizes]
-        if set(cells) != {"?"}:
+        if set(cells) != {"?"} or name not in (MAPPED, _TOTAL, PEAK):
             yield f"  {name}", cells

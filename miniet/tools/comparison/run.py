@@ -33,6 +33,9 @@ _QUOTA_BYTES = (
     8 << 30
 )  # the node has no quota, so etcd gets the largest recommended one
 _DEFAULT_QUOTA_BYTES = 2 << 30  # etcd's own, for a flag of 0
+_START_INDEX = 4
+"""The raft index of a new etcd. Its entries add the member, elect it, publish its URLs
+and set the cluster version; the node has only the election."""
 _SUGGESTION = "pass node=False to run only on etcd, or use miniet.Server"
 
 Experiment = Callable[[Any], object]
@@ -82,13 +85,15 @@ def compare_memory(
         etcd: the path of an etcd 3.4 to 3.7, or its name on PATH; never an endpoint.
             The node emulates its release. Without it, only the node runs.
         node: with False, only etcd runs. The experiment may then use threads and all
-            methods of `EtcdClient`, and the settings may be any of etcd's flags.
+            methods of `EtcdClient`, and the settings may be any of etcd's flags, except
+            its addresses and directories.
         **settings: the arguments of `ToyNode`; etcd gets them as flags. A flag's name
             has underscores, as in `quota_backend_bytes=2**26`.
     Returns:
         A table when printed. `stages[0].node.sizes` and `stages[0].etcd.sizes` have
         the bytes of each structure.
     Raises:
+        TypeError, ValueError: a setting is unknown, or its value is invalid.
         StartError: the `etcd` program was not found, or rejected a flag's value.
         UnsupportedError: its release lacks a setting, or differs from `emulate`.
     """
@@ -109,33 +114,34 @@ def compare_memory(
         settings.get("experimental_snapshot_catchup_entries", 0),
     )
     rule = truncation(release, settings.get("snapshot_count"), catchup_entries)
+    flags = arguments.flags_of(binary, settings) if binary else []
 
     on_node: _Run[NodeReading] | None = None
     on_etcd: _Run[EtcdReading] | None = None
-    calls, meter, notes = None, None, []
+    empty: Mapping[str, int] = {}
+    notes = []
     with ExitStack() as stack:
         was_tracing = stack.enter_context(_restoring_tracemalloc())
-        if binary:
-            _show_progress(f"starting etcd {release.name}")
-            calls = _start_etcds(binary, settings, stack)
-            meter = EtcdMeter(calls)
         if node:
-            start_index = calls.status().raftIndex if calls else 0
-            on_node = _run_on_node(experiment, settings, start_index)
+            on_node = _run_on_node(experiment, settings)
             if not was_tracing:
                 tracemalloc.stop()
-        if calls and meter:
+        if binary:
+            _show_progress(f"starting etcd {release.name}")
+            calls = _start_etcds(binary, flags, stack)
+            meter = EtcdMeter(calls)
             on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
+            empty = meter.empty
+            if on_etcd.readings[-1].heap_bytes is None:
+                notes.append(
+                    "The rows with ? are unknown: they are measured on a second etcd, "
+                    f"which {calls.mirror.failure}."
+                )
 
     stages = _paired(on_node, on_etcd)
-    if calls and any(stage.etcd and stage.etcd.heap_bytes is None for stage in stages):
-        notes.append(
-            "etcd's heap is unknown in some stages, because the second etcd that "
-            f"measures it {calls.mirror.failure}."
-        )
     if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
         notes.append("Requests after the last yield were not measured; add a yield.")
-    summary = Summary(release, rule, stages, meter.empty if meter else {})
+    summary = Summary(release, rule, stages, empty)
     return MemoryComparison(release.name, stages, summary.text(notes))
 
 
@@ -156,9 +162,7 @@ def _restoring_tracemalloc() -> Iterator[bool]:
             tracemalloc.stop()
 
 
-def _start_etcds(
-    binary: str, settings: Mapping[str, Any], stack: ExitStack
-) -> MirroredCalls:
+def _start_etcds(binary: str, flags: list[str], stack: ExitStack) -> MirroredCalls:
     """Start the etcd of the experiment, and the one whose heap is measured."""
 
     def start(flags: list[str], environment: dict[str, str]) -> Member:
@@ -170,7 +174,7 @@ def _start_etcds(
         return member
 
     quota_flag = "--quota-backend-bytes"
-    flags = [f"{quota_flag}={_QUOTA_BYTES}", *arguments.flags_of(binary, settings)]
+    flags = [f"{quota_flag}={_QUOTA_BYTES}", *flags]
     first = start(flags, {})
     # Go uses the last value of an option, so the user's own GODEBUG wins.
     options = [f"memprofilerate={SAMPLING_RATE}", os.environ.get("GODEBUG")]
@@ -184,11 +188,11 @@ def _start_etcds(
 
 
 def _run_on_node(
-    experiment: Experiment, settings: Mapping[str, Any], start_index: int
+    experiment: Experiment, settings: Mapping[str, Any]
 ) -> _Run[NodeReading]:
     """Run the experiment on a new node, whose raft log starts at etcd's index."""
     with ToyNode(**settings) as node, limits.suggesting(_SUGGESTION):
-        while node.raft_log.last_index() < start_index:
+        while node.raft_log.last_index() < _START_INDEX:
             node.delete("absent")  # adds an entry, but no revision
         if not tracemalloc.is_tracing():
             tracemalloc.start()

@@ -11,6 +11,11 @@ from miniet.tools.comparison.result import GARBAGE, MAPPED, OTHER, TEMPORARY, St
 
 _SENTENCES_MAX = 4
 _DIFFERENCE_FACTOR = 1.5
+_SUBJECTS = {
+    OTHER: "Other live objects",
+    GARBAGE: "Garbage and runtime",
+    TEMPORARY: "Temporary objects",
+}
 _EXPLANATIONS = {
     "keyIndex": (
         "it has every key, and every revision since the last compaction "
@@ -32,8 +37,8 @@ _EXPLANATIONS = {
         "",
     ),
     GARBAGE: (
-        "requests leave copies of the values that they write or load, and Go lets its "
-        "heap grow to twice what is in use (GOGC) before it collects them",
+        "requests leave copies of the values that they write or load, and by default "
+        "Go collects them only when its heap has doubled (environment variable GOGC)",
         "Go reuses these pages and is slow to return them to the OS, so compare "
         "alternatives in separate experiments.",
     ),
@@ -77,7 +82,7 @@ class Summary:
         top = max(growth, key=growth.__getitem__)
         if growth[top] < MIB:
             return ["Nothing grew by 1 MiB or more."], []
-        first = self._explain(top, f"grew most, by {growth[top] / MIB:,.0f} MiB")
+        first = self._explain(top, "grew most")
         # Prefer a heap structure: garbage and mapped pages often only follow from it.
         others = [name for name in growth if name != top]
         next_row = max(others, key=lambda name: growth[name] * (1 + (name in ON_HEAP)))
@@ -85,8 +90,7 @@ class Summary:
             next_row = "raft log"
         elif growth[next_row] < max(MIB, growth[top] / 10):
             return first, []
-        verb = f"grew by {growth[next_row] / MIB:,.0f} MiB"
-        return first, self._explain(next_row, verb)
+        return first, self._explain(next_row, "grew")
 
     def _row(self, name: str) -> list[int]:
         """Return a row's bytes before the experiment, and after each stage."""
@@ -119,8 +123,9 @@ class Summary:
                 "a restart reloads all entries since the last snapshot from the WAL, "
                 f"up to {self.truncation.snapshot_count:,} (--snapshot-count)"
             ) + ", and leaves copies of them as requests do" * (name == GARBAGE)
-        subject = name.capitalize() if name in (OTHER, GARBAGE) else f"The {name}"
-        return [*filter(None, [f"{subject} {verb}: {reason}.", remedy])]
+        subject, row = _SUBJECTS.get(name, f"The {name}"), self._row(name)
+        sizes = f"from {row[0] / MIB:,.0f} to {max(row) / MIB:,.0f} MiB"
+        return [*filter(None, [f"{subject} {verb}, {sizes}: {reason}.", remedy])]
 
     def _log(self) -> tuple[str, str]:
         rule = self.truncation
@@ -151,7 +156,7 @@ class Summary:
             if not (stage.node and stage.etcd):
                 continue
             node, etcd = stage.node.sizes, stage.etcd.sizes
-            noise_bytes = 4 * MIB if stage.etcd.is_coarse else MIB
+            noise_bytes = stage.etcd.noise_bytes
             for name in node.keys() & etcd.keys() & {*names}:
                 low, high = sorted((node[name], etcd[name]))
                 if high > _DIFFERENCE_FACTOR * low and high - low >= noise_bytes:
@@ -159,6 +164,7 @@ class Summary:
                         high - low,
                         (
                             f"The node differs from etcd in the {name} "
+                            f'after "{stage.name:.30}" '
                             f"({node[name] / MIB:.1f} MiB instead of "
                             f"{etcd[name] / MIB:.1f}); trust etcd's rows."
                         ),
@@ -173,7 +179,7 @@ class Summary:
                 "the mapped backend": last.etcd.resident_bytes,
             }
         else:
-            yield 'No etcd ran; to measure one, pass etcd="etcd" or a path.'
+            yield 'To measure a real etcd, pass etcd="etcd" or a path.'
             values = {"the mapped backend": last.node.resident_bytes}
         if missing := [name for name, value in values.items() if value is None]:
             yield f"This platform cannot measure {' or '.join(missing)}."

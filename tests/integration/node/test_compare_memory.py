@@ -137,8 +137,9 @@ def test_missing_binary_is_rejected_before_the_experiment(name):
 @pytest.mark.parametrize("form", ["3.6", "v3.6", "3.6.9", "v3.6.9", "etcd 3.6.9"])
 def test_emulate_may_name_the_binarys_release_in_any_form_of_the_node(tmp_path, form):
     miniet.ToyNode(emulate=form).close()
+    binary = fake_etcd(tmp_path, "3.6.9")
     with pytest.raises(miniet.StartError, match="exited"):  # the fake cannot serve
-        miniet.compare_memory(never_runs, fake_etcd(tmp_path, "3.6.9"), emulate=form)
+        miniet.compare_memory(never_runs, binary, node=False, emulate=form)
 
 
 def test_without_the_node_an_etcd_is_required():

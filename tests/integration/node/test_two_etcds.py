@@ -4,6 +4,7 @@ import json
 import os
 import re
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -147,6 +148,24 @@ def test_threads_bulk_calls_and_expiring_leases_keep_the_etcds_alike():
     assert mib(on_etcd(experiment), "raft log") == pytest.approx([22.5], abs=2)
 
 
+def test_writes_in_flight_at_a_yield_are_not_taken_for_another_client():
+    def experiment(etcd):
+        def write():
+            while not is_done.is_set():
+                etcd.put("key")
+
+        is_done = threading.Event()
+        with ThreadPoolExecutor(4) as pool:
+            writers = [pool.submit(write) for _ in range(4)]
+            try:
+                yield from range(3)
+            finally:
+                is_done.set()
+        assert not any(writer.exception() for writer in writers)
+
+    assert "?" not in str(on_etcd(experiment))
+
+
 def test_txn_takes_the_same_branch_on_the_second_etcd_and_keeps_its_size():
     def experiment(etcd):
         second_of(etcd).put("leader", "not yet expired")
@@ -190,7 +209,7 @@ def test_raft_log_that_a_restart_reloads_is_attributed_to_the_wal():
     result = on_etcd(experiment, snapshot_catchup_entries=10, snapshot_count=1000)
     before, after = mib(result, "raft log")
     assert before < 3 < after
-    assert re.search("raft log grew by .* from the WAL", summary(result))
+    assert re.search("raft log grew, .* from the WAL", summary(result))
 
 
 def kill_second(etcd):
@@ -219,8 +238,8 @@ def grant_a_lease_that_the_second_already_has(etcd):
     ("disturb", "reason"),
     [
         (kill_second, "failed"),
-        (write_with_another_client, "did not get the requests of another client"),
-        (watch_with_another_client, "did not get the requests of another client"),
+        (write_with_another_client, "own client"),
+        (watch_with_another_client, "own client"),
         (grant_a_lease_that_the_second_already_has, "responded to a LeaseGrant with"),
     ],
 )
@@ -236,7 +255,7 @@ def test_heap_is_reported_as_unknown_once_the_second_etcd_differs(disturb, reaso
     assert before.heap_bytes < MIB < after.sizes["RSS"]
     assert after.heap_bytes is after.sizes.get("raft log") is None
     assert re.search(r"raft log +0.0 +\?\n", str(result))
-    assert re.fullmatch(f"etcd's heap is unknown.* {reason}.*", summary(result))
+    assert re.fullmatch(rf"The rows with \? are unknown.* {reason}.*", summary(result))
 
 
 def test_flags_reach_etcd_under_their_own_names_and_under_those_of_server():
@@ -273,8 +292,8 @@ def test_node_and_etcd_start_at_the_same_index_and_revision(release):
 
     starts = []
     miniet.compare_memory(experiment, binary_of(release))
-    assert starts[0] == starts[1]
-    assert starts[0][0] > 1
+    miniet.compare_memory(experiment, emulate=release)
+    assert starts == [(4, 1)] * 3
 
 
 def test_value_that_etcd_rejects_leaves_no_process(tmp_path, monkeypatch):

@@ -114,13 +114,14 @@ def test_stages_wrap_within_80_printable_columns_and_keep_their_order(name):
 
 
 def test_only_sizes_from_a_coarse_profile_are_marked():
-    text = table(Stage("one", node(), replace(etcd(log=9), is_coarse=True)))
+    noisy = etcd(log=9, watchers=1.5)
+    text = table(Stage("one", node(), replace(noisy, is_coarse=True)))
     assert re.findall(r"(?m)^  (.*?) +~", text) == ["raft log", "other live objects"]
 
 
 def test_without_etcd_the_estimate_replaces_its_rows():
     text = table(Stage("one", node(index=7)))
-    assert re.search(r"Memory, estimated\n  raft log +0.0\n  keyIndex +7.0\nThe", text)
+    assert re.search(r"no etcd ran\)\n  raft log +0.0\n  keyIndex +7.0\nThe", text)
 
 
 def test_readings_can_be_hashed_copied_and_built_without_sizes():
@@ -134,13 +135,16 @@ def test_readings_can_be_hashed_copied_and_built_without_sizes():
 @pytest.mark.parametrize(
     ("row", "expected"),
     [
-        ("log", r"The raft log grew most, by 90 MiB.* Compaction does not free"),
+        ("log", r"The raft log grew most, from 0 to 90 MiB.* Compaction does not free"),
         ("index", r"The keyIndex grew most.*--auto-compaction-retention"),
         ("leases", r"The lease heap grew most.*expires or is revoked"),
         ("watchers", r"The watchers grew most.*reads the events"),
         ("mapped", r"The mapped backend grew most.*--quota-backend-bytes.*defrag"),
-        ("other", r"Other live objects grew most, by 86 MiB"),
-        ("garbage", r"Garbage .* by 65 MiB: requests leave.*reuses.*separate exp"),
+        ("other", r"Other live objects grew most, from 4 to 90 MiB"),
+        (
+            "garbage",
+            r"Garbage .* from 25 to 90 MiB: requests leave.*reuses.*separate exp",
+        ),
     ],
 )
 def test_summary_explains_the_row_that_grew_most_even_if_it_fell_again(row, expected):
@@ -194,4 +198,4 @@ def test_summary_has_at_most_four_sentences_and_keeps_its_notes(notes):
 
 def test_summary_without_etcd_explains_a_range_and_says_how_to_run_an_etcd():
     text = summary(None, on_node=node(log=10, temporary=40))
-    assert re.match(r"The peak of temporary objects grew most.*A range.*etcd=", text)
+    assert re.match(r"Temporary objects grew most.*A range.*etcd=", text)
