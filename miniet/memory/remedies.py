@@ -1,5 +1,7 @@
 """Sentences on what frees each structure, for traces and for `compare_memory`."""
 
+from miniet.common.units import size
+
 RAFT_LOG = "Compaction does not free the raft log"
 """The start of a sentence; each report continues with what does free it."""
 HISTORY = (
@@ -8,3 +10,11 @@ HISTORY = (
 )
 LEASE = "A lease is freed when it expires or is revoked."
 RANGE = "A range holds memory until its response is sent; read less at once."
+
+
+def free_pages(size_bytes: int) -> str:
+    """Return the sentence on the backend's free pages."""
+    return (
+        f"The backend has {size(size_bytes)} of free pages: later writes reuse them, "
+        "and defragmentation removes them."
+    )

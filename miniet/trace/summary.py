@@ -6,7 +6,7 @@ half of it.
 
 from collections.abc import Iterator
 
-from miniet.common.units import KIB, MIB, counted, rough_size, size
+from miniet.common.units import KIB, MIB, counted, rough_size
 from miniet.memory import remedies
 from miniet.memory.components import Component
 from miniet.trace.causes import Causes
@@ -122,7 +122,7 @@ def _store(result: Result) -> Iterator[tuple[int, str]]:
     free_bytes = end.backend_size_bytes - end.backend_in_use_bytes
     has_grown = result.rises[FILE] >= NOTICED_BYTES or result.event_count(NOSPACE)
     if has_grown and free_bytes >= max(share_bytes, _STORE_BYTES_MIN):
-        yield free_bytes, _free_pages(free_bytes)
+        yield free_bytes, remedies.free_pages(free_bytes)
 
 
 def _notable(rows: list[KeyRow]) -> list[KeyRow]:
@@ -169,13 +169,6 @@ def _kept_tombstones(count: int) -> str:
     return (
         f"The last compaction kept {count:,} tombstones, which a watch from its "
         "revision must still see. After any write, the next compaction frees them."
-    )
-
-
-def _free_pages(size_bytes: int) -> str:
-    return (
-        f"The backend has {size(size_bytes)} of free pages: later writes reuse them, "
-        "and defragmentation removes them."
     )
 
 

@@ -8,5 +8,6 @@ mirrored_calls   the experiment's client, which feeds the mirror
 meters           measures a stage on the node, or on the two etcds
 result           the readings of each stage, and their rows
 table            lays out the rows in 80 columns
-summary          the sentences below the table
+summary          chooses the sentences below the table
+explanations     why each row grows, and what frees it
 """

@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
+from google.protobuf.message import Message
+
+from miniet.common.units import MIB
 from miniet.diagnosis.evidence.profiles.components import Owner, owner_of
 from miniet.diagnosis.evidence.profiles.parser import parse_text, sampling_rate
 from miniet.embedded.cluster.member import Member
@@ -19,7 +22,9 @@ from miniet.errors import MinietError
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 from miniet.memory.structures import ON_HEAP, NodeSizes, Sizes, go_heap_sizes
 from miniet.node import ToyNode
+from miniet.pb.rpc_pb2 import DefragmentResponse
 from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.tools.comparison.explanations import Activity, Cause
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.result import (
     GARBAGE,
@@ -34,6 +39,9 @@ SAMPLING_RATE = 16_384
 """Bytes between two samples of the heap profile. Go's default is 512 KiB."""
 _COMMIT_WAIT_S = 0.3  # etcd commits every 100 ms
 _PAGE_TIMEOUT_S = 300
+# Roughly what etcd allocates for each key of a range delete, and for each byte that a
+# defragmentation copies.
+_DELETE_BYTES_PER_KEY, _DEFRAGMENTATION_FACTOR = 1500, 4
 
 
 class NodeMeter:
@@ -89,22 +97,33 @@ class EtcdMeter:
     """Measures the first etcd from outside, and the live heap on the second.
 
     empty: the sizes before the experiment.
+    activities: one for each stage so far.
     """
 
     def __init__(self, calls: MirroredCalls) -> None:
         self._calls, self._first = calls, calls.member
         self._empty_heap: _LiveHeap | None = None
         calls.before_restart = self._before_restart
+        calls.on_response = self._on_response
+        self.activities: list[Activity] = []
         self.begin()
         self.empty = self.end().sizes
+        self.activities.clear()
 
     def begin(self) -> None:
         self._requests_before = self._calls.request_count
-        self._allocated_before: int | None = self._allocated_bytes()
+        self._most_deleted_count, self._has_defragmented = 0, False
+        self._second_allocated_before = self._calls.mirror.run(_allocated_bytes) or 0
+        self._allocated_before: int | None = _allocated_bytes(self._calls)
         self._has_peak = reset_peak(self._first.pid)
         process = self._process()
         self._start_bytes = process.resident_bytes if process else None
         self._peak_bytes = self._start_bytes or 0
+
+    def _on_response(self, response: Message) -> None:
+        deleted_count = getattr(response, "deleted", 0)
+        self._most_deleted_count = max(self._most_deleted_count, deleted_count)
+        self._has_defragmented |= isinstance(response, DefragmentResponse)
 
     def _before_restart(self) -> None:
         """Record the peak RSS of the process before a restart ends it."""
@@ -119,10 +138,14 @@ class EtcdMeter:
         pause(_COMMIT_WAIT_S)
         self._calls.revision()  # a read waits for a running commit
         process, before = self._read_peak(), self._allocated_before
-        allocated_bytes = before and self._allocated_bytes() - before
+        allocated_bytes = before and _allocated_bytes(self._calls) - before
         peak_bytes = self._peak_bytes if self._has_peak else None
         mapped_bytes = process.mapped_bytes if process else None
-        file_bytes = self._calls.status().dbSize
+        status = self._calls.status()
+        file_bytes, free_bytes = status.dbSize, status.dbSize - status.dbSizeInUse
+        is_mostly_free = 2 * free_bytes > max(file_bytes, MIB)
+        cause = self._cause(allocated_bytes, file_bytes)
+        self.activities.append(Activity(cause, free_bytes * is_mostly_free))
         sizes: dict[str, int | None] = {}
         heap_bytes = None
         self._calls.mirror.check()
@@ -167,9 +190,19 @@ class EtcdMeter:
         except OSError:  # there is neither /proc nor `ps`
             return None
 
-    def _allocated_bytes(self) -> int:
-        memstats = json.loads(_page(self._first, "/debug/vars"))["memstats"]
-        return int(memstats["TotalAlloc"])
+    def _cause(self, allocated_bytes: int | None, file_bytes: int) -> Cause:
+        """Return the kind of request that made at least a third of the allocations."""
+        if allocated_bytes is None:
+            return "restart"
+        on_second = self._calls.mirror.run(_allocated_bytes) or 0
+        shares: dict[Cause, int] = {
+            "": max(allocated_bytes // 3, 4 * MIB),
+            # The second etcd allocates for everything but the ranges.
+            "ranges": allocated_bytes - (on_second - self._second_allocated_before),
+            "delete": _DELETE_BYTES_PER_KEY * self._most_deleted_count,
+            "defragment": _DEFRAGMENTATION_FACTOR * file_bytes * self._has_defragmented,
+        }
+        return max(shares, key=shares.__getitem__)
 
     def _live_heap(self, second: EtcdCalls) -> _LiveHeap:
         second.revision()  # a read waits for a running commit
@@ -199,6 +232,10 @@ def _split(text: str, longest_key_bytes: int) -> _LiveHeap:
     scale = min(1, total_bytes / max(1, sampled.total()))
     structures = {k: int(scale * size) for k, size in go_heap_sizes(sampled).items()}
     return _LiveHeap(total_bytes, Sizes(structures), rate > SAMPLING_RATE)
+
+
+def _allocated_bytes(etcd: EtcdCalls) -> int:
+    return int(json.loads(_page(etcd.member, "/debug/vars"))["memstats"]["TotalAlloc"])
 
 
 def _page(member: Member, path: str) -> str:

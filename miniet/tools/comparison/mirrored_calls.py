@@ -19,12 +19,14 @@ from miniet.tools.comparison.mirror import Mirror
 class MirroredCalls(EtcdCalls):
     """Calls the first etcd, and passes writes, watchers and restarts to a `Mirror`.
 
+    on_response: called with the response to each successful `call`.
     before_restart: called by `restart` while the old process is still running.
     """
 
     def __init__(self, first: Member, second: EtcdCalls, quota_bytes: int) -> None:
         super().__init__(first)
         self.mirror = Mirror(self, second, quota_bytes)
+        self.on_response: Callable[[Message], None] = lambda _: None
         self.before_restart: Callable[[], None] = lambda: None
         # Keep a reference to each stream: gRPC cancels a stream that is
         # garbage-collected.
@@ -50,6 +52,7 @@ class MirroredCalls(EtcdCalls):
                 self.mirror.repeat(method, request, error)
                 raise
             self.mirror.repeat(method, request, response)
+        self.on_response(response)
         return response
 
     def _pipeline(

@@ -19,6 +19,7 @@ from miniet.node import ToyNode, limits
 from miniet.node.settings import emulated, truncation
 from miniet.tools.comparison import arguments
 from miniet.tools.comparison.etcd_calls import EtcdCalls
+from miniet.tools.comparison.explanations import Activity
 from miniet.tools.comparison.meters import SAMPLING_RATE, EtcdMeter, NodeMeter
 from miniet.tools.comparison.mirrored_calls import MirroredCalls
 from miniet.tools.comparison.result import (
@@ -119,6 +120,7 @@ def compare_memory(
     on_node: _Run[NodeReading] | None = None
     on_etcd: _Run[EtcdReading] | None = None
     empty: Mapping[str, int] = {}
+    activities: list[Activity] = []
     notes = []
     with ExitStack() as stack:
         was_tracing = stack.enter_context(_restoring_tracemalloc())
@@ -131,7 +133,7 @@ def compare_memory(
             calls = _start_etcds(binary, flags, stack)
             meter = EtcdMeter(calls)
             on_etcd = _run(experiment, calls, meter, f"etcd {release.name}")
-            empty = meter.empty
+            empty, activities = meter.empty, meter.activities
             if on_etcd.readings[-1].heap_bytes is None:
                 notes.append(
                     "The rows with ? are unknown: they are measured on a second etcd, "
@@ -141,7 +143,9 @@ def compare_memory(
     stages = _paired(on_node, on_etcd)
     if any(run and run.has_unmeasured_requests for run in (on_node, on_etcd)):
         notes.append("Requests after the last yield were not measured; add a yield.")
-    summary = Summary(release, rule, stages, empty)
+    summary = Summary(
+        release, rule, stages, empty, activities or [Activity()] * len(stages)
+    )
     return MemoryComparison(release.name, stages, summary.text(notes))
 
 

@@ -1,96 +1,66 @@
-"""The sentences below the table: what grew most, what bounds it, and what frees it."""
+"""`Summary`: the sentences below the table. `explanations` has their wording."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from miniet.common.units import MIB
-from miniet.memory import remedies
 from miniet.memory.structures import ON_HEAP
 from miniet.releases import Release, Truncation
+from miniet.tools.comparison import explanations
+from miniet.tools.comparison.explanations import Activity
 from miniet.tools.comparison.result import GARBAGE, MAPPED, OTHER, TEMPORARY, Stage
 
 _SENTENCES_MAX = 4
 _DIFFERENCE_FACTOR = 1.5
 _SUBJECTS = {
-    OTHER: "Other live objects",
-    GARBAGE: "Garbage and runtime",
+    **{name: f"The {name}" for name in (*ON_HEAP, MAPPED)},
+    **{name: name.capitalize() for name in (OTHER, GARBAGE)},
     TEMPORARY: "Temporary objects",
 }
-_EXPLANATIONS = {
-    "keyIndex": (
-        "it has every key, and every revision since the last compaction "
-        "(--auto-compaction-retention)",
-        "Compaction frees deleted keys, but a live key keeps its array of old "
-        "revisions until that array is full or etcd restarts.",
-    ),
-    "lease heap": (
-        "it has every lease and its keys, and no flag bounds their number",
-        remedies.LEASE,
-    ),
-    "watchers": (
-        "each stream has a queue of unread events, whose bytes no flag bounds, and "
-        "goroutines, which count as runtime",
-        "They are freed when the client reads the events or closes the stream.",
-    ),
-    OTHER: (
-        "they include the buffers in which the backend and the WAL keep recent writes",
-        "",
-    ),
-    GARBAGE: (
-        "requests leave copies of the values that they write or load, and by default "
-        "Go collects them only when its heap has doubled (environment variable GOGC)",
-        "Go reuses these pages and is slow to return them to the OS, so compare "
-        "alternatives in separate experiments.",
-    ),
-    MAPPED: (
-        "the file's pages become resident when etcd reads them, as page cache that the "
-        "kernel can reclaim (--quota-backend-bytes bounds the file)",
-        remedies.HISTORY,
-    ),
-    TEMPORARY: ("a request holds all the values that it loads", remedies.RANGE),
-}
-"""For each row: why it grows and what bounds it, and a sentence on what frees it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Explains the stages of an experiment.
+    """Explains the row that grew most, and one more row.
 
     empty: etcd's sizes before the experiment; empty if no etcd ran.
+    activities: one for each stage.
     """
 
     release: Release
     truncation: Truncation
     stages: Sequence[Stage]
     empty: Mapping[str, int]
+    activities: Sequence[Activity]
 
     def text(self, notes: Sequence[str]) -> str:
         """Return at most four sentences, which end with `notes`."""
         notes = [*notes, *self._unmeasured()]
         room = max(0, _SENTENCES_MAX - len(notes))
-        first, second = self._causes()
-        difference = self._difference()
-        if len(first) + len(second) + len(difference) > room:
-            second = second[:1]
-        return " ".join([*[*first, *second, *difference][:room], *notes])
+        causes = self._causes()
+        if in_heap := self._difference(ON_HEAP):
+            sentences = [*causes[: max(2, room - 1)], *in_heap]
+        else:
+            sentences = [*causes, *self._difference(("backend", MAPPED))]
+        return " ".join([*sentences[:room], *notes])
 
-    def _causes(self) -> tuple[list[str], list[str]]:
-        """Return the sentences on the row that grew most, and on one more row."""
+    def _causes(self) -> list[str]:
         if any(stage.etcd and GARBAGE not in stage.etcd.sizes for stage in self.stages):
-            return [], []  # an unknown row may have grown most
-        growth = {name: self._growth(name) for name in ("raft log", *_EXPLANATIONS)}
-        top = max(growth, key=growth.__getitem__)
-        if growth[top] < MIB:
-            return ["Nothing grew by 1 MiB or more."], []
-        first = self._explain(top, "grew most")
-        # Prefer a heap structure: garbage and mapped pages often only follow from it.
-        others = [name for name in growth if name != top]
-        next_row = max(others, key=lambda name: growth[name] * (1 + (name in ON_HEAP)))
-        if top != "raft log" and self._grew_in_restart("raft log"):
-            next_row = "raft log"
-        elif growth[next_row] < max(MIB, growth[top] / 10):
-            return first, []
-        return first, self._explain(next_row, "grew")
+            return []  # an unknown row may have grown most
+        top = max(_SUBJECTS, key=self._growth)
+        if self._growth(top) < MIB:
+            return ["Nothing grew by 1 MiB or more."]
+        sentences = self._explain(top, "grew most")
+        least_bytes = max(MIB, self._growth(top) / 10)
+        others = [n for n in _SUBJECTS if n != top and self._growth(n) >= least_bytes]
+        if top != "raft log" and self._activity("raft log").has_restart:
+            others = ["raft log"] if self._growth("raft log") >= MIB else others
+        if not others:
+            return sentences
+        more = self._explain(max(others, key=self._relevance), "grew")
+        if top == GARBAGE and not self._activity(GARBAGE).cause:
+            return [*more, *sentences]  # ordinary garbage only follows from the other
+        return [*sentences, *more]
 
     def _row(self, name: str) -> list[int]:
         """Return a row's bytes before the experiment, and after each stage."""
@@ -107,68 +77,64 @@ class Summary:
         row = self._row(name)
         return max(row) - row[0]
 
-    def _grew_in_restart(self, name: str) -> bool:
-        """Return whether a stage with a restart added much of a row's growth."""
+    def _relevance(self, name: str) -> float:
+        """Rank a row by its growth. The first stage often only loads the data."""
+        row = self._row(name)
+        remaining, later = row[-1] - row[0], max(row[1:]) - row[1]
+        # Prefer a heap structure, because a write also grows the mapped backend.
+        weight = 1.25 if name in ON_HEAP else 1
+        return weight * (self._growth(name) / 2 + remaining + later)
+
+    def _activity(self, name: str) -> Activity:
+        """Return the activity that best explains a row's growth.
+
+        That is a restart or an expensive request in a stage with much of the growth.
+        """
         row, least_bytes = self._row(name), max(MIB, self._growth(name) / 4)
-        return any(
-            row[number + 1] - row[number] >= least_bytes
-            for number, stage in enumerate(self.stages)
-            if stage.etcd and stage.etcd.allocated_bytes is None  # only after a restart
-        )
+        rises = [
+            (rise, activity)
+            for before, after, activity in zip(
+                row, row[1:], self.activities, strict=False
+            )
+            if (rise := after - before) >= least_bytes and activity.cause
+        ]
+        return max(rises, key=lambda each: each[0], default=(0, Activity()))[1]
 
     def _explain(self, name: str, verb: str) -> list[str]:
-        reason, remedy = self._log() if name == "raft log" else _EXPLANATIONS[name]
-        if name in ("raft log", GARBAGE) and self._grew_in_restart(name):
-            reason = (
-                "a restart reloads all entries since the last snapshot from the WAL, "
-                f"up to {self.truncation.snapshot_count:,} (--snapshot-count)"
-            ) + ", and leaves copies of them as requests do" * (name == GARBAGE)
-        subject, row = _SUBJECTS.get(name, f"The {name}"), self._row(name)
-        sizes = f"from {row[0] / MIB:,.0f} to {max(row) / MIB:,.0f} MiB"
-        return [*filter(None, [f"{subject} {verb}, {sizes}: {reason}.", remedy])]
-
-    def _log(self) -> tuple[str, str]:
-        rule = self.truncation
-        remedy = (
-            f"{remedies.RAFT_LOG}; only further writes push out its oldest entries, "
-            "and smaller requests keep it smaller."
-        )
-        if rule.interval > rule.catchup_entries and not rule.memory_snapshot_count:
-            flag = "--snapshot-count"
-        elif self.release.catch_up_flag:
-            flag = f"--{self.release.catch_up_flag}"
+        if name == "raft log":
+            has_restart = self._activity(name).has_restart
+            parts = explanations.raft_log(self.release, self.truncation, has_restart)
+        elif name == GARBAGE:
+            cause = self._activity(name).cause
+            parts = explanations.garbage(self.release, self.truncation, cause)
+        elif name == MAPPED:
+            parts = explanations.mapped_backend(self.activities[-1].free_bytes)
         else:
-            flag = f"--snapshot-count, plus a fixed {rule.catchup_entries:,}"
-        return (
-            f"it keeps whole requests, and is bounded at {rule.longest:,} entries of "
-            f"any size ({flag})"
-        ), remedy
+            parts = explanations.FIXED[name]
+        (reason, remedy), row = parts, self._row(name)
+        sizes = f"from {row[0] / MIB:,.0f} to {max(row) / MIB:,.0f} MiB"
+        return [
+            *filter(None, [f"{_SUBJECTS[name]} {verb}, {sizes}: {reason}.", remedy])
+        ]
 
-    def _difference(self) -> list[str]:
-        """Return a sentence on the structure in which the node differs most."""
-        for names in (ON_HEAP, ("backend", MAPPED)):
-            if found := max(self._differences(names), default=None):
-                return [found[1]]
-        return []
-
-    def _differences(self, names: Iterable[str]) -> Iterator[tuple[int, str]]:
+    def _difference(self, names: Iterable[str]) -> list[str]:
+        """Return a sentence on the one of these rows in which the node differs most."""
+        found = []
         for stage in self.stages:
             if not (stage.node and stage.etcd):
                 continue
             node, etcd = stage.node.sizes, stage.etcd.sizes
-            noise_bytes = stage.etcd.noise_bytes
             for name in node.keys() & etcd.keys() & {*names}:
                 low, high = sorted((node[name], etcd[name]))
-                if high > _DIFFERENCE_FACTOR * low and high - low >= noise_bytes:
-                    yield (
-                        high - low,
-                        (
-                            f"The node differs from etcd in the {name} "
-                            f'after "{stage.name:.30}" '
-                            f"({node[name] / MIB:.1f} MiB instead of "
-                            f"{etcd[name] / MIB:.1f}); trust etcd's rows."
-                        ),
+                if high > max(_DIFFERENCE_FACTOR * low, low + stage.etcd.noise_bytes):
+                    sizes = (
+                        f"{node[name] / MIB:.1f} MiB instead of {etcd[name] / MIB:.1f}"
                     )
+                    where = f'in the {name} after "{stage.name:.30}" ({sizes})'
+                    found.append((high - low, where))
+        if not found:
+            return []
+        return [f"The node differs from etcd {max(found)[1]}; trust etcd's rows."]
 
     def _unmeasured(self) -> Iterator[str]:
         last = self.stages[-1]

@@ -16,6 +16,7 @@ import miniet
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.common.units import KIB, MIB
 from miniet.pb.rpc_pb2 import TxnRequest
+from miniet.tools.comparison.summary import Summary
 from tests.integration.node.test_compare_memory import binary_of
 
 pytestmark = [
@@ -209,7 +210,40 @@ def test_raft_log_that_a_restart_reloads_is_attributed_to_the_wal():
     result = on_etcd(experiment, snapshot_catchup_entries=10, snapshot_count=1000)
     before, after = mib(result, "raft log")
     assert before < 3 < after
-    assert re.search("raft log grew, .* from the WAL", summary(result))
+    assert re.search("raft log grew.* from the WAL", summary(result))
+
+
+def write_more(etcd):
+    for number in range(20):
+        etcd.put(f"/big/{number}", bytes(MIB))
+    etcd.range("/big/", prefix=True, limit=1)
+    etcd.delete("/small/1", prefix=False)
+
+
+@pytest.mark.parametrize(
+    ("request_", "cause"),
+    [
+        (lambda etcd: etcd.range("/big/", prefix=True, keys_only=True), "ranges"),
+        (lambda etcd: etcd.delete("/small/", prefix=True), "delete"),
+        (lambda etcd: etcd.defragment(), "defragment"),
+        (lambda etcd: etcd.restart(), "restart"),
+        (write_more, ""),
+        (lambda etcd: etcd.get("/small/1"), ""),
+    ],
+)
+def test_request_that_left_the_garbage_is_recognized(monkeypatch, request_, cause):
+    def experiment(etcd):
+        for first in range(0, 20_000, 100):
+            etcd.txn(success={f"/small/{first + n}": "" for n in range(100)})
+        write_more(etcd)
+        yield
+        request_(etcd)
+        yield
+
+    monkeypatch.setattr(
+        Summary, "text", lambda self, _: ",".join(a.cause for a in self.activities)
+    )
+    assert on_etcd(experiment).summary == f",{cause}"
 
 
 def kill_second(etcd):

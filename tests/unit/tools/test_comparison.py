@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from miniet.common.units import MIB
 from miniet.memory.structures import ON_HEAP, EtcdSizes, NodeSizes, Sizes
 from miniet.releases import release_of
+from miniet.tools.comparison.explanations import Activity
 from miniet.tools.comparison.result import (
     EtcdReading,
     MemoryComparison,
@@ -53,13 +54,12 @@ def in_bytes(**mib):
     return {name: int(mib.get(short, 0) * MIB) for short, name in NAMES.items()}
 
 
-def etcd(restarted=False, **mib):
+def etcd(**mib):
     sizes = Sizes(in_bytes(**{"other": 4, "garbage": 25, **mib}))
     rss = sum(sizes.values())
     sizes |= {"RSS": rss, "peak in this stage": rss + 10 * MIB}
     sizes |= {"backend": 50 * MIB, "WAL": 122 * MIB}
-    allocated = None if restarted else 0
-    return EtcdReading(0, rss, rss, allocated, 50 * MIB, sizes["mapped backend"], sizes)
+    return EtcdReading(0, rss, rss, 0, 50 * MIB, sizes["mapped backend"], sizes)
 
 
 def node(temporary=2, **mib):
@@ -74,12 +74,14 @@ def table(*stages):
     return str(MemoryComparison("3.6.14", stages))
 
 
-def summary(*readings, version="3.6", notes=(), on_node=None, **settings):
+def summary(*readings, version="3.6", notes=(), on_node=None, last=None, **settings):
+    """Return the summary of these stages; `last` is the activity of the last one."""
     release = release_of(version)
     stages = [Stage("stage", on_node, each) for each in readings]
     rule = release.truncation(**settings)
     empty = etcd().sizes if readings[0] else {}
-    return Summary(release, rule, stages, empty).text(notes)
+    activities = [*[Activity()] * (len(stages) - 1), last or Activity()]
+    return Summary(release, rule, stages, empty, activities).text(notes)
 
 
 def test_table_matches_the_expected_text():
@@ -138,7 +140,7 @@ def test_readings_can_be_hashed_copied_and_built_without_sizes():
         ("log", r"The raft log grew most, from 0 to 90 MiB.* Compaction does not free"),
         ("index", r"The keyIndex grew most.*--auto-compaction-retention"),
         ("leases", r"The lease heap grew most.*expires or is revoked"),
-        ("watchers", r"The watchers grew most.*reads the events"),
+        ("watchers", r"The watchers grew most.*Reading frees the events"),
         ("mapped", r"The mapped backend grew most.*--quota-backend-bytes.*defrag"),
         ("other", r"Other live objects grew most, from 4 to 90 MiB"),
         (
@@ -155,7 +157,7 @@ def test_summary_explains_the_row_that_grew_most_even_if_it_fell_again(row, expe
     ("version", "settings", "bound"),
     [
         ("3.6", {}, "5,100 entries of any size (--snapshot-catchup-entries)"),
-        ("3.5", {}, "105,000 entries of any size (--snapshot-count)"),
+        ("3.5", {}, "105,000 entries of any size (--snapshot-count, plus 5,000)"),
         ("3.5", {"snapshot_count": 10}, "(--experimental-snapshot-catchup-entries)"),
         ("3.4", {"snapshot_count": 10}, "(--snapshot-count, plus a fixed 5,000)"),
     ],
@@ -166,13 +168,41 @@ def test_summary_names_the_flag_that_bounds_the_raft_log(version, settings, boun
 
 def test_summary_names_the_wal_only_for_a_raft_log_that_grew_in_a_restart():
     before = etcd(log=5, garbage=90, mapped=200)
-    assert "from the WAL" in summary(before, etcd(restarted=True, log=60, mapped=200))
-    assert "WAL" not in summary(etcd(log=60), etcd(restarted=True, log=60))
+    restart = Activity("restart")
+    assert "from the WAL" in summary(before, etcd(log=15, mapped=200), last=restart)
+    assert "WAL" not in summary(etcd(log=60), etcd(log=60), last=restart)
 
 
-def test_summary_names_the_wal_for_garbage_that_a_restart_left():
-    assert "from the WAL" in summary(etcd(), etcd(restarted=True, garbage=200))
-    assert "WAL" not in summary(etcd(garbage=200), etcd(restarted=True))
+@pytest.mark.parametrize(
+    ("cause", "reason"),
+    [
+        ("restart", "from the WAL"),
+        ("ranges", "even with keys_only"),
+        ("delete", "a tombstone for each"),
+        ("defragment", "a defragmentation copies"),
+    ],
+)
+def test_summary_names_the_request_only_if_its_stage_left_the_garbage(cause, reason):
+    loaded, last = etcd(log=50, garbage=80), Activity(cause)
+    text = summary(loaded, etcd(log=50, garbage=200), last=last)
+    assert re.match(f"Garbage .*{reason}.*reuses.*separate experiments", text)
+    assert reason not in summary(loaded, loaded, last=last)
+
+
+def test_summary_does_not_claim_that_3_7_loads_values_for_keys_only():
+    text = summary(etcd(garbage=200), version="3.7", last=Activity("ranges"))
+    assert "each range request loads all its values at once and" in text
+
+
+def test_ordinary_garbage_is_explained_after_the_structure_that_it_follows():
+    text = summary(etcd(log=200, garbage=250, mapped=210))
+    assert re.match("The raft log grew, .* Garbage and runtime grew most, ", text)
+
+
+def test_summary_prefers_a_row_that_remains_to_one_that_was_freed():
+    stages = etcd(log=44, garbage=100, mapped=40), etcd(garbage=30, mapped=40)
+    text = summary(*stages, last=Activity(free_bytes=35 * MIB))
+    assert re.match("The mapped backend grew, .* 35.0 MiB of free pages", text)
 
 
 @pytest.mark.parametrize(("index", "is_named"), [(4, True), (4.9, True), (5, False)])
